@@ -3,7 +3,7 @@ export default {
   base: "./",
   build: {
     license: { fileName: "licenses.txt" },
-    modulePreload: false,
+    modulePreload: { polyfill: false },
     cssCodeSplit: false,
     rolldownOptions: {
       output: { entryFileNames: "studio.js", chunkFileNames: "[name].js", assetFileNames: "studio[extname]" },

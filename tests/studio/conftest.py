@@ -2,7 +2,7 @@
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,8 @@ from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 from tests.walk.stage import Stage
 
 WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
+MARKUP = '<b>Tom & "Jerry\'s"</b> ?#%+\\'
+LARGE = 2**63 - 1
 SCREENSHOTS = os.environ.get("PYNORI_SCREENSHOTS")
 
 
@@ -61,6 +63,48 @@ def page(browser: Browser) -> Iterator[Page]:
         yield watched
 
 
+@pytest.fixture
+def refusals(page: Page) -> Iterator[set[int]]:
+    """Fails the test on a response with an error, which a browser logs too, unless the test adds its status to this."""
+    expected: set[int] = set()
+    seen: list[tuple[int, str]] = []
+    page.on("response", lambda response: seen.append((response.status, response.url)))
+    yield expected
+    assert [each for each in seen if each[0] >= 400 and each[0] not in expected] == []
+
+
+@pytest.fixture
+def db(stage: Stage, request: pytest.FixtureRequest) -> str:
+    stage.create(1, name := request.node.name.removeprefix("test_"))
+    return name
+
+
+@pytest.fixture(scope="module")
+def shop(stage: Stage) -> str:
+    """A database with RavenDB's example shop, whose documents tests only read."""
+    stage.create(1, "Shop")
+    stage.ask(1, "POST", "/databases/Shop/studio/sample-data?operateOnTypes=Documents", timeout_s=120)
+    return "Shop"
+
+
+def note(**fields: Any) -> dict[str, Any]:
+    return {**fields, "@metadata": {"@collection": "Notes"}}
+
+
+def put_notes(stage: Stage, db: str, documents: Iterable[tuple[str, dict[str, Any]]]) -> None:
+    commands = [{"Type": "PUT", "Id": id, "Document": note(**fields)} for id, fields in documents]
+    stage.ask(1, "POST", f"/databases/{db}/bulk_docs", {"Commands": commands}, timeout_s=120)
+
+
+def copied(page: Page, label: str) -> str:
+    press(page, label)
+    return page.evaluate("navigator.clipboard.readText()")
+
+
+def editor(page: Page, name: str = "Document") -> Locator:
+    return page.get_by_role("textbox", name=name, exact=True)
+
+
 def visit(page: Page, url: str, address: str, **given: str) -> None:
     page.goto(f"{url}/studio/index.html#{address}?&{urlencode(given)}")
 
@@ -79,9 +123,9 @@ def confirm(page: Page, button: str) -> None:
     expect(page.get_by_role("dialog")).to_have_count(0)
 
 
-def write(page: Page, editor: str, text: str) -> None:
+def write(page: Page, name: str, text: str) -> None:
     """Replace the text of a code editor."""
-    page.get_by_role("textbox", name=editor, exact=True).click()
+    editor(page, name).click()
     page.keyboard.press("Control+a")
     page.keyboard.insert_text(text) if text else page.keyboard.press("Delete")
 
@@ -92,7 +136,7 @@ def run_query(page: Page, query: str, parameters: str = "") -> None:
     page.keyboard.press("Control+Enter")
 
 
-def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = ("light",)) -> None:
+def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = ("dark", "light")) -> None:
     """Run axe. If PYNORI_SCREENSHOTS names a folder, also save pictures of the page there, wide and narrow."""
     if SCREENSHOTS and name:
         for width in (400, 1280):
@@ -100,5 +144,8 @@ def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = (
             page.screenshot(path=Path(SCREENSHOTS, f"{name}-{width}.png"))
     for scheme in schemes:
         page.emulate_media(color_scheme=scheme)
-        found = Axe().run(page, options={"resultTypes": ["violations"], "preload": False})
+        only = (
+            {} if scheme == schemes[-1] else {"runOnly": ["color-contrast", "link-in-text-block"]}
+        )  # themes differ so
+        found = Axe().run(page, options={"resultTypes": ["violations"], "preload": False, **only})
         assert found.violations_count == 0, found.generate_report()

@@ -35,7 +35,7 @@ def test_a_tenant(browser: Browser, node: Node) -> None:  # noqa: F811
         run_query(page, "from Notes as n select { Text: 'in ' + n.Place }")
         expect(page.get_by_role("main")).to_contain_text("in own")
         page.goto(f"{node.url}/studio/index.html#databases/documents?&database=other")
-        expect(page.get_by_role("main")).to_contain_text("lacks the permission 'read'")
+        expect(page.get_by_role("main")).to_contain_text("There is no database other that your certificate may read")
 
         page.goto(f"{elsewhere}/build/version")
         assert page.evaluate(FROM_ANOTHER_SITE, f"{node.url}/databases/own") == "error"

@@ -19,10 +19,10 @@ const typeOf = (value: Json) =>
   value === null ? "null" : Array.isArray(value) ? "array" : isNumber(value) ? "number"
     : typeof value === "string" && TIMESTAMP.test(value) ? "timestamp" : typeof value;
 
-export function fieldsOf(documents: JsonObject[]): FieldFacts[] {
+export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldFacts[] {
   const found = new Map<string, FieldFacts>();
   function visit(document: JsonObject, path: string, value: Json, depth: number) {
-    if (depth > DEPTH_MAX || (found.size >= FIELDS_MAX && !found.has(path))) return;
+    if (depth > depthMax || (found.size >= FIELDS_MAX && !found.has(path))) return;
     const facts: FieldFacts = found.get(path) ?? { path, holders: new Set(), types: new Map(), values: [] };
     found.set(path, facts);
     facts.holders.add(document);

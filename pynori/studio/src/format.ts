@@ -17,6 +17,9 @@ export const quoted = (name: string) => `'${name.replace(/['\\]/g, "\\$&")}'`;
 
 export const queryOf = (collection?: string) => `from ${collection ? quoted(collection) : "@all_docs"}`;
 
+/** A field as RQL takes it. */
+export const fieldName = (path: string) => (/^[\p{L}_][\p{L}\w.[\]()]*$/u.test(path) ? path : quoted(path));
+
 export function duration(ms: number): string {
   const [unit, length] = ([["d", 864e5], ["h", 36e5], ["min", 6e4], ["s", 1e3]] as const).find(([, each]) => ms >= each) ?? ["ms", 1];
   return `${(ms / length).toLocaleString("en", { maximumFractionDigits: ms / length < 10 ? 1 : 0 })} ${unit}`;
@@ -24,3 +27,6 @@ export function duration(ms: number): string {
 
 /** The server leaves out the Z of some timestamps in UTC. */
 export const dateOf = (utc: string) => new Date(/(Z|[+-]\d\d:\d\d)$/.test(utc) ? utc : `${utc}Z`);
+
+/** Milliseconds since 1970 as an input of local time takes them. */
+export const localOf = (ms: number) => (Number.isNaN(ms) ? "" : new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19));

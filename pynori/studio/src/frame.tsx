@@ -1,14 +1,16 @@
 // What stands around every page: the head, the menu of a database, the foot.
 import { effect } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
-import { count } from "./format";
+import { useState } from "preact/hooks";
+import { isConnected } from "./connection";
+import { count, counted } from "./format";
 import { PAGES, type PageEntry, isOfDatabase } from "./pages";
 import { Action, History } from "./parts/actions";
-import { documentLink } from "./parts/basics";
 import { go, link, linkWithin, route } from "./route";
-import { type Collections, type Database, databasePath, isConnected, refresh, urlOf, useAnswer } from "./server";
-import { caller, health, may, nodeTag, remember, theme } from "./session";
+import { Search } from "./Search";
+import { type Collections, databasePath, refresh, urlOf, useAnswer } from "./server";
+import { caller, health, isEmbedded, may, nodeTag, remember, theme } from "./session";
 
+const ALERTS_POLL_MS = 10_000;
 const ICON_COLOURS = ["#14532d", "#17539c", "#8d3f9e", "#9a3410", "#0e6470"];
 
 effect(() => {
@@ -27,31 +29,6 @@ effect(() => {
   document.querySelector<HTMLLinkElement>("link[rel=icon]")!.href = `data:image/svg+xml,${encodeURIComponent(icon)}`;
 });
 
-function GoToDocument() {
-  const input = useRef<HTMLInputElement>(null);
-  useEffect(() => {
-    function focus(event: KeyboardEvent) {
-      if (event.key !== "k" || !(event.ctrlKey || event.metaKey)) return;
-      event.preventDefault();
-      input.current?.select();
-    }
-    addEventListener("keydown", focus);
-    return () => removeEventListener("keydown", focus);
-  }, []);
-
-  function open(event: Event) {
-    event.preventDefault();
-    const id = input.current?.value.trim();
-    if (id) go(documentLink(id));
-  }
-
-  return (
-    <form role="search" onSubmit={open}>
-      <input ref={input} aria-label="Go to document" placeholder="Go to document id (Ctrl+K)" spellcheck={false} />
-    </form>
-  );
-}
-
 function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: string; conflicts?: number }) {
   const entries = PAGES.filter((each) => each.title && isOfDatabase(each) === Boolean(database) && may(each.needs));
   return (
@@ -65,23 +42,26 @@ function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: st
   );
 }
 
-function DatabaseChoice({ entry, database }: { entry?: PageEntry; database: string }) {
-  const listed = useAnswer<{ Databases: Database[] }>({ path: "databases" }).value?.Databases ?? [];
-  const page = entry?.title ? entry.page : "databases/documents";
+function DatabaseChoice({ entry, database, names }: { entry?: PageEntry; database: string; names: string[] }) {
+  const page = entry?.title ? entry.page : entry?.under ?? "databases/documents";
   return (
     <select aria-label="Database" value={database} onChange={(event) => go(link(page, { database: event.currentTarget.value }))}>
-      {[...new Set([...listed.map((each) => each.Name), database])].map((name) => <option key={name} value={name}>{name}</option>)}
+      {[...new Set([...names, database])].map((name) => <option key={name} value={name}>{name}</option>)}
     </select>
   );
 }
 
 export function Head({ entry, database }: { entry?: PageEntry; database: string }) {
+  const [searches, setSearches] = useState(0);
+  const call = (database || searches) && !isEmbedded.value ? { path: "databases?namesOnly=true" } : undefined;
+  const names = useAnswer<{ Databases: string[] }>(call, undefined, searches).value?.Databases ?? [];
   return (
     <header class="bar">
       <button type="button" class="skip" onClick={() => document.querySelector("main")!.focus()}>Skip to the content</button>
       <a class="brand" href="#databases"><img src="icon.svg" alt="" width="26" height="26" />Pynori</a>
       <nav class="tabs grow" aria-label="Server"><Menu entry={entry} /></nav>
-      {database && <><DatabaseChoice entry={entry} database={database} /><GoToDocument /></>}
+      {database && <DatabaseChoice entry={entry} database={database} names={names} />}
+      <Search database={database} databases={names} onFocus={() => setSearches(searches + 1)} />
       <button type="button" onClick={refresh}>Refresh</button>
     </header>
   );
@@ -89,7 +69,8 @@ export function Head({ entry, database }: { entry?: PageEntry; database: string 
 
 export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collections }) {
   const { page, given } = route.value;
-  const collections = Object.entries(known?.Collections ?? {}).sort(([one], [other]) => one.localeCompare(other));
+  const isInternal = (name: string) => Number(name.startsWith("@"));
+  const collections = Object.entries(known?.Collections ?? {}).sort(([one], [other]) => isInternal(one) - isInternal(other) || one.localeCompare(other));
   const item = (title: string, documents?: number, collection?: string) => (
     <a
       href={linkWithin("databases/documents", { collection })} title={title}
@@ -120,6 +101,13 @@ function ContinueTest() {
   return <Action label="Continue test" kind="primary" call={call} done="The test continues." />;
 }
 
+/** The start page lists them. */
+function AlertCount() {
+  const call = may("server") && route.value.page !== "databases" ? { path: "alerts" } : undefined;
+  const alerts = useAnswer<{ Alerts: { Severity: string }[] }>(call, ALERTS_POLL_MS).value?.Alerts.filter((each) => each.Severity !== "hint");
+  return alerts?.length ? <a class="badge warning" href="#databases">{counted(alerts.length, "alert")}</a> : null;
+}
+
 export function Foot({ version }: { version?: string }) {
   const node = health.value;
   const links = { Health: "health", ...(may("operator") ? { Metrics: "metrics" } : {}), Routes: "debug/routes" };
@@ -128,8 +116,9 @@ export function Foot({ version }: { version?: string }) {
       {!isConnected.value ? <span class="badge warning">Not connected</span> : node && (
         <span class={node.problems.length ? "badge warning" : "badge"}>Node {node.node_tag} is {node.status}</span>
       )}
+      <AlertCount />
       <ContinueTest />
-      <span class="grow">{node?.problems.join(" · ")}</span>
+      <span class="problems">{node?.problems.length ? <a href="#server" title={node.problems.join("\n")}>{node.problems.join(" · ")}</a> : null}</span>
       <History />
       {node && Object.entries(links).map(([title, path]) => <a href={urlOf(path)}>{title}</a>)}
       {caller.value && <span>Certificate <bdi>{caller.value.Name}</bdi>, valid until {caller.value.NotAfter.slice(0, 10)}</span>}

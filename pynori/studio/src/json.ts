@@ -33,6 +33,7 @@ export const member = (value: Json | undefined, name: string): Json | undefined 
 
 /** The value at a path such as Address.City. A path through an array, as in Lines[].Product, gives an array. */
 export function valueAt(value: Json | undefined, path: string): Json | undefined {
+  if (member(value, path) !== undefined) return member(value, path); // a name may have dots
   const [, name, isList, rest] = /^(.*?)(\[\])?(?:\.(.*))?$/s.exec(path)!;
   const inner = member(value, name);
   if (rest === undefined) return inner;

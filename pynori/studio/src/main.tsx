@@ -1,40 +1,62 @@
 // The Studio: chooses the page that the address names. Whatever comes from the server is drawn as text.
 import { render } from "preact";
-import { useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
+import { useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
+import { isConnected, watchConnection } from "./connection";
 import { Foot, Head, Sidebar } from "./frame";
-import { PAGES, type PageEntry, isOfDatabase } from "./pages";
+import { PAGES, type PageEntry, isOfDatabase, needsInstance } from "./pages";
+import { NotServed, isServed } from "./pages/start/state";
 import { Notices } from "./parts/actions";
-import { Empty, Heading, KnownCollections, Problem, lazy } from "./parts/basics";
+import { Empty, Heading, KnownCollections, Pending, Problem, Reload, lazy } from "./parts/basics";
 import { route } from "./route";
-import { type Collections, databasePath, useAnswer } from "./server";
-import { type Caller, type Health, caller, health, isEmbedded, may } from "./session";
+import { type Answer, type Collections, type Database, ask, askEarly, databasePath, pathOf, useAnswer } from "./server";
+import { type Caller, caller, isEmbedded, may } from "./session";
 
-const POLL_MS = 5_000;
+const POLL_MS = 3_000;
 const COMPONENTS = new Map(PAGES.map((each) => [each, lazy(each.load)]));
 
-function Content({ entry, database }: { entry?: PageEntry; database: string }) {
+const entryNow = () => PAGES.find((each) => each.page === route.value.page);
+const stateCall = (name: string) => ({ path: pathOf("databases", { name }) });
+
+function Content({ entry, database, state }: { entry?: PageEntry; database: string; state: Answer<Database> }) {
   const [error] = useErrorBoundary((thrown) => console.error(thrown));
-  if (error) return <><Heading title="This page failed" /><Problem error={`${error}\nReload the page to try again.`} /></>;
+  const wasServed = useRef(false); // an editor stays open when its database is closed under it
+  if (error) return <><Heading title="This page failed" /><Problem error={`${error}`} /><Reload /></>;
   if (entry && may(entry.needs) && (database || !isOfDatabase(entry))) {
     const Page = COMPONENTS.get(entry)!;
-    return <Page database={database} />;
+    wasServed.current ||= !needsInstance(entry) || Boolean(state.value && isServed(state.value));
+    return wasServed.current ? <Page database={database} />
+      : state.value || state.status === 404 ? <NotServed name={database} database={state.value} /> : <Pending answer={state} />;
   }
   const reason = !entry || may(entry.needs) ? "There is no page at this address"
     : isEmbedded.value ? "This page needs a server" : "Your certificate does not allow this page";
   return <><Heading title="Not available" /><Empty title={reason}><p><a href="#databases">Show the databases</a></p></Empty></>;
 }
 
-function Workspace({ version }: { version?: string }) {
+function Studio({ version }: { version?: string }) {
   const { page, given } = route.value;
-  const entry = PAGES.find((each) => each.page === page);
+  const entry = entryNow();
   const database = (entry && isOfDatabase(entry) && given.database) || "";
-  const known = useAnswer<Collections>(database ? { path: databasePath(database, "collections/stats") } : undefined, POLL_MS).value;
+  const state = useAnswer<Database>(database ? stateCall(database) : undefined, POLL_MS);
+  const isHere = state.value && isServed(state.value);
+  const known = useAnswer<Collections>(isHere ? { path: databasePath(database, "collections/stats") } : undefined, POLL_MS).value;
+  const main = useRef<HTMLElement>(null);
+  const isFirst = useRef(true);
+  // After a link, the keyboard goes on in the new page.
+  useLayoutEffect(() => {
+    if (!isFirst.current && !main.current!.contains(document.activeElement)) main.current!.focus({ preventScroll: true });
+    isFirst.current = false;
+  }, [page, database, given.id, given.collection]);
   return (
     <KnownCollections.Provider value={known}>
       <Head entry={entry} database={database} />
       <div class={database ? "workspace" : "workspace whole"}>
         {database && <Sidebar entry={entry} known={known} />}
-        <main tabIndex={-1}><Content key={`${page} ${database}`} entry={entry} database={database} /></main>
+        <main ref={main} tabIndex={-1}>
+          {!isConnected.value && (
+            <p class="error gone" role="alert">The server does not respond. This page may be out of date, and is refreshed when the server is back.</p>
+          )}
+          <Content key={`${page} ${database}`} entry={entry} database={database} state={state} />
+        </main>
       </div>
       <Foot version={version} />
       <Notices />
@@ -42,18 +64,18 @@ function Workspace({ version }: { version?: string }) {
   );
 }
 
-function Studio() {
-  const build = useAnswer<{ PynoriVersion: string; IsEmbedded?: boolean }>({ path: "build/version" });
-  const who = useAnswer<Caller | null>({ path: "certificates/whoami" });
-  const state = useAnswer<Health>(isEmbedded.value ? undefined : { path: "health", alsoAnswers: 503 }, POLL_MS).value;
-  const [isKnown, setKnown] = useState(false); // no page is drawn before it is known what the caller may see
-  useLayoutEffect(() => {
-    if (build.value) isEmbedded.value = Boolean(build.value.IsEmbedded);
-    if (who.value?.SecurityClearance) caller.value = who.value;
-    if (state?.problems) health.value = state; // a server that is stopping responds with an error
-    if ([build, who].every((each) => each.status || each.error)) setKnown(true);
-  }, [build, who, state]);
-  return isKnown ? <Workspace version={build.value?.PynoriVersion} /> : null;
+/** No page is drawn before it is known what the caller may see. Its code and its first data are fetched meanwhile. */
+async function start() {
+  const { page, given } = route.value;
+  for (const call of given.database ? [stateCall(given.database)] : page === "databases" ? [{ path: "databases" }, { path: "alerts" }] : []) askEarly(call);
+  COMPONENTS.get(entryNow()!)?.preload();
+  const [build, who] = await Promise.all([
+    ask<{ PynoriVersion: string; IsEmbedded?: boolean }>({ path: "build/version" }), ask<Caller | null>({ path: "certificates/whoami" }),
+  ]);
+  isEmbedded.value = Boolean(build.value?.IsEmbedded);
+  if (who.value?.SecurityClearance) caller.value = who.value;
+  render(<Studio version={build.value?.PynoriVersion} />, document.getElementById("studio")!);
+  watchConnection();
 }
 
-render(<Studio />, document.getElementById("studio")!);
+start();

@@ -1,6 +1,6 @@
 // Requests to the node that served the page.
 import { signal } from "@preact/signals";
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { shellWord } from "./format";
 import { type Json, parse, parseFigures, spell } from "./json";
 
@@ -21,6 +21,8 @@ export interface Call {
 export interface Answer<Value> {
   value?: Value;
   error?: string;
+  /** The request did not reach the server. */
+  isGone?: boolean;
   status?: number;
   headers?: Headers;
 }
@@ -30,9 +32,13 @@ export interface Database {
   State: string;
   LoadError?: string;
   Disabled?: boolean;
+  IsEncrypted?: boolean;
+  LockMode?: string;
+  BackupInfo?: { LastBackup: string } | null;
   DocumentsCount?: number;
   TotalSize?: { SizeInBytes: number };
-  NodesTopology?: Partial<Record<"Members" | "Promotables" | "Rehabs", { NodeTag: string; NodeUrl?: string }[]>>;
+  NodesTopology?: Partial<Record<"Members" | "Promotables" | "Rehabs", { NodeTag: string; NodeUrl?: string }[]>>
+    & { Status?: Record<string, { LastStatus: string }> };
 }
 
 export interface Collections {
@@ -41,7 +47,11 @@ export interface Collections {
   Collections: Record<string, number>;
 }
 
-export const isConnected = signal(true);
+const GONE = "The server does not respond.";
+const GATEWAY_STATUSES = [502, 503, 504]; // of a proxy, if they come without a message
+
+/** Counts the requests that got no response. */
+export const doubts = signal(0);
 const round = signal(0);
 
 /** Ask again for all that the page shows. */
@@ -95,6 +105,10 @@ async function valueOf(response: Response, as: Call["as"]): Promise<unknown> {
 /** Never rejects. A response without a body has the value null. */
 export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;
+  function gone() {
+    if (!abort?.aborted) doubts.value++;
+    return { error: GONE, isGone: true };
+  }
   try {
     const response = await fetch(urlOf(call.path), {
       method: methodOf(call), body: bodyOf(call), headers: call.headers, signal: abort, cache: "no-store",
@@ -103,30 +117,38 @@ export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answe
     const { headers } = response;
     if (response.ok || status === call.alsoAnswers) return { status, headers, value: (await valueOf(response, call.as)) as Value };
     const refusal: { Message?: string } | null = await response.json().catch(() => null);
+    if (!refusal && GATEWAY_STATUSES.includes(status)) return gone();
     return { status, headers, error: refusal?.Message || `The server responded with status ${status}.` };
   } catch {
-    const error = status ? `The response, with status ${status}, cannot be read.` : "The server does not respond.";
-    return { status, error };
+    if (status && !GATEWAY_STATUSES.includes(status)) return { status, error: `The response, with status ${status}, cannot be read.` };
+    return gone();
   }
 }
 
+const early = new Map<string, Promise<Answer<unknown>>>();
+
+/** Sends a call now, for the first `useAnswer` that makes it. */
+export const askEarly = (call: Call) => void early.set(JSON.stringify(call), ask(call));
+
 /**
- * The response to a call, asked again after `refresh` and, while the page is visible, every `everyMs`.
+ * The response to a call, asked again after `refresh`, when `version` changes and, while the page is visible, every `everyMs`.
+ * While the server does not respond, the last value stays, beside the error.
  * A call that nobody waits for any more is cancelled, which also ends its query.
  */
-export function useAnswer<Value>(call: Call | undefined, everyMs?: number): Answer<Value> {
+export function useAnswer<Value>(call: Call | undefined, everyMs?: number, version?: unknown): Answer<Value> {
   const key = JSON.stringify(call);
   const [last, setLast] = useState<{ key: string; answer: Answer<Value> }>();
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (!call) return;
     const controller = new AbortController();
     let timer: number | undefined;
     async function poll(isFirst: boolean) {
       if (isFirst || !document.hidden) {
-        const answer = await ask<Value>(call!, controller.signal);
+        const sent = early.get(key) as Promise<Answer<Value>> | undefined;
+        early.delete(key);
+        const answer = await (sent ?? ask<Value>(call!, controller.signal));
         if (controller.signal.aborted) return;
-        isConnected.value = answer.status !== undefined;
-        setLast({ key, answer });
+        setLast((before) => ({ key, answer: answer.isGone && before?.key === key ? { ...before.answer, ...answer } : answer }));
       }
       if (everyMs) timer = setTimeout(poll, everyMs, false);
     }
@@ -135,6 +157,6 @@ export function useAnswer<Value>(call: Call | undefined, everyMs?: number): Answ
       controller.abort();
       clearTimeout(timer);
     };
-  }, [key, round.value, everyMs]);
+  }, [key, round.value, everyMs, version]);
   return call && last?.key === key ? last.answer : {};
 }

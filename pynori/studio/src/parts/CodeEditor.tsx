@@ -2,7 +2,7 @@
 // sheet: the page's Content-Security-Policy refuses the style element that it would add otherwise.
 import { type CompletionSource, acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap, closeCompletion } from "@codemirror/autocomplete";
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
-import { bracketMatching } from "@codemirror/language";
+import { bracketMatching, foldGutter, foldKeymap, foldService } from "@codemirror/language";
 import { linter, setDiagnostics } from "@codemirror/lint";
 import { searchKeymap } from "@codemirror/search";
 import { EditorState, type Extension } from "@codemirror/state";
@@ -25,6 +25,8 @@ export interface EditorProps {
   complete?: CompletionSource;
   /** Take the height that is left, in the place of growing with the text. */
   fills?: boolean;
+  /** It gets the focus when it is first drawn. */
+  takesFocus?: boolean;
   /** The least height, in lines. */
   lines?: number;
 }
@@ -35,6 +37,7 @@ const THEME = EditorView.theme({
   ".cm-scroller": { font: "var(--code)", overflow: "auto" },
   ".cm-content": { padding: "8px 0", caretColor: "var(--text)" },
   ".cm-gutters": { background: "var(--page)", color: "var(--quiet)", border: "0" },
+  ".cm-foldPlaceholder": { background: "var(--hover)", color: "var(--quiet)", border: "0", padding: "0 6px" },
   ".cm-placeholder": { color: "var(--quiet)" },
   ".cm-tooltip, .cm-panels": { background: "var(--surface)", color: "var(--text)", border: "1px solid var(--line)" },
   ".cm-tooltip.cm-tooltip-autocomplete > ul > li[aria-selected]": { background: "var(--accent)", color: "var(--surface)" },
@@ -52,6 +55,22 @@ const TYPING_OVER = EditorView.domEventHandlers({
   },
 });
 
+const FOLD_LINES_MAX = 20_000; // that are searched for the end of an object or array
+
+// A line that opens a bracket folds up to the next one that is indented no deeper.
+const FOLDING = [foldGutter(), foldService.of(({ doc }, start, end) => {
+  const { text, number } = doc.lineAt(start);
+  if (!"[{".includes(text.at(-1) ?? "-")) return null;
+  const depth = text.search(/\S/);
+  let from = end + 1;
+  for (const line of doc.iterLines(number + 1, Math.min(doc.lines, number + FOLD_LINES_MAX) + 1)) {
+    const indent = line.search(/\S/);
+    if (indent >= 0 && indent <= depth) return "]}".includes(line[indent]) ? { from: end, to: from + indent } : null;
+    from += line.length + 1;
+  }
+  return null;
+})];
+
 const diagnosticsOf = (mark: Mark | undefined, length: number) => (!mark ? [] : [{
   from: Math.max(0, Math.min(mark.from, length - 1)), to: Math.min(mark.to ?? mark.from + 1, length),
   severity: "error" as const, message: mark.message,
@@ -67,7 +86,7 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
   };
   return [
     THEME, TYPING_OVER, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
-    placeholder(now.current.placeholder ?? ""),
+    now.current.fills ? FOLDING : [], placeholder(now.current.placeholder ?? ""),
     EditorState.readOnly.of(!onChange),
     EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
     complete ? autocompletion({ override: [offer], icons: false }) : [],
@@ -75,7 +94,7 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
       diagnosticsOf(doc.length ? jsonProblem(doc.toString()) : undefined, doc.length), { delay: 300 }),
     keymap.of([
       { key: "Mod-Enter", run: submit }, { key: "Mod-s", run: submit }, { key: "Tab", run: acceptCompletion },
-      ...closeBracketsKeymap, ...defaultKeymap, ...historyKeymap, ...searchKeymap,
+      ...closeBracketsKeymap, ...defaultKeymap, ...historyKeymap, ...searchKeymap, ...foldKeymap,
     ]),
     EditorView.updateListener.of((update) => update.docChanged && onText(update.state.doc.toString())),
   ];
@@ -93,19 +112,26 @@ export function CodeEditor(props: EditorProps) {
     const root = host.current!.shadowRoot ?? host.current!.attachShadow({ mode: "open" });
     const extensions = extensionsOf(now, (text) => text !== shown.current && now.current.onChange?.((shown.current = text)));
     view.current = new EditorView({ doc: (shown.current = value), extensions, root, parent: root });
+    if (props.takesFocus && document.activeElement?.matches("main, body")) view.current.focus();
     return () => view.current!.destroy();
   }, [language, Boolean(props.onChange)]);
 
   useLayoutEffect(() => {
     if (value === shown.current) return;
+    // Only what differs is replaced, so the cursor and the scroll position stay.
+    const before = view.current!.state.doc.toString();
+    const shortest = Math.min(before.length, value.length);
+    let [from, tail] = [0, 0];
+    while (from < shortest && before[from] === value[from]) from++;
+    while (from + tail < shortest && before[before.length - 1 - tail] === value[value.length - 1 - tail]) tail++;
     shown.current = value;
-    view.current!.dispatch({ changes: { from: 0, to: view.current!.state.doc.length, insert: value } });
+    view.current!.dispatch({ changes: { from, to: before.length - tail, insert: value.slice(from, value.length - tail) } });
   }, [value]);
 
   useLayoutEffect(() => {
     const { state } = view.current!;
     if (language !== "json") view.current!.dispatch(setDiagnostics(state, diagnosticsOf(mark, state.doc.length)));
-  }, [mark?.from, mark?.message]);
+  }, [mark?.from, mark?.to, mark?.message]);
 
   return <div ref={host} class={fills ? "code fills" : "code"} style={{ minHeight: `${lines * 21 + 18}px` }} />;
 }

@@ -1,16 +1,30 @@
-// A place to drop files on, which also opens the browser's file chooser.
+// Opens the browser's file chooser, and takes the files that are dropped anywhere on the page.
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 
-export function FileDrop({ onFiles, many, children }: { onFiles: (files: File[]) => void; many?: boolean; children: ComponentChildren }) {
+interface Props {
+  onFiles: (files: File[]) => void;
+  many?: boolean;
+  isSmall?: boolean;
+  children: ComponentChildren;
+}
+
+export function FileDrop({ onFiles, many, isSmall, children }: Props) {
   const [isOver, setOver] = useState(false);
   const take = (files?: FileList | null) => files?.length && onFiles([...files]);
+  useLayoutEffect(() => {
+    function onDrag(event: DragEvent) {
+      if (!event.dataTransfer?.types.includes("Files")) return;
+      event.preventDefault(); // or the browser leaves the page for the file
+      setOver(event.type === "dragover");
+      if (event.type === "drop") take(event.dataTransfer.files);
+    }
+    const controller = new AbortController();
+    for (const type of ["dragover", "dragleave", "drop"] as const) addEventListener(type, onDrag, { signal: controller.signal });
+    return () => controller.abort();
+  });
   return (
-    <label
-      class={isOver ? "drop over" : "drop"} onDragLeave={() => setOver(false)}
-      onDragOver={(event) => (event.preventDefault(), setOver(true))}
-      onDrop={(event) => (event.preventDefault(), setOver(false), take(event.dataTransfer?.files))}
-    >
+    <label class={`drop ${isOver ? "over" : ""} ${isSmall ? "small" : ""}`}>
       {children}
       <input type="file" multiple={many} onChange={({ currentTarget }) => (take(currentTarget.files), (currentTarget.value = ""))} />
     </label>

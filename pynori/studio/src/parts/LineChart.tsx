@@ -17,13 +17,25 @@ export interface ChartProps {
   height?: number;
   /** The vertical axis begins at 0, unless this is false. */
   fromZero?: boolean;
+  /** Gets the range that the reader has dragged over. */
+  onZoom?: (from: number, to: number) => void;
 }
 
 const plain = (value: number) => value.toLocaleString("en", { maximumSignificantDigits: 7 });
 
-export function LineChart({ label, x, xLabel, series, format = plain, height = 180, fromZero = true }: ChartProps) {
+/** As precise as the step between two ticks asks for. Midnight shows its date. */
+function tickText(ms: number, stepMs: number): string {
+  const date = new Date(ms);
+  if (stepMs >= 28 * 864e5) return date.toLocaleDateString(undefined, { month: "short", year: "numeric" });
+  if (stepMs >= 864e5 || date.toTimeString().startsWith("00:00:00")) return date.toLocaleDateString(undefined, { month: "short", day: "numeric" });
+  return date.toTimeString().slice(0, stepMs < 60_000 ? 8 : 5) + (stepMs < 1_000 ? `.${`${date.getMilliseconds()}`.padStart(3, "0")}` : "");
+}
+
+export function LineChart({ label, x, xLabel, series, format = plain, height = 180, fromZero = true, onZoom }: ChartProps) {
   const host = useRef<HTMLDivElement>(null);
   const plot = useRef<Plot>();
+  const zoomed = useRef(onZoom);
+  zoomed.current = onZoom;
   const data: Plot.AlignedData = [x, ...series.map((each) => each.values)];
   useLayoutEffect(() => {
     const element = host.current!;
@@ -35,7 +47,8 @@ export function LineChart({ label, x, xLabel, series, format = plain, height = 1
         x: { time: !xLabel },
         y: fromZero ? { range: (_, least, most) => [Math.min(0, least), most > 0 ? most * 1.08 : 1] } : {},
       },
-      axes: [axis, { ...axis, size: 68, values: (_, ticks) => ticks.map((each) => format(each)) }],
+      hooks: { setSelect: [(self) => self.select.width > 0 && zoomed.current?.(self.posToVal(self.select.left, "x"), self.posToVal(self.select.left + self.select.width, "x"))] },
+      axes: [{ ...axis, size: 32, space: 80, ...(!xLabel && { values: (_, ticks, _axis, _space, step) => ticks.map((each) => tickText(each, step)) }) }, { ...axis, size: 68, values: (_, ticks) => ticks.map((each) => format(each)) }],
       series: [{ label: xLabel ?? "Time" }, ...series.map((each, index): Plot.Series => ({
         label: each.label, stroke: COLOURS[index % COLOURS.length], dash: DASHES[index % DASHES.length], width: 1.5,
         value: (_, value) => (value == null ? "–" : format(value)),

@@ -36,12 +36,12 @@ export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>)
   }
 
   return (
-    <section class="panel list" tabIndex={0} aria-label={label}>
+    <section class={columns.some((each) => each.kind === "actions") ? "panel list stacking" : "panel list"} tabIndex={0} aria-label={label}>
       <table>
         <thead><tr>{columns.map(head)}</tr></thead>
         <tbody>
           {sorted.map((row, index) => (
-            <tr key={keyOf?.(row) ?? index}>{columns.map((each) => <td class={each.kind}>{each.cell(row)}</td>)}</tr>
+            <tr key={keyOf?.(row) ?? index}>{columns.map((each) => <td class={each.kind} data-title={each.title}>{each.cell(row)}</td>)}</tr>
           ))}
         </tbody>
       </table>

@@ -1,12 +1,14 @@
 // A long operation of a database or of the server: its progress, a button that cancels it, and its end.
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { count, size } from "../format";
+import { route } from "../route";
 import { databasePath, pathOf, refresh, useAnswer } from "../server";
-import { Action } from "./actions";
+import { Action, background, dropBackground } from "./actions";
 import { Problem } from "./basics";
 
 const POLL_MS = 400;
+const ENDED_SHOWN_MS = 6_000;
 
 /** The response of a request that starts an operation. */
 export interface Started {
@@ -35,6 +37,8 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
   const path = database ? databasePath(database, "operations/state", { id }) : pathOf("operations/state", { id });
   const kill = database ? databasePath(database, "operations/kill", { id }) : pathOf("admin/operations/kill", { id });
   const { value, error, status } = useAnswer<OperationState<Result>>(ended ? undefined : { path }, POLL_MS);
+  const hasBegun = useRef(false);
+  hasBegun.current ||= Boolean(value);
   useEffect(() => {
     if (!value || value.Status === "InProgress") return;
     setEnded(value);
@@ -43,6 +47,7 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
   }, [value?.Status]);
   if (ended?.Status === "Faulted") return <Problem error={`${label} failed: ${ended.Result?.Message ?? ended.Result?.Error}`} />;
   if (ended?.Status === "Canceled") return <p class="note" role="status">{label} was cancelled. What it had done is kept.</p>;
+  if (status === 404 && hasBegun.current) return <Problem error={`${label} is no longer known to this node, which may have been restarted. What it had done is kept.`} />;
   if (ended) return <div class="note" role="status">{children?.(ended.Result!) ?? `${label} is complete.`}</div>;
   const { BytesRead, BytesTotal, Processed = BytesRead, Total = BytesTotal, Message } = value?.Progress ?? {};
   return (
@@ -55,4 +60,17 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
   );
 }
 
-export const Operation = <Result,>(props: Props<Result>) => <Watched key={props.id} {...props} />;
+/** If its page is left before it ends, it goes on among the notices. */
+function Followed<Result>(props: Props<Result>) {
+  const hasEnded = useRef(false);
+  useEffect(() => {
+    const place = () => JSON.stringify([route.value.page, ...["database", "collection", "query"].map((name) => route.value.given[name])]);
+    const [begun, key] = [place(), `${props.database} ${props.id}`];
+    const onEnd = ({ Status }: OperationState<Result>) => Status !== "Faulted" && setTimeout(dropBackground, ENDED_SHOWN_MS, key);
+    const moved = <Watched id={props.id} database={props.database} label={props.label} onEnd={onEnd} />;
+    return () => void (hasEnded.current || place() === begun || (background.value = { ...background.value, [key]: moved }));
+  }, []);
+  return <Watched {...props} onEnd={(state) => ((hasEnded.current = true), props.onEnd?.(state))} />;
+}
+
+export const Operation = <Result,>(props: Props<Result>) => <Followed key={props.id} {...props} />;

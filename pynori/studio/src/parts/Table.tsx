@@ -1,5 +1,5 @@
 // Documents as a table: a column for each property. Only the rows around those in sight are drawn.
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { counted } from "../format";
 import { type Json, type JsonObject, isNumber, member, metadata, spell, valueAt } from "../json";
 import { Moment, documentLink, useIsId } from "./basics";
@@ -28,19 +28,23 @@ function scoreOf(row: JsonObject): number | undefined {
 
 function textOf(value: Json | undefined): string {
   const text = value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
-  return text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text;
+  return (text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text).replace(/\r?\n|\r/g, " ↵ ");
 }
 
-function columnsOf(rows: JsonObject[]): Column[] {
-  const names = new Set(rows.flatMap(Object.keys));
+/** For documents of many collections, which have no columns in common. */
+const CONTENT: Column = { title: "@content", of: ({ "@metadata": _, ...fields }) => fields };
+
+function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
+  const names = new Set(isMixed ? [] : rows.flatMap(Object.keys));
   names.delete("@metadata");
   const ifAny = (column: Column) => (rows.some(column.of) ? [column] : []);
-  const isMixed = new Set(rows.map((row) => metadata(row, "@collection"))).size > 1;
+  const hasSeveral = isMixed || new Set(rows.map((row) => metadata(row, "@collection"))).size > 1;
   return [
     ...ifAny({ title: "@id", kind: "id", of: ofMetadata("@id") }),
-    ...(isMixed ? [{ title: "@collection", of: ofMetadata("@collection") }] : []),
+    ...(hasSeveral ? [{ title: "@collection", of: ofMetadata("@collection") }] : []),
     ...ifAny({ title: "@index-score", of: scoreOf }),
     ...[...names].map((name): Column => ({ title: name, of: (row) => member(row, name) })),
+    ...(isMixed ? [CONTENT] : []),
     ...ifAny({ title: "@last-modified", kind: "moment", of: ofMetadata("@last-modified") }),
   ];
 }
@@ -50,11 +54,11 @@ function fitted(column: Column, rows: JsonObject[]): Column & { width: number } 
   const values = rows.map(column.of).filter((each) => each != null).slice(0, FITTED_ROWS);
   const longest = Math.max(4, column.title.length + 1, ...values.map((each) => textOf(each).length));
   const kind = column.kind ?? (values.length && values.every(isNumber) ? "number" : undefined);
-  return { ...column, kind, width: Math.min(longest, WIDTH_MAX) + 4 };
+  return { ...column, kind, width: kind === "moment" ? 28 : Math.min(longest, column === CONTENT ? 2 * WIDTH_MAX : WIDTH_MAX) + 4 };
 }
 
 /** The names of the columns that a table of these rows has by itself. */
-export const titlesOf = (rows: JsonObject[]) => columnsOf(rows).map((each) => each.title).filter((each) => each !== "@id");
+export const titlesOf = (rows: JsonObject[], isMixed?: boolean) => columnsOf(rows, isMixed).map((each) => each.title).filter((each) => each !== "@id");
 
 /** The rows to draw and the gaps around them. Beyond HEIGHT_MAX, a pixel of scrolling passes more than one of rows. */
 function windowOf(total: number, top: number, view: number) {
@@ -66,73 +70,109 @@ function windowOf(total: number, top: number, view: number) {
   return { first, length, above, below: height - above - length * ROW_HEIGHT };
 }
 
+/** Dragging it makes its column wider or narrower. */
+function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
+  function onMove({ currentTarget, pointerId, clientX }: PointerEvent & { currentTarget: HTMLElement }) {
+    if (currentTarget.hasPointerCapture(pointerId)) onWidth(Math.max(48, clientX - currentTarget.parentElement!.getBoundingClientRect().left));
+  }
+  return <span class="grip" onPointerDown={(event) => (event.preventDefault(), event.currentTarget.setPointerCapture(event.pointerId))} onPointerMove={onMove} />;
+}
+
+function Cell({ column: { kind, of }, row, isLink }: { column: Column; row: JsonObject; isLink: (text: string, isOwn: boolean) => boolean }) {
+  const value = of(row);
+  const text = textOf(value);
+  if (typeof value !== "string") {
+    const isQuiet = typeof value === "object" && !isNumber(value);
+    return <td class={`${kind ?? ""} ${isQuiet ? "quiet" : ""}`} title={text}>{text}</td>;
+  }
+  if (kind === "moment") return <td class="quiet"><Moment utc={value} /></td>;
+  return <td class={kind} title={text}>{isLink(value, kind === "id") ? <a href={documentLink(value)}>{text}</a> : text}</td>;
+}
+
 interface Props {
   /** All rows or, with `source`, those from which the columns are taken. */
   rows: JsonObject[];
-  /** Rows that are fetched when they come into sight. */
-  source?: { total: number; at: (index: number) => JsonObject | undefined; onSight: (first: number, end: number) => void };
+  /** Rows that are fetched when they come into sight. The table opens at the row `start`, and tells which is at its top. */
+  source?: {
+    total: number; at: (index: number) => JsonObject | undefined; onSight: (first: number, end: number) => void; start: number; onTop: (index: number) => void;
+  };
   /** Titles of columns, or paths such as Address.City. */
   chosen?: string[];
-  selection?: { has: (row: JsonObject) => boolean; set: (rows: JsonObject[], isSelected: boolean) => void };
+  isMixed?: boolean;
+  hasLinks?: boolean;
+  /** `all` is what the box in the head selects. */
+  selection?: { all: JsonObject[]; has: (row: JsonObject) => boolean; set: (rows: JsonObject[], isSelected: boolean) => void };
 }
 
-export function Table({ rows, source, chosen, selection }: Props) {
+function useColumns({ rows, chosen, isMixed }: Props) {
   const all = useMemo(() => {
-    const found = columnsOf(rows);
+    const found = columnsOf(rows, isMixed);
     const named = (title: string): Column => found.find((each) => each.title === title) ?? { title, of: (row) => valueAt(row, title) };
     return chosen ? [...found.filter((each) => each.kind === "id"), ...chosen.map(named)] : found;
-  }, [rows, JSON.stringify(chosen)]);
-  const columns = useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitted(each, rows)), [all]);
+  }, [rows, isMixed, JSON.stringify(chosen)]);
+  return { columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitted(each, rows)), [all]), leftOut: all.length - COLUMNS_MAX };
+}
+
+export function Table(props: Props) {
+  const { rows, source, selection, hasLinks = true } = props;
+  const { columns, leftOut } = useColumns(props);
+  const [widths, setWidths] = useState(new Map<string, number>());
   const [{ top, view }, setSight] = useState({ top: 0, view: innerHeight });
+  const panel = useRef<HTMLElement>(null);
+  const anchor = useRef(0); // the row that was ticked last
   const total = source?.total ?? rows.length;
   const { first, length, above, below } = windowOf(total, top, view);
-  const drawn = Array.from({ length }, (_, index) => (source ? source.at(first + index) : rows[first + index]));
+  const at = (index: number) => (source ? source.at(index) : rows[index]);
   useEffect(() => source?.onSight(first, first + length), [first, length]);
+  const rowsByPixel = () => (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
+  useLayoutEffect(() => void (panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel()), []);
   const isId = useIsId();
+  const isLink = (text: string, isOwn: boolean) => hasLinks && (isOwn || isId(text));
   const gap = (height: number) => height >= 1 && <tr aria-hidden style={{ height: `${height}px` }} />;
 
-  function cell({ kind, of }: Column, row: JsonObject) {
-    const value = of(row);
-    const text = textOf(value);
-    if (typeof value !== "string") {
-      const isQuiet = typeof value === "object" && !isNumber(value);
-      return <td class={`${kind ?? ""} ${isQuiet ? "quiet" : ""}`} title={text}>{text}</td>;
-    }
-    if (kind === "moment") return <td class="quiet"><Moment utc={value} /></td>;
-    return <td class={kind} title={text}>{kind === "id" || isId(value) ? <a href={documentLink(value)}>{text}</a> : text}</td>;
+  function onScroll() {
+    setSight({ top: panel.current!.scrollTop, view: panel.current!.clientHeight });
+    source?.onTop(Math.round(panel.current!.scrollTop * rowsByPixel()));
   }
 
-  const tick = (label: string, ticked: JsonObject[]) => selection && (
+  /** With Shift, a click also takes the loaded rows since the last click. */
+  function rangeTo(index: number, { shiftKey }: MouseEvent): JsonObject[] {
+    const from = shiftKey ? anchor.current : index;
+    anchor.current = index;
+    return Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step)).filter((each) => each !== undefined);
+  }
+
+  const tick = (label: string, own: JsonObject[], index?: number) => selection && (
     <td class="tick">
       <input
-        type="checkbox" aria-label={label} checked={ticked.every(selection.has)}
-        onChange={(event) => selection.set(ticked, event.currentTarget.checked)}
+        type="checkbox" aria-label={label} title={index === undefined ? label : undefined} checked={own.every(selection.has)}
+        onClick={(event) => selection.set(index === undefined ? own : rangeTo(index, event), event.currentTarget.checked)}
       />
     </td>
   );
 
   return (
     <>
-      <section
-        class="panel" tabIndex={0} aria-label="Table"
-        onScroll={({ currentTarget }) => setSight({ top: currentTarget.scrollTop, view: currentTarget.clientHeight })}
-      >
+      <section ref={panel} class="panel rows" tabIndex={0} aria-label="Table" onScroll={onScroll}>
         <table aria-rowcount={total + 1}>
           <colgroup>
             {selection && <col style={{ width: "36px" }} />}
-            {columns.map((each) => <col style={{ width: `${each.width}ch` }} />)}
+            {columns.map((each) => <col style={{ width: widths.has(each.title) ? `${widths.get(each.title)}px` : `${each.width}ch` }} />)}
           </colgroup>
           <thead>
             <tr>
-              {tick(`Select the first ${counted(rows.length, "document")}`, rows)}
-              {columns.map((each) => <th scope="col" class={each.kind} title={each.title}>{each.title}</th>)}<td />
+              {selection && tick(`Select ${selection.all.length < total ? "the first" : "all"} ${counted(selection.all.length, "document")}`, selection.all)}
+              {columns.map(({ title, kind }) => (
+                <th scope="col" class={kind} title={title}>{title || '""'}<Grip onWidth={(pixels) => setWidths(new Map(widths).set(title, pixels))} /></th>
+              ))}
+              <td />
             </tr>
           </thead>
           <tbody>
             {gap(above)}
-            {drawn.map((row, index) => (
-              <tr key={first + index} aria-rowindex={first + index + 2}>
-                {row ? <>{tick(`Select ${metadata(row, "@id")}`, [row])}{columns.map((each) => cell(each, row))}<td /></>
+            {Array.from({ length }, (_, step) => [at(first + step), first + step] as const).map(([row, index]) => (
+              <tr key={index} aria-rowindex={index + 2}>
+                {row ? <>{tick(`Select ${metadata(row, "@id")}`, [row], index)}{columns.map((each) => <Cell column={each} row={row} isLink={isLink} />)}<td /></>
                   : <td class="quiet" colSpan={columns.length + (selection ? 2 : 1)}>…</td>}
               </tr>
             ))}
@@ -140,7 +180,7 @@ export function Table({ rows, source, chosen, selection }: Props) {
           </tbody>
         </table>
       </section>
-      {all.length > COLUMNS_MAX && <p class="quiet">JSON shows {counted(all.length - COLUMNS_MAX, "more column")}.</p>}
+      {leftOut > 0 && <p class="quiet">{counted(leftOut, "more column")} cannot be shown here.{selection && " Choose among them with Columns."}</p>}
     </>
   );
 }

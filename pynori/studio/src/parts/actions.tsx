@@ -28,14 +28,27 @@ export async function perform<Value>(label: string, call: Call, done?: string): 
     const shown = (notice.value = { ...entry, text: done });
     setTimeout(() => notice.value === shown && (notice.value = undefined), NOTICE_MS);
   }
-  refresh();
+  setTimeout(refresh); // after the caller has left a page whose subject is gone
   return answer;
+}
+
+/** Operations that went on when their page was left, by a key. */
+export const background = signal<Record<string, ComponentChildren>>({});
+
+export function dropBackground(key: string): void {
+  background.value = Object.fromEntries(Object.entries(background.value).filter(([each]) => each !== key));
 }
 
 export function Notices() {
   const shown = notice.value;
   return (
     <aside class="notices" aria-label="Notices" aria-live="polite">
+      {Object.entries(background.value).map(([key, operation]) => (
+        <div key={key} class="bar">
+          <div class="grow">{operation}</div>
+          <button type="button" aria-label="Hide the operation" onClick={() => dropBackground(key)}>×</button>
+        </div>
+      ))}
       {shown && (
         <div class={shown.error ? "bar error" : "bar"} role={shown.error ? "alert" : undefined}>
           <span class="grow">{shown.text}</span>
@@ -75,7 +88,8 @@ export function Dialog(props: { title: string; isWide?: boolean; onClose: () => 
   useLayoutEffect(() => {
     const element = dialog.current!;
     element.showModal();
-    element.querySelector<HTMLElement>("input, select, textarea")?.focus();
+    const form = element.querySelector<HTMLElement>("input:not([type=checkbox]), select, textarea") ?? element.querySelector<HTMLElement>("input, button.primary");
+    form?.focus();
     return () => element.close(); // gives the focus back
   }, []);
   return (
@@ -120,7 +134,7 @@ export function Field(props: Omit<FieldSpec, "name"> & { name?: string; onChange
       <label for={id}>{label}</label>
       {options ? (
         <select {...shared} value={value}>
-          {options.map((each) => (typeof each === "string" ? <option>{each}</option> : <option value={each[0]}>{each[1]}</option>))}
+          {options.map((each) => (typeof each === "string" ? <option value={each}>{each}</option> : <option value={each[0]}>{each[1]}</option>))}
         </select>
       ) : type === "checkbox" ? <input {...shared} type="checkbox" checked={Boolean(value)} />
         : type === "textarea" ? <textarea {...typed} rows={5} /> : <input {...typed} type={type} step="any" />}

@@ -1,6 +1,7 @@
 // Small parts that all pages share.
 import { type ComponentChildren, type ComponentType, createContext } from "preact";
-import { useContext, useEffect, useState } from "preact/hooks";
+import { useContext, useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { isConnected } from "../connection";
 import { dateOf } from "../format";
 import { linkWith, linkWithin, paging, route } from "../route";
 import { nodeTag } from "../session";
@@ -25,6 +26,7 @@ export function Heading({ title, note, children }: { title: string; note?: strin
 
 /** What stands in the place of an answer that has no value. */
 export function Pending({ answer }: { answer: Answer<unknown> }) {
+  if (answer.isGone && !isConnected.value) return <p class="quiet">Waiting for the server …</p>;
   if (answer.error) return <pre class="error" role="alert">{answer.error}</pre>;
   return <p class="quiet waiting" role="status">Loading …</p>;
 }
@@ -90,20 +92,20 @@ export function Tabs({ names, argument = "view", label = "View", counts = {}, ke
   );
 }
 
-/** A component whose code is fetched when it is first drawn. */
-export function lazy<Props extends object>(load: () => Promise<ComponentType<Props>>): ComponentType<Props> {
+export const Reload = () => <div><button type="button" onClick={() => location.reload()}>Reload the page</button></div>;
+
+/** A component whose code is fetched when it is first drawn, or by `preload`. */
+export function lazy<Props extends object>(load: () => Promise<ComponentType<Props>>) {
   let Loaded: ComponentType<Props> | undefined;
-  return (props) => {
-    const [answer, setAnswer] = useState<Answer<unknown>>({});
-    useEffect(() => {
-      if (Loaded) return;
-      load().then(
-        (found) => setAnswer({ value: (Loaded = found) }),
-        () => setAnswer({ error: "This part of the Studio could not be loaded. Reload the page when the server responds." }),
-      );
-    }, []);
-    return Loaded ? <Loaded {...props} /> : <Pending answer={answer} />;
-  };
+  const preload = async () => Boolean(Loaded) || load().then((found) => Boolean(Loaded = found), () => false);
+  function Lazy(props: Props) {
+    const [hasLoaded, setLoaded] = useState<boolean>();
+    useLayoutEffect(() => void (Loaded || preload().then(setLoaded)), []);
+    if (Loaded) return <Loaded {...props} />;
+    // A browser does not try a module again that it has failed to fetch.
+    return hasLoaded === false ? <><p class="note">This part of the Studio could not be loaded.</p><Reload /></> : <Pending answer={{}} />;
+  }
+  return Object.assign(Lazy, { preload });
 }
 
 /** Offers a text or a blob as a file to save. */

@@ -1,5 +1,6 @@
 // The compare-exchange values of a database. A change holds only if the value still has the index that was shown.
 import { useState } from "preact/hooks";
+import { dateOf, localOf } from "../../format";
 import { type Json, type JsonObject, metadata, spell } from "../../json";
 import { jsonProblem } from "../../jsonText";
 import { Action, Dialog, Field, Form, type Values } from "../../parts/actions";
@@ -27,16 +28,18 @@ const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject
 
 function Change({ database, entry, onClose }: { database: string; entry: Entry; onClose: () => void }) {
   const [text, setText] = useState(spell(valueOf(entry), ""));
-  function call({ key = entry.Key }: Values) {
+  const expiry = { name: "expires", label: "Expires", type: "datetime-local", value: localOf(+dateOf(metadata(entry.Value, "@expires"))), hint: "In local time. Empty: never." };
+  function call({ key = entry.Key, expires }: Values) {
     const problem = jsonProblem(text);
     if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
-    const kept = entry.Value?.["@metadata"];
-    const body = `{"Object": ${text}${kept ? `, "@metadata": ${spell(kept)}` : ""}}`;
+    const { "@expires": before, ...kept } = (entry.Value?.["@metadata"] ?? {}) as JsonObject;
+    if (expires) kept["@expires"] = expires === expiry.value ? before : new Date(expires).toISOString();
+    const body = `{"Object": ${text}${Object.keys(kept).length ? `, "@metadata": ${spell(kept)}` : ""}}`;
     return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index: entry.Index }), body };
   }
   return (
     <Dialog title={entry.Key || "New value"} onClose={onClose}>
-      <Form label="Save" fields={entry.Key ? [] : [{ name: "key", label: "Key", required: true }]} call={call} check={refusal} onDone={onClose}>
+      <Form label="Save" fields={entry.Key ? [expiry] : [{ name: "key", label: "Key", required: true }, expiry]} call={call} check={refusal} onDone={onClose}>
         <Editor label="Value" language="json" value={text} onChange={setText} lines={5} />
       </Form>
     </Dialog>

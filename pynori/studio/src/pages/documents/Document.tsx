@@ -1,29 +1,21 @@
 // One document: an editor of its JSON, what its metadata say, and tabs for its extensions.
-import { useContext, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { size } from "../../format";
-import { type JsonObject, member, metadata, parse } from "../../json";
-import { jsonProblem, membersOf, pretty } from "../../jsonText";
-import { Action, Field, perform } from "../../parts/actions";
-import {
-  Copy, Empty, Heading, KnownCollections, Moment, Pending, Problem, Tabs, Vector, chosenTab, documentLink, lazy, useIsId,
-} from "../../parts/basics";
+import { member, metadata } from "../../json";
+import { jsonProblem, pretty } from "../../jsonText";
+import { Action } from "../../parts/actions";
+import { Copy, Empty, Heading, Moment, Pending, Problem, Tabs, Vector, chosenTab, documentLink, lazy, useIsId } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { Editor } from "../../parts/heavy";
 import { go, linkWithin, route, unsaved } from "../../route";
-import { type Call, asCurl, databasePath, useAnswer } from "../../server";
+import { asCurl, databasePath } from "../../server";
 import { may } from "../../session";
-import { checked, editable, merged, newIdLike, resultsOf } from "./stored";
+import { type Stored, useSaving, useStored, useUnsaved } from "./editing";
+import { NewDocument } from "./NewDocument";
+import { checked, merged } from "./stored";
 
 const RELATED_MAX = 20;
 const RELATED_LENGTH_MAX = 200_000; // of the text that is searched for ids
-
-export interface Stored {
-  /** What the editor shows. */
-  text: string;
-  /** An object with only its @metadata. */
-  head: JsonObject;
-  sizeBytes: number;
-}
 
 export interface TabProps {
   database: string;
@@ -38,61 +30,19 @@ const TABS = {
   "Time series": lazy(async () => (await import("./TimeSeries")).TimeSeries),
 };
 
-function useStored(database: string, id?: string) {
-  const answer = useAnswer<string>(id ? { path: databasePath(database, "docs", { id }), as: "text" } : undefined);
-  const stored = useMemo((): Stored | undefined => {
-    const [text = "null"] = answer.value ? resultsOf(answer.value) : [];
-    if (text === "null") return undefined;
-    const head = { "@metadata": parse(membersOf(text).get("@metadata") ?? "{}") as JsonObject };
-    return { text: editable(text), head, sizeBytes: new Blob([text]).size };
-  }, [answer.value]);
-  // A request that failed says nothing about the document, and must not close its editor.
-  const last = useRef(stored);
-  if (answer.value || answer.status === 404) last.current = stored;
-  return { answer, stored: last.current };
-}
-
-function useUnsaved(isThere: boolean) {
-  useLayoutEffect(() => {
-    unsaved.isThere = isThere;
-    return () => void (unsaved.isThere = false);
-  }, [isThere]);
-}
-
-/** Sends the call that `callOf` makes, and keeps its error. */
-function useSaving(callOf: () => Call, onSaved: (saved: { Id: string; ChangeVector: string }) => void) {
-  const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
-  function made(): Call | undefined {
-    try {
-      return callOf();
-    } catch (error) {
-      setState({ error: (error as Error).message });
-    }
-  }
-  async function save() {
-    const call = !state.isBusy && made();
-    if (!call) return;
-    setState({ isBusy: true });
-    const { value, error, status } = await perform<Parameters<typeof onSaved>[0]>("Save", call, "The document is saved.");
-    const reason = { 409: "Not saved: the document has changed since you opened it.", 412: "Not saved: a document with this id exists." }[status!];
-    setState({ error: reason ?? error });
-    if (value) onSaved(value);
-  }
-  const curl = <Copy label="Copy as curl" text={() => { const call = made(); return call && asCurl(call); }} />;
-  return { ...state, save, curl, forget: () => setState({}) };
-}
-
 function Facts({ stored }: { stored: Stored }) {
   const collection = metadata(stored.head, "@collection") || "@empty";
   const isId = useIsId();
   const strings = stored.text.slice(0, RELATED_LENGTH_MAX).match(/"[^"\\\s]+\/[^"\\\s]+"/g) ?? [];
   const related = [...new Set(strings.map((each) => each.slice(1, -1)).filter(isId))].slice(0, RELATED_MAX);
   return (
-    <dl>
+    <dl tabIndex={0}>
       <dt>Collection</dt>
       <dd><a href={linkWithin("databases/documents", { collection })}>{collection}</a></dd>
       <dt>Last modified</dt>
       <dd><Moment utc={metadata(stored.head, "@last-modified")} /></dd>
+      {Object.entries({ "@expires": "Expires", "@refresh": "Is refreshed", "@archive-at": "Is archived" }).map(([name, title]) =>
+        !Number.isNaN(Date.parse(metadata(stored.head, name))) && <><dt>{title}</dt><dd><Moment utc={metadata(stored.head, name)} /></dd></>)}
       <dt>Size as JSON</dt>
       <dd>{size(stored.sizeBytes)}</dd>
       <dt>Change vector</dt>
@@ -112,7 +62,8 @@ interface Draft {
 /** Shown when the stored document is no longer the one from which the draft came. */
 function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDraft: (draft?: Draft) => void }) {
   const rebased = (text: string) => onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
-  const merge = stored && draft.text.trimStart().startsWith("{") && !jsonProblem(draft.text) ? merged([draft.text, stored.text], draft.base) : undefined;
+  const canMerge = () => stored && draft.text.trimStart().startsWith("{") && !jsonProblem(draft.text);
+  const merge = useMemo(() => (canMerge() ? merged([draft.text, stored!.text], draft.base) : undefined), [draft, stored]);
   return (
     <section class="stack clash" aria-label="Concurrent change">
       <div class="bar">
@@ -127,8 +78,9 @@ function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDr
   );
 }
 
-function Existing({ database, id }: { database: string; id: string }) {
-  const { answer, stored } = useStored(database, id);
+/** The stored document, the changes that are not saved yet, and their saving. */
+function useDraft(database: string, id: string) {
+  const { answer, stored } = useStored(database, id, true);
   const [draft, setDraft] = useState<Draft>();
   /** Shown between a save and the response that has it. */
   const [saved, setSaved] = useState<Draft & { over?: Stored }>();
@@ -136,10 +88,11 @@ function Existing({ database, id }: { database: string; id: string }) {
   const now: Draft | undefined = saved && saved.over === stored ? saved
     : stored && { text: stored.text, base: stored.text, vector: metadata(stored.head, "@change-vector") };
   const shown = draft ?? now;
-  const isClash = draft && draft.base !== (now?.base ?? "");
+  const differs = Boolean(draft) && draft!.base !== (now?.base ?? "");
   // Attachments and counters change the vector but not the text, and then the newer vector holds.
-  const vector = (isClash ? draft : now)?.vector;
+  const vector = (differs ? draft : now)?.vector;
   const saving = useSaving(
+    Boolean(draft),
     () => ({ method: "PUT", path, body: checked(shown!.text), headers: { [vector ? "If-Match" : "If-None-Match"]: vector ? `"${vector}"` : "*" } }),
     ({ ChangeVector }) => {
       const text = pretty(shown!.text);
@@ -149,37 +102,48 @@ function Existing({ database, id }: { database: string; id: string }) {
     },
   );
   useUnsaved(Boolean(draft));
-  const change = (text: string) => setDraft(text === shown!.base ? undefined : { ...shown!, text });
+  const replace = (next?: Draft) => (setDraft(next), saving.forget());
+  const change = (text: string) => replace(text === shown!.base ? undefined : { ...shown!, text });
+  return { answer, stored, draft, shown, path, saving, replace, change, isClash: differs && !saving.isBusy && answer.status !== 409, vector: now?.vector };
+}
+
+function Existing({ database, id }: { database: string; id: string }) {
+  const { answer, stored, draft, shown, path, saving, replace, change, isClash, vector } = useDraft(database, id);
   const names = ["Document", ...(may("server") ? Object.keys(TABS).slice(0, stored ? undefined : 1) : [])];
   const Tab = TABS[chosenTab(names) as keyof typeof TABS];
   const countOf = (name: string) => (member(stored?.head["@metadata"], name) as unknown[] | undefined)?.length;
-  const collection = stored && metadata(stored.head, "@collection");
+  const collection = stored && (metadata(stored.head, "@collection") || "@empty");
+  const isEdited = may("write") && shown && !Tab;
   return (
     <>
       <Heading title={id} note={draft && "Not saved"}>
-        {may("write") && shown && !Tab ? saving.curl : <Copy label="Copy as curl" text={asCurl({ path })} />}
+        {isEdited ? saving.curl : <Copy label="Copy as curl" text={asCurl({ path })} />}
         {shown && <Copy label="Copy JSON" text={shown.text} />}
         {stored && may("write") && <a class="button" href={linkWithin("databases/edit", { clone: id })}>Clone</a>}
         {stored && (
           <Action
             label="Delete" kind="danger" needs="write" title={`Delete the document ${id}?`}
-            call={{ method: "DELETE", path, headers: { "If-Match": `"${now!.vector}"` } }}
+            call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
             onDone={() => ((unsaved.isThere = false), go(linkWithin("databases/documents", { collection })))}
           >
             <p>Its attachments, counters and time series are deleted too.</p>
           </Action>
         )}
-        {shown && may("write") && !Tab && <button type="button" class="primary" disabled={!draft || saving.isBusy} onClick={saving.save}>Save</button>}
+        {isEdited && <button type="button" class="primary" disabled={!draft} aria-busy={saving.isBusy} onClick={saving.save}>Save</button>}
       </Heading>
-      <Tabs names={names} counts={{ Attachments: countOf("@attachments"), Counters: countOf("@counters"), "Time series": countOf("@timeseries") }} />
-      <Problem error={saving.error} />
-      {isClash && <Clash draft={draft} stored={stored} onDraft={(next) => (setDraft(next), saving.forget())} />}
+      <div class="bar toolbar">
+        <Tabs names={names} counts={{ Attachments: countOf("@attachments"), Counters: countOf("@counters"), "Time series": countOf("@timeseries") }} />
+        <span class="grow" />
+        {isEdited && draft && <>{saving.format(draft.text, change)}<button type="button" onClick={() => replace()}>Discard changes</button></>}
+      </div>
+      <Problem error={isClash && saving.status === 409 ? "Not saved: the document has changed since you opened it." : saving.error} />
+      {isClash && <Clash draft={draft!} stored={stored} onDraft={replace} />}
       {answer.status === 409 && (
         <p class="note">This document is in conflict. <a href={linkWithin("databases/conflicts", { id })}>Resolve the conflict</a></p>
       )}
       {Tab ? <Tab database={database} id={id} stored={stored} /> : shown ? (
         <div class="document">
-          <Editor label="Document" language="json" fills value={shown.text} onChange={may("write") ? change : undefined} onSubmit={() => draft && saving.save()} />
+          <Editor label="Document" language="json" fills value={shown.text} onChange={may("write") ? change : undefined} onSubmit={saving.save} />
           {stored && <Facts stored={stored} />}
         </div>
       ) : answer.value || answer.status === 404 ? (
@@ -192,41 +156,8 @@ function Existing({ database, id }: { database: string; id: string }) {
   );
 }
 
-function Fresh({ database, firstId, firstText }: { database: string; firstId: string; firstText: string }) {
-  const [id, setId] = useState(firstId);
-  const [text, setText] = useState(firstText);
-  useUnsaved(text !== firstText);
-  function callOf(): Call {
-    if (!id.trim()) throw new Error("The document needs an id, such as notes/1.");
-    const headers = /[/|]$/.test(id.trim()) ? undefined : { "If-None-Match": "*" };
-    return { method: "PUT", path: databasePath(database, "docs", { id: id.trim() }), body: checked(text), headers };
-  }
-  const saving = useSaving(callOf, ({ Id }) => ((unsaved.isThere = false), go(documentLink(Id))));
-  return (
-    <>
-      <Heading title="New document">
-        {saving.curl}
-        <button type="button" class="primary" disabled={saving.isBusy} onClick={saving.save}>Save</button>
-      </Heading>
-      <Field label="Id" value={id} onChange={setId} hint="The server completes an id that ends with / or |." />
-      <Problem error={saving.error} />
-      <Editor label="Document" language="json" fills value={text} onChange={setText} onSubmit={saving.save} />
-    </>
-  );
-}
-
-function New({ database }: { database: string }) {
-  const { clone, newId } = route.value.given;
-  const { answer, stored } = useStored(database, clone);
-  const prefix = newId?.split("/")[0] ?? "notes";
-  const known = Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => each.toLowerCase() === prefix.toLowerCase());
-  const { collection = known ?? prefix.replace(/^./, (first) => first.toUpperCase()) } = route.value.given;
-  if (clone) return stored ? <Fresh database={database} firstId={newIdLike(clone)} firstText={stored.text} /> : <Pending answer={answer} />;
-  const text = JSON.stringify({ Name: "", "@metadata": { "@collection": collection } }, null, 2);
-  return <Fresh database={database} firstId={newId ?? `${collection.toLowerCase()}/`} firstText={text} />;
-}
-
 export function Document({ database }: { database: string }) {
   const { id, clone, newId, collection } = route.value.given;
-  return id ? <Existing key={id} database={database} id={id} /> : <New key={`${clone} ${newId} ${collection}`} database={database} />;
+  Editor.preload();
+  return id ? <Existing key={id} database={database} id={id} /> : <NewDocument key={`${clone} ${newId} ${collection}`} database={database} />;
 }

@@ -1,22 +1,23 @@
 // The documents of a collection or of the whole database, the one that changed last first.
-import { useContext, useState } from "preact/hooks";
+import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { fieldsOf } from "../../fields";
 import { counted, queryOf } from "../../format";
-import { type JsonObject, metadata, spell } from "../../json";
+import { type JsonObject, metadata } from "../../json";
 import { Action, Dialog, Field } from "../../parts/actions";
 import { Copy, Empty, Heading, KnownCollections, Pending, Problem, Tabs, chosenTab } from "../../parts/basics";
 import { JsonView } from "../../parts/JsonView";
 import { Operation, type Started } from "../../parts/Operation";
 import { Table, titlesOf } from "../../parts/Table";
-import { linkWith, linkWithin, replace, route } from "../../route";
+import { linkWith, linkWithin, paging, replace, route } from "../../route";
 import { asCurl, databasePath, urlOf, useAnswer } from "../../server";
 import { may, recall, remember } from "../../session";
-import { PAGE_SIZE, listing, usePages } from "./pagesOf";
+import { sampleCall } from "../start/creating";
+import { PAGE_SIZE, isShortened, listing, usePages } from "./pagesOf";
 import { Schema } from "./Schema";
-import { editable, newIdLike } from "./stored";
+import { Selected } from "./Selected";
 
 const VIEWS = ["Table", "JSON", "Schema"];
-const NAMED_IDS_MAX = 20;
+const SCROLL_PAUSE_MS = 200;
 
 interface Place {
   database: string;
@@ -35,9 +36,9 @@ function useColumns({ database, collection }: Place): [string[] | undefined, (co
   return [route.value.given.columns?.split("\n") ?? recall(key, undefined), choose];
 }
 
-function ColumnChoice({ rows, chosen, choose }: { rows: JsonObject[]; chosen?: string[]; choose: (columns?: string[]) => void }) {
+function ColumnChoice({ rows, usual, chosen, choose }: { rows: JsonObject[]; usual: string[]; chosen?: string[]; choose: (columns?: string[]) => void }) {
   const [isOpen, setOpen] = useState(false);
-  const shown = chosen ?? titlesOf(rows);
+  const shown = chosen ?? usual;
   const paths = () => fieldsOf(rows).map((each) => each.path).filter((each) => !each.endsWith("[]"));
   return (
     <>
@@ -49,7 +50,7 @@ function ColumnChoice({ rows, chosen, choose }: { rows: JsonObject[]; chosen?: s
             <button type="button" onClick={() => choose()}>Reset</button>
           </div>
           <div class="fields">
-            {[...new Set([...paths(), ...titlesOf(rows), ...shown])].map((name) => (
+            {[...new Set([...paths(), ...titlesOf(rows), ...usual, ...shown])].map((name) => (
               <Field
                 key={name} type="checkbox" label={name} value={shown.includes(name) ? "true" : ""}
                 onChange={(isOn) => choose(isOn ? [...shown, name] : shown.filter((each) => each !== name))}
@@ -62,51 +63,44 @@ function ColumnChoice({ rows, chosen, choose }: { rows: JsonObject[]; chosen?: s
   );
 }
 
-function Selected({ database, rows, clear }: { database: string; rows: JsonObject[]; clear: () => void }) {
-  const ids = rows.map((row) => metadata(row, "@id"));
-  const path = databasePath(database, "bulk_docs");
-  const deletion = (row: JsonObject) => ({ Type: "DELETE", Id: metadata(row, "@id"), ChangeVector: metadata(row, "@change-vector") });
-  const clone = (row: JsonObject) =>
-    `{"Type": "PUT", "Id": ${JSON.stringify(newIdLike(metadata(row, "@id")))}, "Document": ${editable(spell(row))}}`;
-  return (
-    <div class="bar note">
-      <strong class="grow">{counted(rows.length, "document")} selected</strong>
-      <Copy label="Copy JSON" text={() => spell(rows, "")} />
-      <Action label="Clone" needs="write" call={() => ({ path, body: `{"Commands": [${rows.map(clone)}]}` })} onDone={clear} />
-      <Action
-        label="Delete" kind="danger" needs="write" title={`Delete ${counted(rows.length, "document")}?`}
-        call={() => ({ path, body: { Commands: rows.map(deletion) } })} onDone={clear}
-      >
-        <p>{ids.slice(0, NAMED_IDS_MAX).join(", ")}{ids.length > NAMED_IDS_MAX && ` and ${ids.length - NAMED_IDS_MAX} more`}</p>
-        <p class="quiet">Their attachments, counters and time series are deleted too. If one has changed since it was shown, none is deleted.</p>
-      </Action>
-      <button type="button" onClick={clear}>Clear</button>
-    </div>
-  );
+/** Keeps the top row in the address, for the browser's Back button and for links. */
+function useTopRow(): { start: number; onTop: (index: number) => void } {
+  const timer = useRef<number>();
+  useEffect(() => () => clearTimeout(timer.current), []);
+  function onTop(index: number) {
+    const { hash } = location;
+    clearTimeout(timer.current);
+    timer.current = setTimeout(() => location.hash === hash && replace(linkWith({ start: index ? `${index}` : "" })), SCROLL_PAUSE_MS);
+  }
+  return { start: paging().start, onTop };
 }
 
 function Rows({ database, collection, rows, total }: Place & { rows: JsonObject[]; total: number }) {
   const [selected, setSelected] = useState(new Map<string, JsonObject>());
   const [chosen, choose] = useColumns({ database, collection });
-  const { error, ...pages } = usePages(database, collection, rows);
+  const { error, unusual, ...pages } = usePages(database, collection, rows, total);
+  const models = useMemo(() => [...rows, ...unusual], [rows, unusual]);
+  const isMixed = Object.keys(useContext(KnownCollections)?.Collections ?? {}).length > 1 && !collection;
+  const source = { total, ...pages, ...useTopRow() };
   const view = chosenTab(VIEWS);
   function set(changed: JsonObject[], isSelected: boolean) {
     const next = new Map(selected);
     for (const row of changed) isSelected ? next.set(metadata(row, "@id"), row) : next.delete(metadata(row, "@id"));
     setSelected(next);
   }
+  const notes = [total > rows.length && `The ${rows.length} newest.`, rows.some(isShortened) && "Large documents are shortened."];
   return (
     <>
-      <div class="bar">
+      <div class="bar toolbar">
         <Tabs names={VIEWS} /><span class="grow" />
-        {view === "JSON" && total > rows.length && <span class="quiet">The {rows.length} newest</span>}
-        {view === "Table" && <ColumnChoice rows={rows} chosen={chosen} choose={choose} />}
+        {view === "JSON" && <span class="quiet">{notes.filter(Boolean).join(" ")}</span>}
+        {selected.size > 0 && <Selected database={database} rows={[...selected.values()]} clear={() => setSelected(new Map())} />}
+        {view === "Table" && <ColumnChoice rows={models} usual={titlesOf(models, isMixed)} chosen={chosen} choose={choose} />}
       </div>
       <Problem error={error} />
       {view === "Schema" ? <Schema database={database} collection={collection} /> : view === "JSON" ? <JsonView value={rows} /> : (
-        <Table rows={rows} chosen={chosen} source={{ total, ...pages }} selection={{ has: (row) => selected.has(metadata(row, "@id")), set }} />
+        <Table rows={models} chosen={chosen} isMixed={isMixed} source={source} selection={{ all: rows, has: (row) => selected.has(metadata(row, "@id")), set }} />
       )}
-      {selected.size > 0 && <Selected database={database} rows={[...selected.values()]} clear={() => setSelected(new Map())} />}
     </>
   );
 }
@@ -117,26 +111,35 @@ function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) 
       {!may("write") ? <p>Documents appear here when a program stores them.</p> : (
         <p>Write a new document, or <a href={linkWithin("databases/import")}>import a CSV, JSON or Excel file</a>.</p>
       )}
-      {isBlank && <div><Action label="Load the sample" needs="admin" call={{ method: "POST", path: databasePath(database, "studio/sample-data") }} /></div>}
+      {isBlank && (
+        <div class="bar">
+          <Action label="Load the sample" needs="admin" call={sampleCall(database)} done="The sample is loaded." />
+          <Action
+            label="Load the shop for RavenDB's examples" needs="admin" call={{ method: "POST", path: databasePath(database, "studio/sample-data") }}
+            done="The shop is loaded, with its indexes, revisions and attachments."
+          />
+        </div>
+      )}
     </Empty>
   );
 }
 
 function Collection({ database, collection }: Place) {
   const call = listing(database, collection, 0, PAGE_SIZE);
-  const answer = useAnswer<{ Results: JsonObject[] }>(call);
   const known = useContext(KnownCollections);
+  const counts = !collection ? known?.CountOfDocuments
+    : Object.entries(known?.Collections ?? {}).find(([name]) => name.toLowerCase() === collection.toLowerCase())?.[1];
+  const answer = useAnswer<{ Results: JsonObject[] }>(call, undefined, counts);
   const [deletion, setDeletion] = useState<Started>();
-  const rows = answer.value?.Results;
-  const counts = collection ? new Map(Object.entries(known?.Collections ?? {})).get(collection) : known?.CountOfDocuments;
+  const rows = known || !paging().start ? answer.value?.Results : undefined; // a table that opens further down needs its length
   const total = rows && rows.length < PAGE_SIZE ? rows.length : Math.max(counts ?? 0, rows?.length ?? 0);
   const query = queryOf(collection);
   return (
     <>
       <Heading title={collection || "All documents"} note={total ? `${counted(total, "document")}, newest first` : ""}>
-        <Copy label="Copy as curl" text={asCurl(call)} />
+        <Copy label="Copy as curl" text={asCurl({ path: databasePath(database, collection ? "collections/docs" : "docs", { name: collection, pageSize: PAGE_SIZE }) })} />
         {total > 0 && may("server") && (
-          <a class="button" href={urlOf(databasePath(database, "streams/queries", { query, format: "csv" }))} download>Export CSV</a>
+          <a class="button" href={urlOf(databasePath(database, "streams/queries", { query, format: "csv" }))} download={`${collection ?? database}.csv`}>Export CSV</a>
         )}
         {collection && total > 0 && (
           <Action

@@ -9,6 +9,7 @@ import { Editor } from "../../parts/heavy";
 import { List } from "../../parts/List";
 import { go, linkWith, linkWithin, paging, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
+import { may } from "../../session";
 import type { TabProps } from "./Document";
 import { editable, resultsOf } from "./stored";
 
@@ -40,14 +41,15 @@ function Comparison({ database, stored, head, earlier }: TabProps & { head: Json
 export function Revisions(props: TabProps) {
   const { database, id, stored } = props;
   const path = databasePath(database, "revisions", { id, start: paging().start, pageSize: PAGE_SIZE + 1, metadataOnly: true });
-  const answer = useAnswer<{ Results: JsonObject[] }>({ path });
+  const answer = useAnswer<{ Results: JsonObject[] }>({ path }, undefined, stored);
   const heads = answer.value?.Results;
   if (!heads) return <Pending answer={answer} />;
   const index = Math.max(0, heads.findIndex((each) => vectorOf(each) === route.value.given.revision));
   const keep = stored && (
     <div><Action label="Keep a revision now" needs="write" call={{ path: databasePath(database, "bulk_docs"), body: { Commands: [{ Type: "ForceRevisionCreation", Id: id }] } }} /></div>
   );
-  const revert = (head: JsonObject) => isDeletion(head) ? <span class="badge warning">deleted</span> : (
+  const revert = (head: JsonObject) => isDeletion(head) ? <span class="badge warning">deleted</span>
+    : stored && vectorOf(head) === vectorOf(stored.head) ? <span class="badge plain">current</span> : (
     <Action
       label="Revert" needs="write" title={`Revert ${id} to its revision of ${dateOf(metadata(head, "@last-modified")).toLocaleString()}?`}
       call={{ path: databasePath(database, "revisions/revert/docs"), body: { IdToChangeVector: { [id]: vectorOf(head) } } }}
@@ -57,7 +59,8 @@ export function Revisions(props: TabProps) {
     </Action>
   );
   if (!heads.length) {
-    return <Empty title="This document has no revisions"><p>The settings of the database switch revisions on for a collection.</p>{keep}</Empty>;
+    const settings = may("admin") ? <a href={linkWithin("databases/settings", { view: "Revisions" })}>settings of the database</a> : "settings of the database";
+    return <Empty title="This document has no revisions"><p>The {settings} switch revisions on for a collection.</p>{keep}</Empty>;
   }
   return (
     <div class="beside">

@@ -6,7 +6,7 @@ import { type JsonObject, isNumber } from "../../json";
 import { Pending } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { useAnswer } from "../../server";
-import { listing } from "./pagesOf";
+import { isShortened, listing } from "./pagesOf";
 
 const SAMPLE_SIZE = 1_000;
 const EXAMPLES = 3;
@@ -22,15 +22,21 @@ function summary({ types, values }: FieldFacts): string {
   return commonest.join(", ") + (counts.size > EXAMPLES ? `, … (${counted(counts.size, "different value")})` : "");
 }
 
+/** Where a field has several types, each with its share. */
+function types(field: FieldFacts): string {
+  const all = [...field.types].sort(([, one], [, other]) => other - one);
+  const total = all.reduce((sum, [, each]) => sum + each, 0);
+  return all.map(([type, each]) => (all.length > 1 ? `${type} ${Number(((100 * each) / total).toPrecision(3))} %` : type)).join(", ");
+}
+
 export function Schema({ database, collection }: { database: string; collection?: string }) {
   const answer = useAnswer<{ Results: JsonObject[] }>(listing(database, collection, 0, SAMPLE_SIZE));
   const rows = answer.value?.Results;
   const fields = useMemo(() => fieldsOf(rows ?? []), [rows]);
   if (!rows) return <Pending answer={answer} />;
-  const types = (field: FieldFacts) => [...field.types].sort(([, one], [, other]) => other - one).map(([type]) => type).join(", ");
   return (
     <>
-      <p class="quiet">The fields of the {counted(rows.length, "newest document")}.</p>
+      <p class="quiet">The fields of the {counted(rows.length, "newest document")}.{rows.some(isShortened) && " Of large documents, only the beginning was read."}</p>
       <List
         label="Fields" rows={fields}
         columns={[
@@ -38,7 +44,7 @@ export function Schema({ database, collection }: { database: string; collection?
           { title: "Types", cell: types, sort: types },
           {
             title: "In documents", kind: "number", sort: (field) => field.holders.size,
-            cell: ({ holders }) => `${Math.floor((1_000 * holders.size) / rows.length) / 10} %`,
+            cell: ({ holders }) => <>{Math.floor((1_000 * holders.size) / rows.length) / 10} % <progress aria-hidden max={rows.length} value={holders.size} /></>,
           },
           { title: "Values", kind: "wrap", cell: summary },
         ]}

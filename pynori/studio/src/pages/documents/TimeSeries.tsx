@@ -1,11 +1,11 @@
 // The time series of a document as charts. A long range is drawn from averages.
-import { count, dateOf, duration, quoted } from "../../format";
-import { metadata } from "../../json";
+import { count, dateOf, duration, localOf, quoted } from "../../format";
+import { type JsonObject, member, metadata } from "../../json";
 import { Action, Field, type Values } from "../../parts/actions";
 import { Empty, Moment, Pending } from "../../parts/basics";
 import { Chart } from "../../parts/heavy";
 import { List } from "../../parts/List";
-import { linkWith, replace, route } from "../../route";
+import { go, linkWith, replace, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import type { TabProps } from "./Document";
 
@@ -22,45 +22,67 @@ interface Series {
 interface Entry {
   Timestamp: string;
   Tag: string | null;
-  Values: number[];
+  /** Infinities come as strings. */
+  Values: (number | string)[];
 }
 
 /** A local time as an input gives it, in UTC. */
 const utcOf = (local?: string) => (local && !Number.isNaN(Date.parse(local)) ? new Date(local).toISOString() : undefined);
 
-function Plot({ database, id, stored, series }: TabProps & { series: Series }) {
+/** A query of one time series of the document. `select` may use $from and $to. */
+function queryCall({ database, id, stored }: TabProps, series: Series, select: string, [from, to]: string[]) {
+  const Query = `from ${quoted(metadata(stored!.head, "@collection") || "@empty")} where id() = $id
+    select timeseries(from ${quoted(series.Name)} between $from and $to ${select})`;
+  return { path: databasePath(database, "queries", { addTimeSeriesNames: true }), body: { Query, QueryParameters: { id, from, to } } };
+}
+
+function Plot({ series, ...props }: TabProps & { series: Series }) {
+  const { database, id } = props;
+  const named = useAnswer<{ Results: JsonObject[] }>(queryCall(props, series, "", [series.StartDate, series.StartDate])).value?.Results[0];
+  const names = (member(named?.["@metadata"], "@timeseries-named-values") ?? []) as string[];
   const { given } = route.value;
   const [from, to] = [utcOf(given.from) ?? series.StartDate, utcOf(given.to) ?? series.EndDate];
   const answer = useAnswer<{ Entries: Entry[] }>({ path: databasePath(database, "timeseries", { docId: id, name: series.Name, from, to, pageSize: POINTS_MAX + 1 }) });
   const entries = answer.value?.Entries ?? [];
   const isLong = entries.length > POINTS_MAX;
   const seconds = Math.max(1, Math.ceil((+dateOf(to) - +dateOf(from)) / 1_000 / POINTS_MAX));
-  const Query = `from ${quoted(metadata(stored!.head, "@collection") || "@empty")} where id() = $id
-    select timeseries(from ${quoted(series.Name)} between $from and $to group by '${seconds} seconds' select avg())`;
   const averages = useAnswer<{ Results: { Results: { From: string; Average: number[] }[] }[] }>(
-    isLong ? { path: databasePath(database, "queries"), body: { Query, QueryParameters: { id, from, to } } } : undefined);
+    isLong ? queryCall(props, series, `group by '${seconds} seconds' select avg()`, [from, to]) : undefined);
   const points = isLong ? averages.value?.Results[0]?.Results.map((each) => ({ Timestamp: each.From, Values: each.Average })) : answer.value?.Entries;
   const width = Math.max(0, ...(points ?? []).map((each) => each.Values.length));
-  const lines = Array.from({ length: width }, (_, index) => ({ label: `Value ${index + 1}`, values: points!.map((each) => each.Values[index] ?? null) }));
+  const lines = Array.from({ length: width }, (_, index) => ({
+    label: names[index] ?? `Value ${index + 1}`, values: points!.map(({ Values }) => (Number.isFinite(Values[index]) ? Number(Values[index]) : null)),
+  }));
   const bound = (name: string) => ({ type: "datetime-local", value: given[name], onChange: (value: string) => replace(linkWith({ [name]: value })) });
+  const deletion = ({ Timestamp: time }: Entry) => (
+    <Action
+      label="Delete" kind="danger" needs="write" title={`Delete the entry of ${series.Name} at ${time}?`}
+      call={{ path: databasePath(database, "timeseries", { docId: id }), body: { Name: series.Name, Deletes: [{ From: time, To: time }] } }}
+    />
+  );
   return (
     <>
       <div class="box">
-        <div class="bar">
+        <div class="bar range">
           <h2 class="grow">{series.Name} {isLong && <span class="badge plain">averages of {duration(seconds * 1_000)}</span>}</h2>
+          {(given.from || given.to) && <a class="button" href={linkWith({ from: "", to: "" })}>Whole series</a>}
           <Field label="From" {...bound("from")} /><Field label="To" {...bound("to")} />
         </div>
         {!points ? <Pending answer={isLong ? averages : answer} /> : !points.length ? <p class="quiet">There are no entries in this range.</p> : (
-          <Chart label={`Chart of ${series.Name}`} x={points.map((each) => +dateOf(each.Timestamp))} series={lines} height={240} fromZero={false} />
+          <Chart
+            label={`Chart of ${series.Name}`} x={points.map((each) => +dateOf(each.Timestamp))} series={lines} height={240} fromZero={false}
+            onZoom={(first, last) => go(linkWith({ from: localOf(first), to: localOf(last + 1_000) }))}
+          />
         )}
       </div>
       {entries.length > ENTRIES_SHOWN && <p class="quiet">The first {ENTRIES_SHOWN} entries of the range:</p>}
       {entries.length > 0 && (
         <List
-          label="Entries" rows={entries.slice(0, ENTRIES_SHOWN)}
+          label="Entries" rows={entries.slice(0, ENTRIES_SHOWN)} keyOf={(each) => each.Timestamp}
           columns={[
             { title: "Timestamp", cell: (each) => <Moment utc={each.Timestamp} /> },
-            { title: "Values", cell: (each) => each.Values.join(", ") }, { title: "Tag", cell: (each) => each.Tag },
+            { title: names.join(", ") || "Values", cell: (each) => each.Values.join(", ") }, { title: "Tag", cell: (each) => each.Tag },
+            { title: "Action", kind: "actions", cell: deletion },
           ]}
         />
       )}
@@ -78,7 +100,8 @@ export function TimeSeries(props: TabProps) {
   function append({ name, time, values, tag }: Values) {
     const Values = values.trim().split(/\s+/).map(Number);
     if (!values.trim() || !Values.every(Number.isFinite)) throw new Error(`The values must be numbers with spaces between them, such as 21.5 60; got ${values}.`);
-    return { path, body: { Name: name, Appends: [{ Timestamp: utcOf(time) ?? new Date().toISOString(), Values, Tag: tag || undefined }] } };
+    const entries = [{ Timestamp: utcOf(time) ?? new Date().toISOString(), Values, Tag: tag || undefined }];
+    return { path, body: { Name: name, [/^INC:/i.test(name) ? "Increments" : "Appends"]: entries } };
   }
   const deletion = ({ Name, NumberOfEntries }: Series) => (
     <Action
@@ -107,7 +130,7 @@ export function TimeSeries(props: TabProps) {
           fields={[
             { name: "name", label: "Series", value: chosen?.Name, required: true },
             { name: "values", label: "Values", required: true, hint: "Numbers with spaces between them." },
-            { name: "time", label: "Timestamp", type: "datetime-local", hint: "In local time. The default is now." }, { name: "tag", label: "Tag" },
+            { name: "time", label: "Timestamp", type: "datetime-local", hint: "In local time; the default is now. An entry with the same timestamp is replaced." }, { name: "tag", label: "Tag" },
           ]}
         />
       </div>

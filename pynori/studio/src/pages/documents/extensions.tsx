@@ -12,6 +12,7 @@ import { may } from "../../session";
 import type { TabProps } from "./Document";
 
 const TEXT_PREVIEW_SIZE_BYTES = 65_536;
+const POLL_MS = 3_000;
 
 interface Attachment {
   Name: string;
@@ -20,15 +21,22 @@ interface Attachment {
   Hash: string;
 }
 
-/** An image element runs no script, not even that of an SVG file. Everything else is shown as plain text, or not at all. */
+const MEDIA = { img: /^image\/|\.(png|jpe?g|gif|webp|avif|bmp)$/i, audio: /^audio\//i, video: /^video\//i };
+
+/** Images and media run no script, not even that of an SVG file. Everything else is shown as plain text, or not at all. */
 function Preview({ path, attachment: { Name, ContentType, Size } }: { path: string; attachment: Attachment }) {
-  const isImage = /^image\//i.test(ContentType);
+  const [isBroken, setBroken] = useState(false);
+  const kind = Size && !isBroken && Object.entries(MEDIA).find(([, pattern]) => pattern.test(ContentType) || pattern.test(Name))?.[0];
   const headers = { Range: `bytes=0-${TEXT_PREVIEW_SIZE_BYTES - 1}` };
-  const answer = useAnswer<string>(isImage || !Size ? undefined : { path, headers, as: "text" });
-  if (isImage) return <div class="box"><img class="preview" src={urlOf(path)} alt={`Preview of ${Name}`} /></div>;
+  const answer = useAnswer<string>(kind || !Size ? undefined : { path, headers, as: "text" });
+  const [shared, label] = [{ class: "preview", src: urlOf(path), onError: () => setBroken(true) }, `Preview of ${Name}`];
+  if (kind) {
+    const player = { ...shared, controls: true, "aria-label": label };
+    return <div class="box">{kind === "img" ? <img {...shared} alt={label} /> : kind === "audio" ? <audio {...player} /> : <video {...player} />}</div>;
+  }
   if (!Size) return <p class="note">{Name} is empty.</p>;
   if (answer.value === undefined) return <Pending answer={answer} />;
-  if (answer.value.includes("\0")) return <p class="note">{Name} is neither an image nor text. Download it to open it.</p>;
+  if (/\0|^%PDF-/.test(answer.value)) return <p class="note">{Name} cannot be shown here. Download it to open it.</p>;
   return <section class="panel json" tabIndex={0} aria-label="Preview"><pre>{answer.value}{Size > TEXT_PREVIEW_SIZE_BYTES && "…"}</pre></section>;
 }
 
@@ -36,7 +44,7 @@ export function Attachments({ database, id, stored }: TabProps) {
   const attachments = (member(stored?.head["@metadata"], "@attachments") ?? []) as unknown as Attachment[];
   const [state, setState] = useState<{ sending?: string; error?: string }>({});
   const pathOf = (name: string, contentType?: string) => databasePath(database, "attachments", { id, name, contentType });
-  const chosen = attachments.find((each) => each.Name === route.value.given.name);
+  const chosen = attachments.find((each) => each.Name === route.value.given.name) ?? attachments[0];
   async function upload(files: File[]) {
     for (const file of files) {
       const isTaken = attachments.some((each) => each.Name.toLowerCase() === file.name.toLowerCase());
@@ -68,7 +76,7 @@ export function Attachments({ database, id, stored }: TabProps) {
       >
         <Empty title="This document has no attachments" />
       </List>
-      {chosen && <Preview path={`${pathOf(chosen.Name)}&hash=${encodeURIComponent(chosen.Hash)}`} attachment={chosen} />}
+      {chosen && <Preview key={chosen.Hash} path={`${pathOf(chosen.Name)}&hash=${encodeURIComponent(chosen.Hash)}`} attachment={chosen} />}
     </>
   );
 }
@@ -79,8 +87,8 @@ interface Counter {
   CounterValues: Record<string, Json> | null;
 }
 
-export function Counters({ database, id }: TabProps) {
-  const answer = useAnswer<{ Counters: Counter[] }>({ path: databasePath(database, "counters", { docId: id, full: true }) });
+export function Counters({ database, id, stored }: TabProps) {
+  const answer = useAnswer<{ Counters: Counter[] }>({ path: databasePath(database, "counters", { docId: id, full: true }) }, POLL_MS, stored);
   const change = (Type: string, CounterName: string, Delta?: Digits) =>
     ({ path: databasePath(database, "counters"), body: { Documents: [{ DocumentId: id, Operations: [{ Type, CounterName, Delta }] }] } });
   function increment(name: string, delta: string) {

@@ -1,11 +1,12 @@
 // One index: why it is stale, its errors, its terms, its batches, its map-reduce tree and its definition.
-import { count, dateOf, duration, size } from "../../format";
+import { count, dateOf, duration, fieldName, quoted, size } from "../../format";
 import { Action } from "../../parts/actions";
 import { Empty, Heading, Moment, Tabs, chosenTab, documentLink } from "../../parts/basics";
+import { Diff } from "../../parts/Diff";
 import { Chart } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
-import type { Json } from "../../json";
+import { type Json, spell } from "../../json";
 import { go, linkWith, linkWithin, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -30,6 +31,7 @@ function WhyStale(props: Props) {
   const cause = hasFailed(index) ? "It has failed. Read its errors, then correct its definition or rebuild it."
     : index.Status === "Paused" ? "It is paused on this node. Resume it to let it catch up."
     : index.Status === "Disabled" ? "It is disabled. Enable it to let it catch up."
+    : isReplacement(index) ? "It is being built, and replaces the present index when it has caught up."
     : "It is catching up. Until then, queries may miss the newest changes.";
   return (
     <section class="note stack" aria-label="Why it is stale">
@@ -51,18 +53,21 @@ function Errors(props: Props) {
           { title: "Step", cell: (each) => each.Action },
           { title: "Error", kind: "wrap", cell: (each) => each.Error },
         ]}><Empty title="No document has caused an error" /></List>
-        {rows.length > 0 && <div class="bar"><Action label="Clear errors" needs="write" call={{ method: "DELETE", path: databasePath(database, "indexes/errors", { name: index.Name }) }} /></div>}
+        {rows.length > 0 && <div class="bar"><Action label="Clear errors" needs="write" title={`Clear the list of errors of ${index.Name}?`} call={{ method: "DELETE", path: databasePath(database, "indexes/errors", { name: index.Name }) }} /></div>}
       </>
     )}</Loaded>
   );
 }
 
+const literalOf = (term: string) => (term === "NULL_VALUE" ? "null" : term === "EMPTY_STRING" ? "''" : /^-?(0|[1-9]\d*)(\.\d+)?$/.test(term) ? term : quoted(term));
+
 function TermsOf({ field, ...props }: Props & { field: string }) {
   const { after } = route.value.given;
+  const finder = (term: string) => linkWithin("databases/query", { query: `from index ${quoted(props.index.Name)} where ${fieldName(field)} = ${literalOf(term)}` });
   return (
     <Loaded answer={useOf<{ Terms: string[] }>(props, "indexes/terms", { field, fromValue: after, pageSize: TERMS_PAGE }, 2 * POLL_MS)}>{({ Terms: terms }) => (
       <>
-        {terms.length ? <ul class="plain-list terms" aria-label={`Terms of ${field}`}>{terms.map((each) => <li><bdi>{each}</bdi></li>)}</ul> : <Empty title="No terms" />}
+        {terms.length ? <ul class="plain-list terms" aria-label={`Terms of ${field}`}>{terms.map((each) => <li><a href={finder(each)}><bdi>{each}</bdi></a></li>)}</ul> : <Empty title="No terms" />}
         {terms.length === TERMS_PAGE && <div class="bar"><a class="button" href={linkWith({ after: terms.at(-1) })}>Next terms</a></div>}
       </>
     )}</Loaded>
@@ -110,7 +115,7 @@ function Tree(props: Props) {
         <button>Show</button>
         <Argument name="documents" label="Documents to read" options={["1000", TREE_DOCUMENTS, "100000"]} otherwise={TREE_DOCUMENTS} />
       </form>
-      <Loaded answer={answer}>{(trial) => <TrialView trial={trial} />}</Loaded>
+      <Loaded answer={answer}>{(trial) => <TrialView trial={trial} source={props.index.SourceType} />}</Loaded>
     </>
   );
 }
@@ -119,13 +124,24 @@ const Definition = (props: Props) => (
   <Loaded answer={useOf<{ Results: Json[] }>(props, "indexes")}>{({ Results: [definition] }) => <JsonView value={definition} />}</Loaded>
 );
 
+/** Each deployed definition beside the one before it. */
+function History(props: Props) {
+  type Deployed = { Definition: Json; CreatedAt: string };
+  const textOf = (each?: Deployed) => (each ? spell(each.Definition, "") : "");
+  return (
+    <Loaded answer={useOf<{ History: Deployed[] }>(props, "indexes/history")}>{({ History: all }) => all.length > 1 ? all.slice(0, -1).map((each, place) => (
+      <div class="stack"><h2>Changed <Moment utc={each.CreatedAt} /></h2><Diff before={textOf(all[place + 1])} after={textOf(each)} /></div>
+    )) : <Empty title="The definition has not been changed" />}</Loaded>
+  );
+}
+
 function Buttons({ database, index }: Props) {
   const { Name: name } = index;
   const path = databasePath(database, "indexes", { name });
   const set = (what: string, body: object) => post(databasePath(database, `indexes/set-${what}`), { IndexNames: [name], ...body });
   return (
     <>
-      <a class="button" href={linkWithin("databases/query", { query: `from index '${name.replace(/['\\]/g, "\\$&")}'` })}>Query</a>
+      <a class="button" href={linkWithin("databases/query", { query: `from index ${quoted(name)}` })}>Query</a>
       <PauseButton database={database} index={index} />
       {!isReplacement(index) && (
         <>
@@ -152,9 +168,9 @@ function Buttons({ database, index }: Props) {
 
 export function IndexDetails({ lagSeconds, ...props }: Props & { lagSeconds?: number }) {
   const { index } = props;
-  const hasTree = index.Type.endsWith("Reduce") && !isAutomatic(index) && index.SourceType === "Documents";
+  const hasTree = index.Type.endsWith("Reduce");
   const first = index.ErrorsCount || hasFailed(index) ? { Errors, Terms } : { Terms, Errors };
-  const views: Record<string, typeof Terms> = { ...first, ...(hasTree && { "Map-reduce tree": Tree }), Batches, Definition };
+  const views: Record<string, typeof Terms> = { ...first, ...(hasTree && { "Map-reduce tree": Tree }), Batches, Definition, ...(!isAutomatic(index) && { History }) };
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>

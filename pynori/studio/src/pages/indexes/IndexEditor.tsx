@@ -34,6 +34,8 @@ const INDEXING = [["", "Default"], ["Search", "Full-text search"], ["Exact", "Ca
 
 const mapOf = (collection: string) => `map(${JSON.stringify(collection)}, doc => ({ Name: doc.Name }))`;
 
+const sourceOf = (map: string) => (/^\s*(from \w+ in )?counters\b/.test(map) ? "Counters" : /^\s*(from \w+ in )?timeSeries\b/.test(map) ? "TimeSeries" : "Documents");
+
 function FieldOptions({ rows, onChange }: { rows: FieldRow[]; onChange: (rows: FieldRow[]) => void }) {
   return rows.map((row, index) => {
     const set = (changed?: Partial<FieldRow>) => onChange(withItem(rows, index, changed));
@@ -99,7 +101,7 @@ function DefinitionForm({ database, stored, collection }: { database: string; st
           <Field label="Test with the document" placeholder="the first 100" value={id} onChange={setId} />
         </div>
       </Form>
-      {test.answer && <Loaded answer={test.answer}>{(trial) => <TrialView trial={trial} />}</Loaded>}
+      {test.answer && <Loaded answer={test.answer}>{(trial) => <TrialView trial={trial} source={sourceOf(maps[0])} />}</Loaded>}
     </>
   );
 }

@@ -1,5 +1,5 @@
 // The indexes of a database on this node: state, lag, errors and progress. With `name`, one of them in detail.
-import { count, size } from "../../format";
+import { count, quoted, size } from "../../format";
 import { Action } from "../../parts/actions";
 import { Empty, Heading } from "../../parts/basics";
 import { List } from "../../parts/List";
@@ -27,7 +27,7 @@ export function Indexes({ database }: { database: string }) {
     <>
       <Heading title="Indexes" note={answer.value && `${count(all.length)} on this node, ${count(all.filter((each) => each.IsStale).length)} stale`}>
         {all.length > 0 && <Action label={isPaused ? "Resume all" : "Pause all"} needs="admin" call={post(databasePath(database, `admin/indexes/${isPaused ? "start" : "stop"}`))} />}
-        {may("write") && <a class="button" href={linkWithin("databases/indexes/edit")}>New index</a>}
+        {may("write") && <a class="button primary" href={linkWithin("databases/indexes/edit")}>New index</a>}
       </Heading>
       {name && answer.value && <p class="note" role="status">There is no index named {name} on this node.</p>}
       {(all.length >= FILTER_ROWS_MIN || route.value.given.filter) && <div class="bar"><Argument name="filter" label="Filter" /></div>}
@@ -39,7 +39,7 @@ export function Indexes({ database }: { database: string }) {
           { title: "Entries", kind: "number", sort: (each) => each.EntriesCount, cell: (each) => count(each.EntriesCount) },
           { title: "Errors", kind: "number", sort: (each) => each.ErrorsCount, cell: (each) => (each.ErrorsCount ? <a class="badge warning" href={detail(each, "Errors")}>{count(each.ErrorsCount)}</a> : 0) },
           { title: "Size", kind: "number", sort: (each) => each.Memory.DiskSize.SizeInBytes, cell: (each) => size(each.Memory.DiskSize.SizeInBytes) },
-          { title: "Actions", kind: "actions", cell: (each) => <><a class="button" href={detail(each, "Terms")}>Terms</a><PauseButton database={database} index={each} /></> },
+          { title: "Actions", kind: "actions", cell: (each) => <><a class="button" href={linkWithin("databases/query", { query: `from index ${quoted(each.Name)}` })}>Query</a><a class="button" href={detail(each, "Terms")}>Terms</a><PauseButton database={database} index={each} /></> },
         ]} />
       ) : (
         <Empty title="This database has no indexes">

@@ -21,13 +21,13 @@ export interface Trial {
 
 const linked = ({ Document: id }: { Document: string }) => id && <a href={documentLink(id)}>{id}</a>;
 
-export function TrialView({ trial }: { trial: Trial }) {
+export function TrialView({ trial, source = "Documents" }: { trial: Trial; source?: string }) {
   const { Groups: groups, Entries: entries, Errors: errors } = trial;
   const shown = (groups ?? entries).length;
   return (
     <>
       <p class="quiet" role="status">
-        Computed from {trial.IsComplete ? "" : "the first "}{counted(trial.Documents, "document")}.
+        Computed from {trial.IsComplete ? "" : "the first "}{counted(trial.Documents, { Counters: "counter", TimeSeries: "time series segment" }[source] ?? "document")}.
         {groups && !trial.IsComplete && " The index also includes the others, so its results may differ."}
         {shown === SHOWN_MAX && ` The first ${SHOWN_MAX} ${groups ? "groups" : "entries"} are shown.`}
       </p>

@@ -29,7 +29,9 @@ export const isReplacement = (index: IndexStats) => index.Name.startsWith("Repla
 
 export const hasFailed = (index: IndexStats) => index.State === "Error" || index.Type === "Faulty" || index.IsInvalidIndex;
 
-export const kindOf = (index: IndexStats) => `${isAutomatic(index) ? "Automatic map" : "Map"}${index.Type.endsWith("Reduce") ? "-reduce" : ""}`;
+const SOURCES: Record<string, string> = { Counters: " over counters", TimeSeries: " over time series" };
+
+export const kindOf = (index: IndexStats) => `${isAutomatic(index) ? "Automatic map" : "Map"}${index.Type.endsWith("Reduce") ? "-reduce" : ""}${SOURCES[index.SourceType] ?? ""}`;
 
 export function State({ index }: { index: IndexStats }) {
   const trouble = hasFailed(index) ? "failed" : index.Status === "Running" ? "" : index.Status.toLowerCase();

@@ -1,9 +1,9 @@
 // The results of a query in their views, its plan, and the ways to export or delete what it finds.
-import { useState } from "preact/hooks";
+import { useContext, useMemo, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type Json, type JsonObject, metadata, spell } from "../../json";
 import { Action } from "../../parts/actions";
-import { Empty, Pending, Tabs, chosenTab } from "../../parts/basics";
+import { Empty, KnownCollections, Pending, Tabs, chosenTab, lazy } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { JsonView } from "../../parts/JsonView";
 import { Operation, type Started } from "../../parts/Operation";
@@ -12,11 +12,13 @@ import { PAGE_SIZES, go, linkWith, linkWithin, paging } from "../../route";
 import { type Call, databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { editable } from "../documents/stored";
-import { Bars, ResultChart, ResultMap } from "./pictures";
-import { isNarrowed, isReshaped, patchOf, sourceOf, withTimings } from "./rql";
+import { Bars, ResultChart, flattened } from "./pictures";
+import { isNarrowed, isReshaped, patchOf, sourceOf, withTimings, withUpdate } from "./rql";
 
 const EXTRAS = ["Includes", "Highlightings", "Explanations"] as const;
 const STALE_WAIT = "00:00:15";
+
+const ResultMap = lazy(async () => (await import("./map")).ResultMap);
 
 export interface Asked {
   database: string;
@@ -40,11 +42,15 @@ interface Span {
 
 const bodyOf = ({ query, parameters }: Asked, rest = "") => `{"Query": ${JSON.stringify(query)}, "QueryParameters": ${parameters}${rest}}`;
 
+/** The results that the server skips. Start would not count from a query's own `limit`; then a page asks for all up to its end. */
+const skippedOf = (query: string) => (isNarrowed(query) ? 0 : paging().start);
+
 /** The call that reads. For a patch, it finds the documents that would be patched. */
 export function callOf(asked: Asked): Call {
   const { start, size } = paging();
-  // Start would not count from a query's own `limit`, so each page asks for all up to its end, and one more.
-  const body = bodyOf({ ...asked, query: patchOf(asked.query)?.finder ?? asked.query }, `, "PageSize": ${start + size + 1}`);
+  const skipped = skippedOf(asked.query);
+  const page = `${skipped ? `, "Start": ${skipped}` : ""}, "PageSize": ${start - skipped + size + 1}`; // one more tells of a next page
+  const body = bodyOf({ ...asked, query: patchOf(asked.query)?.finder ?? asked.query }, page);
   return { path: databasePath(asked.database, "queries"), body, as: "exact" };
 }
 
@@ -64,6 +70,19 @@ function Plan({ asked }: { asked: Asked }) {
   );
 }
 
+/** What the index holds for the results. */
+function Entries({ asked }: { asked: Asked }) {
+  const answer = useAnswer<Found>({ ...callOf(asked), path: databasePath(asked.database, "queries", { debug: "entries" }) });
+  return answer.value ? <Table rows={answer.value.Results.slice(paging().start - skippedOf(asked.query)).slice(0, paging().size)} /> : <Pending answer={answer} />;
+}
+
+function NoMatch({ query }: { query: string }) {
+  const { name = "", isIndex } = sourceOf(query);
+  const known = useContext(KnownCollections);
+  const isMissing = known && !isIndex && name !== "@all_docs" && !Object.keys(known.Collections).some((each) => each.toLowerCase() === name.toLowerCase());
+  return <Empty title="Nothing matches"><p>{isMissing ? `There is no collection ${name}.` : "Check the field names: they are case-sensitive."}</p></Empty>;
+}
+
 /** What a patch would do to one of its documents. Nothing is stored. */
 function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: string[] }) {
   const [chosen, setChosen] = useState(ids[0]);
@@ -79,7 +98,7 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
   ];
   return (
     <>
-      <label class="bar">Tried on <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>{ids.map((each) => <option>{each}</option>)}</select></label>
+      <label class="bar">Tried on <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>{ids.map((each) => <option value={each}>{each}</option>)}</select></label>
       {lines.length > 0 && <pre class="note">{lines.join("\n")}</pre>}
       {answer.value ? <Diff before={text(OriginalDocument)} after={text(ModifiedDocument)} /> : <Pending answer={answer} />}
     </>
@@ -106,11 +125,10 @@ function Changes({ asked, hit, onStarted }: { asked: Asked; hit: string; onStart
   const isPatch = Boolean(patchOf(asked.query));
   const verb = isPatch ? "Patch" : "Delete";
   const path = databasePath(asked.database, "queries", { staleTimeout: STALE_WAIT });
-  if (!isPatch && isReshaped(asked.query)) return null;
   return (
     <Action<Started>
       label={`${verb} these`} kind={isPatch ? "primary" : "danger"} needs="write" submit={verb} done=""
-      title={`${verb} ${hit} of ${sourceOf(asked.query).name}?`}
+      title={`${verb} ${hit.startsWith("so far") ? `all that match, ${hit},` : hit} of ${sourceOf(asked.query).name}?`}
       call={isPatch ? { method: "PATCH", path, body: `{"Query": ${bodyOf(asked)}}` } : { method: "DELETE", path, body: bodyOf(asked) }}
       onDone={(started) => onStarted({ ...started, label: isPatch ? "The patch" : "The deletion" })}
     >
@@ -125,12 +143,17 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
   const { database, query, parameters } = asked;
   const { start, size } = paging();
   const patch = patchOf(query);
-  const rows = found.Results.slice(start, start + size);
-  const hasMore = found.Results.length > start + size;
-  const total = hasMore ? found.TotalResults : found.Results.length;
-  const hit = `${hasMore && isNarrowed(query) ? "at most " : ""}${counted(total, "document")}`;
+  const first = start - skippedOf(query);
+  const rows = useMemo(() => found.Results.slice(first, first + size), [found, first, size]);
+  const flat = useMemo(() => flattened(rows), [rows]);
+  const hasMore = found.Results.length > first + size;
+  const total = hasMore || first < start ? Math.max(found.TotalResults, start + rows.length) : found.Results.length;
+  // An index that is catching up has not seen all documents, and a patch waits for it.
+  const hit = `${hasMore && isNarrowed(query) ? "at most " : found.IsStale ? "so far " : ""}${counted(total, "document")}`;
+  const isOfIndex = !/^(collection\/|AllDocs$)/.test(found.IndexName) && may("server");
+  const areDocuments = !isReshaped(query) && rows.length > 0 && rows.every((row) => metadata(row, "@id"));
   const extras = EXTRAS.filter((name) => Object.keys(found[name] ?? {}).length);
-  const views = patch ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"] : ["Table", "JSON", "Chart", "Map", "Plan", ...extras];
+  const views = patch ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"] : ["Table", "JSON", "Chart", "Map", "Plan", ...(isOfIndex && !isReshaped(query) ? ["Index entries"] : []), ...extras];
   const view = chosenTab(views);
   const exported = (format: string) => urlOf(databasePath(database, "streams/queries", { query, parameters, format }));
   const index = <code>{found.IndexName}</code>;
@@ -138,15 +161,16 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
     <>
       <div class="bar">
         <p class="quiet grow" role="status">
-          <strong>{patch ? `It would patch ${hit}` : hasMore ? `${count(total)} found` : counted(total, "result")}</strong>
+          <strong>{patch ? `It would patch ${hit}` : hasMore && isNarrowed(query) ? `${count(total)} found` : counted(total, "result")}</strong>
           {`${patch ? ", found" : ""} in ${spell(found.DurationInMs)} ms from `}
-          {/^(collection\/|AllDocs$)/.test(found.IndexName) || !may("server") ? index : <a href={linkWithin("databases/indexes", { name: found.IndexName })}>{index}</a>}{" "}
-          {found.IsStale && <span class="badge warning">The index is still catching up</span>}
+          {!isOfIndex ? index : <a href={linkWithin("databases/indexes", { name: found.IndexName })}>{index}</a>}{" "}
+          {found.IsStale && <span class="badge warning">The index is still catching up, so results may be missing</span>}
         </p>
         {!patch && total > 0 && may("server") && (
           <><a class="button" href={exported("csv")} download>Export CSV</a><a class="button" href={exported("jsonl")} download="results.jsonl">Export JSON</a></>
         )}
-        {total > 0 && <Changes asked={asked} hit={hit} onStarted={setStarted} />}
+        {!patch && areDocuments && may("write") && <a class="button" href={linkWith({ query: withUpdate(query), view: "", start: "" })}>Write a patch</a>}
+        {(patch ? total > 0 : areDocuments) && <Changes asked={asked} hit={hit} onStarted={setStarted} />}
       </div>
       {started && (
         <Operation<{ Total: number }> id={started.OperationId} database={database} label={started.label}>
@@ -155,9 +179,10 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
       )}
       <div class="bar"><Tabs names={views} keepsPage /><span class="grow" />{(start > 0 || hasMore || size > PAGE_SIZES[0]) && <Paging shown={rows.length} hasMore={hasMore} />}</div>
       {view === "Plan" ? <Plan asked={asked} />
-        : !rows.length ? <Empty title="Nothing matches"><p>Check the field names: they are case-sensitive.</p></Empty>
+        : !rows.length ? <NoMatch query={query} />
+        : view === "Index entries" ? <Entries asked={asked} />
         : view === "Trial" ? <Trial asked={asked} script={patch!.script} ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))} />
-        : view === "Table" ? <Table rows={rows} /> : view === "Chart" ? <ResultChart results={rows} /> : view === "Map" ? <ResultMap results={rows} />
+        : view === "Table" ? <Table rows={flat} /> : view === "Chart" ? <ResultChart results={rows} /> : view === "Map" ? <ResultMap results={rows} />
         : <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />}
     </>
   );

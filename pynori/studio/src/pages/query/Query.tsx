@@ -1,29 +1,20 @@
 // A query editor and its results. Running a query puts it into the address. That only reads: a patch shows its preview.
-import { useContext, useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { useContext, useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { queryOf } from "../../format";
 import { isObject } from "../../json";
 import type { Mark } from "../../jsonText";
-import { Dialog } from "../../parts/actions";
-import { Copy, Empty, Heading, KnownCollections, Moment, Pending, Problem } from "../../parts/basics";
+import { Copy, Empty, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
-import { List } from "../../parts/List";
-import { go, linkWith, linkWithin, route } from "../../route";
-import { asCurl, refresh, useAnswer } from "../../server";
-import { recall, remember } from "../../session";
+import { go, linkWith, route } from "../../route";
+import { type Answer, asCurl, ask, databasePath, useAnswer } from "../../server";
 import { completion } from "./completion";
-import { type Asked, type Found, Outcome, callOf } from "./Outcome";
+import { History, PastLink, addToHistory, historyOf } from "./History";
+import { type Found, Outcome, callOf } from "./Outcome";
 import { markOf, patchOf } from "./rql";
 
 const EXAMPLES_MAX = 3;
-const HISTORY_MAX = 50;
-
-interface Past {
-  query: string;
-  parameters: string;
-  time: string;
-}
-
-const historyOf = (database: string) => recall<Past[]>(`queries/${database}`, []);
+const PAST_SHOWN = 5;
+const TYPING_PAUSE_MS = 500;
 
 function problemWith(parameters: string): string | undefined {
   try {
@@ -33,59 +24,66 @@ function problemWith(parameters: string): string | undefined {
   }
 }
 
-function History({ database }: { database: string }) {
-  const [isOpen, setOpen] = useState(false);
-  const close = () => setOpen(false);
-  const opener = ({ query, parameters }: Past) => <a href={linkWithin("databases/query", { query, parameters })} onClick={close}><code>{query}</code></a>;
-  return (
-    <>
-      <button type="button" onClick={() => setOpen(true)}>History</button>
-      {isOpen && (
-        <Dialog title="Queries from this browser" isWide onClose={close}>
-          <List
-            label="History" rows={historyOf(database)}
-            columns={[{ title: "Query", kind: "wrap", cell: opener }, { title: "Last run", cell: (each) => <Moment utc={each.time} /> }]}
-          >
-            <Empty title="No query has been run yet" />
-          </List>
-          <div><button type="button" onClick={() => (remember(`queries/${database}`, []), close())}>Clear the history</button></div>
-        </Dialog>
-      )}
-    </>
-  );
-}
-
-function Examples() {
+function Examples({ database }: { database: string }) {
   const largest = Object.entries(useContext(KnownCollections)?.Collections ?? {}).sort(([, one], [, other]) => other - one);
+  const past = historyOf(database).slice(0, PAST_SHOWN);
   const queries = [...largest.slice(0, EXAMPLES_MAX).map(([name]) => queryOf(name)), `${queryOf()} limit 10`];
   return (
     <Empty title="Write a query, or start with one of these">
-      {queries.map((query) => <p><a href={linkWith({ query })}><code>{query}</code></a></p>)}
+      {past.map((each) => <p><PastLink past={each} /></p>)}
+      {queries.filter((query) => !past.some((each) => each.query === query)).map((query) => <p><a href={linkWith({ query })}><code>{query}</code></a></p>)}
       <p>Ctrl+Space completes names. A query that ends with <code>{"update { this.Seen = true }"}</code> previews a patch.</p>
     </Empty>
   );
 }
 
-function QueryForm({ database, query, parameters, mark }: Asked & { mark?: Mark }) {
+/** The syntax error of a text, once typing pauses. A text that merely is not finished has none. */
+function useSyntaxMark(database: string, text: string): Mark | undefined {
+  const [found, setFound] = useState<{ text: string; mark?: Mark }>();
+  useEffect(() => {
+    if (!text.trim()) return;
+    const controller = new AbortController();
+    const timer = setTimeout(async () => {
+      const { value } = await ask<{ Error: string | null }>({ path: databasePath(database, "queries/check"), body: { Query: text } }, controller.signal);
+      const mark = markOf(text, value?.Error ?? undefined);
+      if (value) setFound({ text, mark: mark && mark.from < text.trimEnd().length ? mark : undefined });
+    }, TYPING_PAUSE_MS);
+    return () => (controller.abort(), clearTimeout(timer));
+  }, [text]);
+  return found?.text === text ? found.mark : undefined;
+}
+
+interface FormProps {
+  database: string;
+  query: string;
+  parameters: string;
+  /** Of the last run. */
+  error?: string;
+  isRunning: boolean;
+  onRun: () => void;
+  onCancel: () => void;
+}
+
+function QueryForm({ database, query, parameters, error, isRunning, onRun, onCancel }: FormProps) {
   const [draft, setDraft] = useState({ query, parameters });
   useLayoutEffect(() => setDraft({ query, parameters }), [query, parameters]);
   const collections = Object.keys(useContext(KnownCollections)?.Collections ?? {});
   const complete = useMemo(() => completion(database, collections), [JSON.stringify(collections)]);
+  const typo = useSyntaxMark(database, draft.query);
+  const refusal = draft.query === query ? error : undefined;
 
   function run(event?: Event) {
     event?.preventDefault();
-    const others = historyOf(database).filter((each) => each.query !== draft.query || each.parameters !== draft.parameters);
-    if (draft.query.trim()) remember(`queries/${database}`, [{ ...draft, time: new Date().toISOString() }, ...others].slice(0, HISTORY_MAX));
+    if (draft.query.trim()) addToHistory(database, draft.query, draft.parameters);
     go(linkWith({ ...draft, start: "" }));
-    refresh();
+    onRun();
   }
 
   return (
     <form class="editor" onSubmit={run}>
       <Editor
-        label="RQL" language="rql" placeholder="For example: from Products where Price > $least order by Name" complete={complete}
-        value={draft.query} onChange={(text) => setDraft((last) => ({ ...last, query: text }))} onSubmit={run}
-        mark={draft.query === query ? mark : undefined}
+        label="RQL" language="rql" placeholder="For example: from Products where Price > $least order by Name" complete={complete} takesFocus={!query}
+        value={draft.query} onChange={(text) => setDraft((last) => ({ ...last, query: text }))} onSubmit={run} mark={markOf(query, refusal) ?? typo}
       />
       <div class="bar">
         <label for="parameters" class="quiet">Parameters</label>
@@ -94,8 +92,10 @@ function QueryForm({ database, query, parameters, mark }: Asked & { mark?: Mark 
           onInput={(event) => setDraft({ ...draft, parameters: event.currentTarget.value })}
           onKeyDown={(key) => key.key === "Enter" && run(key)}
         />
-        <button class="primary">{patchOf(draft.query) ? "Preview" : "Run"} <kbd aria-hidden>Ctrl+Enter</kbd></button>
+        {isRunning && <button type="button" class="waiting" onClick={onCancel}>Cancel the query</button>}
+        <button class="primary" aria-busy={isRunning}>{patchOf(draft.query) ? "Preview" : "Run"} <kbd aria-hidden>Ctrl+Enter</kbd></button>
       </div>
+      {typo && !refusal && <p class="trouble">{typo.message}</p>}
     </form>
   );
 }
@@ -105,12 +105,19 @@ export function Query({ database }: { database: string }) {
   const asked = { database, query, parameters: parameters.trim() || "{}" };
   const error = problemWith(asked.parameters);
   const call = query.trim() && !error ? callOf(asked) : undefined;
-  const answer = useAnswer<Found>(call);
+  /** `over` is the response that was shown when this run began. */
+  const [run, setRun] = useState<{ over?: Answer<Found>; cancelled?: unknown }>({});
+  const isCancelled = call && run.cancelled === call.body;
+  const answer = useAnswer<Found>(isCancelled ? undefined : call, undefined, run);
+  const isRunning = Boolean(call) && !isCancelled && (answer === run.over || !(answer.value || answer.error));
   return (
     <>
       <Heading title="Query">{call && <Copy label="Copy as curl" text={asCurl(call)} />}<History database={database} /></Heading>
-      <QueryForm database={database} query={query} parameters={parameters} mark={markOf(query, answer.error)} />
-      {error ? <Problem error={error} /> : !call ? <Examples />
+      <QueryForm
+        database={database} query={query} parameters={parameters} error={answer.error} isRunning={isRunning}
+        onRun={() => setRun({ over: answer })} onCancel={() => setRun({ cancelled: call!.body })}
+      />
+      {error ? <Problem error={error} /> : !call ? <Examples database={database} /> : isCancelled ? <p class="note" role="status">The query was cancelled.</p>
         : answer.value ? <Outcome key={`${query} ${parameters}`} asked={asked} found={answer.value} /> : <Pending answer={answer} />}
     </>
   );

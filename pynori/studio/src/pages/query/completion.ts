@@ -1,9 +1,10 @@
 // Completes collections, indexes, fields, functions and keywords. Fields are those of some stored documents.
 import type { Completion, CompletionSource } from "@codemirror/autocomplete";
 import { fieldsOf } from "../../fields";
-import { queryOf, quoted } from "../../format";
+import { fieldName, quoted } from "../../format";
 import type { JsonObject } from "../../json";
 import { ask, databasePath } from "../../server";
+import { listing } from "../documents/pagesOf";
 import { sourceOf } from "./rql";
 
 const FUNCTIONS = `array average avg boost cmpxchg count counter counterRaw counters custom embedding.f32 embedding.f32_i1
@@ -23,13 +24,16 @@ const WORDS: Completion[] = [
 
 export function completion(database: string, collections: string[]): CompletionSource {
   const known = new Map<string, Promise<Completion[]>>();
+  const indexes = async () => (await ask<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) })).value?.Results ?? [];
 
   async function fields(name: string, isIndex?: boolean): Promise<Completion[]> {
-    const Query = isIndex ? `from index ${quoted(name)}` : queryOf(name === "@all_docs" ? undefined : name);
-    const path = databasePath(database, "queries", { debug: isIndex ? "entries" : undefined });
-    const { value } = await ask<{ Results: JsonObject[] }>({ path, body: { Query, PageSize: SAMPLE_SIZE } });
+    if (isIndex && !(await indexes()).some((each) => each.toLowerCase() === name.toLowerCase())) return [];
+    const call = isIndex ? { path: databasePath(database, "queries", { debug: "entries" }), body: { Query: `from index ${quoted(name)}`, PageSize: SAMPLE_SIZE } }
+      : listing(database, name === "@all_docs" ? undefined : name, 0, SAMPLE_SIZE);
+    const { value, error } = await ask<{ Results: JsonObject[] }>(call);
+    if (error) known.delete(`${isIndex} ${name}`);
     return fieldsOf(value?.Results ?? []).filter(({ path }) => !path.endsWith("[]"))
-      .map(({ path, types }) => ({ label: path, detail: [...types.keys()].join(", "), boost: 1, apply: /^[\p{L}\w.[\]()]+$/u.test(path) ? path : quoted(path) }));
+      .map(({ path, types }) => ({ label: path, detail: [...types.keys()].join(", "), boost: 1, apply: fieldName(path) }));
   }
 
   return async (context) => {
@@ -37,8 +41,7 @@ export function completion(database: string, collections: string[]): CompletionS
     const before = context.state.sliceDoc(0, word.from);
     const [, index, quote] = /\bfrom\s+(index\s+)?(['"]?)$/i.exec(before) ?? [];
     if (quote !== undefined) {
-      const names = !index ? [...collections, "@all_docs"]
-        : (await ask<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) })).value?.Results ?? [];
+      const names = !index ? [...collections, "@all_docs"] : await indexes();
       const options = names.map((label) => ({ label, apply: quote || PLAIN_NAME.test(label) ? label : quoted(label) }));
       return { from: word.from, options: index || quote ? options : [...options, { label: "index", boost: -1 }] };
     }

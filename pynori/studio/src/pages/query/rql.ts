@@ -39,6 +39,12 @@ export const isReshaped = (query: string) => /\b(select|group\s+by)\b/i.test(out
 /** Whether it may return fewer documents than the server counts as found. */
 export const isNarrowed = (query: string) => /\b(limit|offset|filter)\b/i.test(outline(query));
 
+/** The query as a patch that does nothing yet. */
+export function withUpdate(query: string): string {
+  const end = outline(query).search(/\b(limit|offset)\b|$/i);
+  return `${query.slice(0, end).trimEnd()}\nupdate {\n  // For example: ${sourceOf(query).alias ?? "this"}.Seen = true\n}\n${query.slice(end)}`.trimEnd();
+}
+
 export function withTimings(query: string): string {
   const shape = outline(query);
   const include = /\binclude\b/i.exec(shape);
@@ -46,10 +52,18 @@ export function withTimings(query: string): string {
   return include ? `${query.slice(0, include.index)}include timings(),${query.slice(include.index + include[0].length)}` : `${query}\ninclude timings()`;
 }
 
-/** The place that an error of the server names. */
+/** The place that an error of the server names: by its line and column, or else by a name that it quotes. */
 export function markOf(query: string, error?: string): Mark | undefined {
   const [, line, column] = /line (\d+), column (\d+)/.exec(error ?? "") ?? [];
-  if (!line) return undefined;
-  const from = query.split("\n").slice(0, Number(line) - 1).reduce((sum, each) => sum + each.length + 1, Number(column) - 1);
-  return { from, to: from + (/^\w+/.exec(query.slice(from))?.[0].length ?? 1), message: error!.split("\n")[0] };
+  const message = error?.split("\n")[0] ?? "";
+  if (line) {
+    const lines = query.split("\n");
+    const before = [...lines[Number(line) - 1] ?? ""].slice(0, Number(column) - 1).join(""); // the server counts code points
+    const from = lines.slice(0, Number(line) - 1).reduce((sum, each) => sum + each.length + 1, before.length);
+    return { from, to: from + (/^[\p{L}\w]+/u.exec(query.slice(from))?.[0].length ?? 1), message };
+  }
+  for (const [, name] of message.matchAll(/'([^'\n]+)'/g)) {
+    const from = query.search(new RegExp(`(?<!\\w)${name.replace(/\W/g, "\\$&")}(?!\\w)`));
+    if (from >= 0) return { from, to: from + name.length, message };
+  }
 }

@@ -8,12 +8,15 @@ import { go, link } from "../../route";
 import { type Call, databasePath, pathOf, useAnswer } from "../../server";
 import { nodeTag } from "../../session";
 
-/** The file that waits for the import page. */
-export const droppedFile = signal<File | undefined>(undefined);
+/** The files that wait for the import page. */
+export const droppedFiles = signal<File[]>([]);
 
-/** The name of a file without its endings, as a name of a database or a collection. */
+/** Fills an empty database with the data of `pynori serve --sample`. */
+export const sampleCall = (database: string): Call => ({ method: "POST", path: databasePath(database, "studio/sample-data", { own: true }) });
+
+/** The name of a file without its endings, as a name of a database or a collection. RavenDB's is "Dump of NAME DATE". */
 export function stemOf(file: File): string {
-  const words = file.name.replace(/\..*/, "").match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
+  const words = file.name.normalize().replace(/^Dump of (\S+) .*/, "$1").replace(/(\.[a-z][\w-]*)+$/i, "").match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
   return words.map((each) => each[0].toUpperCase() + each.slice(1)).join("");
 }
 
@@ -60,7 +63,7 @@ export function LoadSample({ taken }: { taken: string[] }) {
     const database = unused("Sample", taken);
     setState({ isBusy: true });
     const error = (await perform("Create database", creationHere({ name: database }))).error
-      ?? (await perform("Load the sample", { method: "POST", path: databasePath(database, "studio/sample-data") })).error;
+      ?? (await perform("Load the sample", sampleCall(database))).error;
     setState({ error });
     if (!error) go(link("databases/documents", { database }));
   }
@@ -73,20 +76,26 @@ export function LoadSample({ taken }: { taken: string[] }) {
 }
 
 export function DatabaseForFile({ taken }: { taken: string[] }) {
-  const [file, setFile] = useState<File>();
-  function open(created: { Name: string }) {
-    droppedFile.value = file;
-    go(link("databases/import", { database: created.Name }));
+  const [files, setFiles] = useState<File[]>([]);
+  function open(database: string) {
+    droppedFiles.value = files;
+    go(link("databases/import", { database }));
   }
   return (
     <>
-      <FileDrop onFiles={([first]) => setFile(first)}>Drop or choose a file for a new database: CSV, JSON, Excel or a RavenDB dump</FileDrop>
-      {file && (
-        <Dialog title={`A new database for ${file.name}`} onClose={() => setFile(undefined)}>
-          <Form
-            label="Create and preview" call={creationHere} onDone={open}
-            fields={[{ name: "name", label: "Name", value: unused(stemOf(file), taken), required: true }]}
+      <FileDrop many onFiles={setFiles}>Drop or choose a file to import: CSV, JSON, Excel or a RavenDB dump</FileDrop>
+      {files.length > 0 && (
+        <Dialog title={`A database for ${files.length > 1 ? `${files.length} files` : files[0].name}`} onClose={() => setFiles([])}>
+          <Form<{ Name: string }>
+            label="Create and preview" call={creationHere} onDone={({ Name }) => open(Name)}
+            fields={[{ name: "name", label: "Name", value: unused(stemOf(files[0]), taken), required: true }]}
           />
+          {taken.length > 0 && (
+            <div class="field" role="group" aria-labelledby="existing">
+              <span id="existing">Or preview it in an existing database</span>
+              <div class="bar">{taken.map((name) => <button type="button" onClick={() => open(name)}>{name}</button>)}</div>
+            </div>
+          )}
         </Dialog>
       )}
     </>

@@ -1,0 +1,25 @@
+// Whether the node responds. Its health is asked for all the time, and at once when another request gets no response.
+import { signal } from "@preact/signals";
+import { ask, doubts, refresh } from "./server";
+import { type Health, health, isEmbedded } from "./session";
+
+const POLL_MS = 5_000;
+const RETRY_MS = 1_000;
+const PATIENCE_MS = 15_000;
+
+export const isConnected = signal(true);
+
+export async function watchConnection(): Promise<never> {
+  let wake = () => {};
+  doubts.subscribe(() => isConnected.peek() && wake());
+  for (let isFirst = true; ; isFirst = false) {
+    if (isFirst || !document.hidden) {
+      const call = { path: isEmbedded.value ? "build/version" : "health", alsoAnswers: 503 };
+      const { value, isGone } = await ask<Health>(call, AbortSignal.timeout(PATIENCE_MS));
+      if (value?.problems) health.value = value; // a server that is stopping responds with an error
+      if (!isGone && !isConnected.value) refresh();
+      isConnected.value = !isGone;
+    }
+    await new Promise<void>((resolve) => setTimeout((wake = resolve), isConnected.value ? POLL_MS : RETRY_MS));
+  }
+}

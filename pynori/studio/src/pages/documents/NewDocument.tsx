@@ -1,0 +1,85 @@
+// A document that is not stored yet: one with the fields of its collection, or a clone.
+import { useContext, useRef, useState } from "preact/hooks";
+import { type Json, type JsonObject, isNumber, isObject, member, spell } from "../../json";
+import { pretty } from "../../jsonText";
+import { Field, perform } from "../../parts/actions";
+import { Heading, KnownCollections, Pending, Problem, documentLink } from "../../parts/basics";
+import { Editor } from "../../parts/heavy";
+import { go, route, unsaved } from "../../route";
+import { type Call, databasePath, useAnswer } from "../../server";
+import { type Saved, type Stored, useSaving, useStored, useUnsaved } from "./editing";
+import { listing } from "./pagesOf";
+import { checked, newIdLike } from "./stored";
+
+/** The shape of a value, without its content. */
+const blank = (value: Json): Json => Array.isArray(value) ? value.slice(0, 1).filter(isObject).map(blank)
+  : isObject(value) ? Object.fromEntries(Object.entries(value).map(([name, each]) => [name, blank(each)]))
+  : isNumber(value) ? 0 : typeof value === "string" ? "" : value && false;
+
+/** For the id of a clone, the commands that copy the attachments, counters and time series of the original. */
+function useCopying(database: string, Id?: string, original?: Stored): ((to: string) => object[]) | undefined {
+  const listed = (name: string) => (member(original?.head["@metadata"], name) ?? []) as Json[];
+  const call = listed("@counters").length ? { path: databasePath(database, "counters", { docId: Id }) } : undefined;
+  const counters = useAnswer<{ Counters: { CounterName: string; TotalValue: Json }[] }>(call).value?.Counters ?? [];
+  const Operations = counters.map(({ CounterName, TotalValue }) => ({ Type: "Increment", CounterName, Delta: TotalValue }));
+  const commandsFor = (DestinationId: string) => [
+    ...listed("@attachments").map((each) => member(each, "Name")).map((Name) => ({ Type: "AttachmentCOPY", Id, Name, DestinationId, DestinationName: Name })),
+    // Rollups follow by themselves, and an incremental series takes no appends.
+    ...listed("@timeseries").filter((each) => !/@|^INC:/i.test(`${each}`)).map((Name) => ({ Type: "TimeSeriesCopy", Id, Name, DestinationId, DestinationName: Name })),
+    ...(Operations.length ? [{ Type: "Counters", Id: DestinationId, Counters: { DocumentId: DestinationId, Operations } }] : []),
+  ];
+  return commandsFor("").length ? commandsFor : undefined;
+}
+
+function Fresh({ database, first, copying }: { database: string; first: { id: string; text: string }; copying?: (to: string) => object[] }) {
+  const [id, setId] = useState(first.id);
+  const [text, setText] = useState(first.text);
+  const [copies, setCopies] = useState("true");
+  const [failure, setFailure] = useState<{ id: string; error: string }>();
+  useUnsaved(text !== first.text && !failure);
+  function callOf(): Call {
+    if (!id.trim()) throw new Error("The document needs an id, such as notes/1.");
+    const headers = /[/|]$/.test(id.trim()) ? undefined : { "If-None-Match": "*" };
+    return { method: "PUT", path: databasePath(database, "docs", { id: id.trim() }), body: checked(text), headers };
+  }
+  async function open({ Id }: Saved) {
+    const call = copies && copying && { path: databasePath(database, "bulk_docs"), body: { Commands: copying(Id) } };
+    const error = call && (await perform("Copy to the clone", call, "The clone is saved.")).error;
+    if (error) return setFailure({ id: Id, error });
+    unsaved.isThere = false;
+    go(documentLink(Id));
+  }
+  const saving = useSaving(!failure, callOf, open);
+  return (
+    <>
+      <Heading title="New document">
+        {saving.curl}{saving.format(text, setText)}
+        <button type="button" class="primary" disabled={Boolean(failure)} aria-busy={saving.isBusy} onClick={saving.save}>Save</button>
+      </Heading>
+      <Field label="Id" value={id} onChange={setId} hint="The server completes an id that ends with / or |." />
+      {copying && <Field type="checkbox" label="Copy attachments, counters and time series too" value={copies} onChange={setCopies} />}
+      <Problem error={saving.error} />
+      {failure && <p class="error" role="alert"><a href={documentLink(failure.id)}>{failure.id}</a> is saved, but nothing else was copied: {failure.error}</p>}
+      <Editor label="Document" language="json" fills value={text} onChange={(to) => (setText(to), saving.forget())} onSubmit={saving.save} />
+    </>
+  );
+}
+
+export function NewDocument({ database }: { database: string }) {
+  const { clone, newId } = route.value.given;
+  const { answer, stored } = useStored(database, clone);
+  const copying = useCopying(database, clone, stored);
+  const prefix = newId?.includes("/") ? newId.split("/")[0] || "notes" : "notes";
+  const known = Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => each.toLowerCase() === prefix.toLowerCase());
+  const { collection = known ?? prefix.replace(/^./, (letter) => letter.toUpperCase()) } = route.value.given;
+  const newest = useAnswer<{ Results: JsonObject[] }>(clone ? undefined : listing(database, collection, 0, 1));
+  const first = useRef<{ id: string; text: string }>(); // it stays, whatever becomes of its model
+  if (stored) first.current ??= { id: newIdLike(clone!), text: stored.text };
+  if (newest.value) {
+    const { "@metadata": _, ...fields } = newest.value.Results[0] ?? { Name: "" };
+    const text = pretty(spell({ ...(blank(fields) as JsonObject), "@metadata": collection === "@empty" ? {} : { "@collection": collection } }));
+    first.current ??= { id: newId ?? `${collection.toLowerCase().replace(/^@empty$/, "documents")}/`, text };
+  }
+  return first.current ? <Fresh database={database} first={first.current} copying={copying} />
+    : <><Heading title="New document" /><Pending answer={!clone ? newest : answer.status === 404 ? { error: `There is no document ${clone} to clone.` } : answer} /></>;
+}

@@ -1,0 +1,84 @@
+// What the editors of a stored and of a new document share: loading, saving, and the editor itself.
+import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { type JsonObject, parse } from "../../json";
+import { membersOf, pretty } from "../../jsonText";
+import { perform } from "../../parts/actions";
+import { Copy } from "../../parts/basics";
+import { unsaved } from "../../route";
+import { type Call, asCurl, databasePath, useAnswer } from "../../server";
+import { checked, editable, resultsOf } from "./stored";
+
+const POLL_MS = 2_000;
+const POLLED_SIZE_BYTES_MAX = 256 * 1_024;
+
+export interface Stored {
+  /** What the editor shows. */
+  text: string;
+  /** An object with only its @metadata. */
+  head: JsonObject;
+  sizeBytes: number;
+}
+
+/** With `isFollowed`, a document that is not large is read again and again. */
+export function useStored(database: string, id?: string, isFollowed?: boolean) {
+  const last = useRef<Stored>();
+  const isPolled = isFollowed && last.current && last.current.sizeBytes <= POLLED_SIZE_BYTES_MAX;
+  const answer = useAnswer<string>(id ? { path: databasePath(database, "docs", { id }), as: "text" } : undefined, isPolled ? POLL_MS : undefined);
+  const stored = useMemo((): Stored | undefined => {
+    const [text = "null"] = answer.value ? resultsOf(answer.value) : [];
+    if (text === "null") return undefined;
+    const head = { "@metadata": parse(membersOf(text).get("@metadata") ?? "{}") as JsonObject };
+    return { text: editable(text), head, sizeBytes: new Blob([text]).size };
+  }, [answer.value]);
+  // A request that failed says nothing about the document, and must not close its editor.
+  if (answer.value || answer.status === 404 || answer.status === 409) last.current = stored;
+  return { answer, stored: last.current };
+}
+
+export function useUnsaved(isThere: boolean) {
+  useLayoutEffect(() => {
+    unsaved.isThere = isThere;
+    return () => void (unsaved.isThere = false);
+  }, [isThere]);
+}
+
+export interface Saved {
+  Id: string;
+  ChangeVector: string;
+}
+
+/** Sends the call that `callOf` makes, also on Ctrl+S if there is something to save, and keeps its error. */
+export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: Saved) => void) {
+  const [state, setState] = useState<{ isBusy?: boolean; error?: string; status?: number }>({});
+  function attempt<Value>(work: () => Value): Value | undefined {
+    try {
+      return work();
+    } catch (error) {
+      setState({ error: (error as Error).message });
+    }
+  }
+  async function save() {
+    const call = isDue && !state.isBusy && attempt(callOf);
+    if (!call) return;
+    setState({ isBusy: true });
+    const { value, error, status, isGone } = await perform<Saved>("Save", call, "The document is saved.");
+    const reason = status === 412 ? "a document with this id exists." : isGone ? "the server does not respond. Your changes stay in the editor." : error;
+    setState({ error: reason && `Not saved: ${reason}`, status });
+    if (value) onSaved(value);
+  }
+  useLayoutEffect(() => {
+    function onKey(event: KeyboardEvent) {
+      if (event.key === "s" && (event.ctrlKey || event.metaKey) && !event.defaultPrevented) (event.preventDefault(), save());
+    }
+    addEventListener("keydown", onKey);
+    return () => removeEventListener("keydown", onKey);
+  });
+  const forget = () => state.error && setState({});
+  return {
+    ...state, save, forget,
+    curl: <Copy label="Copy as curl" text={() => attempt(() => asCurl(callOf()))} />,
+    format: (text: string, onText: (text: string) => void) => (
+      <button type="button" onClick={() => attempt(() => onText(pretty(checked(text))))}>Format</button>
+    ),
+  };
+}

@@ -1,0 +1,17 @@
+// The page on which the cause of an alert can be seen and removed.
+import { type Arguments, link } from "../../route";
+
+const OF_DATABASE: [RegExp, string, Arguments?][] = [
+  [/^index/, "indexes"], [/^(backup|etl|task|cdc|subscription)/, "tasks"], [/^(replication|instance|link|rehab)/, "group"], [/^conflicts/, "conflicts"],
+  [/^merge-script/, "conflicts", { view: "Rules" }], [/^slow-queries/, "activity", { view: "Slow queries" }], [/^(quota|limit)/, "settings", { view: "Limits" }],
+];
+
+const OF_SERVER: [RegExp, string, Arguments?][] = [
+  [/^(node|majority|drained)/, "cluster"], [/^snapshots/, "key-value", { view: "Snapshots" }], [/^shards/, "key-value"],
+  [/^certificate/, "server", { view: "Certificates" }], [/disk$/, "server", { view: "Storage" }], [/^memory/, "dashboard"],
+];
+
+export function alertLink({ Kind: kind, Database: database }: { Kind: string; Database?: string | null }): string | undefined {
+  const [, page, given] = (database ? OF_DATABASE : OF_SERVER).find(([pattern]) => pattern.test(kind)) ?? [];
+  return database ? link(`databases/${page ?? "documents"}`, { database, ...given }) : page && link(page, given ?? {});
+}

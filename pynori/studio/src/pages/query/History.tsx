@@ -1,0 +1,59 @@
+// The queries that were run in this browser. Those with a star are kept.
+import { useState } from "preact/hooks";
+import { Dialog } from "../../parts/actions";
+import { Empty, Moment } from "../../parts/basics";
+import { List } from "../../parts/List";
+import { linkWithin } from "../../route";
+import { recall, remember } from "../../session";
+
+const HISTORY_MAX = 50;
+
+interface Past {
+  query: string;
+  parameters: string;
+  time: string;
+  isKept?: boolean;
+}
+
+export const historyOf = (database: string) => recall<Past[]>(`queries/${database}`, []).toSorted((one, other) => Number(!one.isKept) - Number(!other.isKept));
+
+export function addToHistory(database: string, query: string, parameters: string): void {
+  const all = historyOf(database);
+  const same = all.find((each) => each.query === query && each.parameters === parameters);
+  const next = [{ ...same, query, parameters, time: new Date().toISOString() }, ...all.filter((each) => each !== same)];
+  remember(`queries/${database}`, [...next.filter((each) => each.isKept), ...next.filter((each) => !each.isKept).slice(0, HISTORY_MAX)]);
+}
+
+export const PastLink = ({ past: { query, parameters }, onClick }: { past: Past; onClick?: () => void }) => (
+  <a href={linkWithin("databases/query", { query, parameters })} onClick={onClick}><code>{query}</code></a>
+);
+
+export function History({ database }: { database: string }) {
+  const [rows, setRows] = useState<Past[]>();
+  const close = () => setRows(undefined);
+  const store = (next: Past[]) => (remember(`queries/${database}`, next), setRows(next));
+  const star = (past: Past) => (
+    <button type="button" aria-label="Keep" aria-pressed={Boolean(past.isKept)} onClick={() => store(rows!.with(rows!.indexOf(past), { ...past, isKept: !past.isKept }))}>
+      {past.isKept ? "★" : "☆"}
+    </button>
+  );
+  return (
+    <>
+      <button type="button" onClick={() => setRows(historyOf(database))}>History</button>
+      {rows && (
+        <Dialog title="Queries from this browser" isWide onClose={close}>
+          <List
+            label="History" rows={rows}
+            columns={[
+              { title: "Query", kind: "wrap", cell: (past) => <PastLink past={past} onClick={close} /> },
+              { title: "Last run", cell: (each) => <Moment utc={each.time} /> }, { title: "Keep", kind: "actions", cell: star },
+            ]}
+          >
+            <Empty title="No query has been run yet" />
+          </List>
+          {rows.some((each) => !each.isKept) && <div><button type="button" onClick={() => store(rows.filter((each) => each.isKept))}>Clear those without a star</button></div>}
+        </Dialog>
+      )}
+    </>
+  );
+}

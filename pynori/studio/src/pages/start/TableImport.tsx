@@ -1,0 +1,164 @@
+// The import of a CSV, JSON or Excel file: a preview of its columns and types, which follows the options.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { count, counted } from "../../format";
+import { type JsonObject, member } from "../../json";
+import { Field, type Values } from "../../parts/actions";
+import { Pending, download } from "../../parts/basics";
+import { List } from "../../parts/List";
+import { Table } from "../../parts/Table";
+import { linkWithin } from "../../route";
+import { type Answer, ask, databasePath } from "../../server";
+import { stemOf } from "./creating";
+import { Advice, LISTS, OPTIONS, type OnAdvice } from "./importOptions";
+import { PREVIEW_SIZE_BYTES, Run } from "./running";
+
+const PEEK_SIZE_BYTES = 65_536;
+const TYPING_PAUSE_MS = 300;
+const REJECTED_SHOWN = 100;
+const TYPES = ["text", "number", "boolean", "date", "json"];
+
+interface Rejection {
+  line: number;
+  reason: string;
+}
+
+interface Preview {
+  File: { Kind: string; Encoding?: string; Separator?: string; Sheet?: string; HeadingLine?: number; Columns?: Record<string, string> };
+  Notes: string[];
+  RowsRead: number;
+  IsWholeFile: boolean;
+  Rows: { Id: string | null; Document: JsonObject }[];
+  RejectedRows: Rejection[];
+  Error: string | null;
+}
+
+interface Imported {
+  Stored: number;
+  Replaced?: number;
+  Notes: string[];
+  RejectedRows: Rejection[];
+}
+
+function Remarks({ of: { Notes, RejectedRows: rows }, onAdvice }: { of: Preview | Imported; onAdvice: OnAdvice }) {
+  return (
+    <>
+      {Notes.map((each) => <p class="note"><Advice text={each} onAdvice={onAdvice} /></p>)}
+      {rows.length > 0 && (
+        <>
+          <div class="bar">
+            <h2 class="grow">{counted(rows.length, "rejected row")}</h2>
+            <button type="button" onClick={() => download("rejected.jsonl", rows.map((each) => `${JSON.stringify(each)}\n`))}>Save them</button>
+          </div>
+          <List
+            label="Rejected rows" rows={rows.slice(0, REJECTED_SHOWN)}
+            columns={[
+              { title: "Line", kind: "number", cell: (row) => `${row.line}` },
+              { title: "Reason", kind: "wrap", cell: (row) => <Advice text={row.reason} onAdvice={onAdvice} /> },
+            ]}
+          />
+        </>
+      )}
+    </>
+  );
+}
+
+function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Values; onAdvice: OnAdvice }) {
+  const { Kind, Encoding, Separator, Sheet, HeadingLine, Columns = {} } = preview.File;
+  const facts = [Kind, Encoding, Separator && `separator: ${Separator}`, Sheet && `sheet ${Sheet}`];
+  const rows = preview.Rows.map(({ Id, Document }) => ({ ...(Id ? { "@id": Id } : {}), ...Document }));
+  return (
+    <>
+      <div class="bar">
+        <h2>Preview</h2>
+        <p class="quiet">{facts.filter(Boolean).join(" · ")} · {preview.IsWholeFile ? "" : "more than "}{counted(preview.RowsRead, "row")}. Nothing is stored yet.</p>
+      </div>
+      {rows.length > 0 && <div class="sample"><Table rows={rows} hasLinks={false} /></div>}
+      <div class="fields" role="group" aria-label="Columns and types">
+        {Object.entries(Columns).map(([name, type]) => {
+          const chosen = `${member(types, name) ?? ""}`;
+          return HeadingLine == null ? <p><strong>{name}</strong><br /><span class="quiet">{type}</span></p> : (
+            <Field label={name} value={chosen} options={[["", chosen ? "Detect" : `${type} (detected)`], ...TYPES]} onChange={(to) => onAdvice("type", `${name}=${to}`)} />
+          );
+        })}
+      </div>
+      <Remarks of={preview} onAdvice={onAdvice} />
+    </>
+  );
+}
+
+/** The preview for these options. `onExport` is called if the rows name their collections themselves. */
+function usePreview(path: string, file: File, onExport: () => void): Answer<Preview> {
+  const [answer, setAnswer] = useState<Answer<Preview>>({});
+  const isFirst = useRef(true);
+  useEffect(() => {
+    const controller = new AbortController();
+    const isCut = file.size > PREVIEW_SIZE_BYTES && !/\.(xlsx|xlsm|zip)$/i.test(file.name);
+    const timer = setTimeout(async () => {
+      const isExport = isFirst.current && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
+      isFirst.current = false;
+      if (isExport) return onExport();
+      const found = await ask<Preview>({ path, body: isCut ? file.slice(0, PREVIEW_SIZE_BYTES) : file, as: "exact" }, controller.signal);
+      if (!controller.signal.aborted) setAnswer(found);
+    }, isFirst.current ? 0 : TYPING_PAUSE_MS);
+    return () => (controller.abort(), clearTimeout(timer));
+  }, [path]);
+  return answer;
+}
+
+export function TableImport({ database, file, onDump }: { database: string; file: File; onDump: () => void }) {
+  const [options, setOptions] = useState<Values>({ collection: stemOf(file) });
+  const [types, setTypes] = useState<Values>({});
+  const [imported, setImported] = useState<Imported>();
+  const form = useRef<HTMLDivElement>(null);
+  const valuesOf = (name: string, text: string) => (LISTS.includes(name) ? text.split(";").map((each) => each.trim()) : [text]).filter(Boolean);
+  const given = {
+    name: file.name, ...Object.fromEntries(Object.entries(options).map(([name, text]) => [name, valuesOf(name, text)])),
+    type: Object.entries(types).filter(([, type]) => type).map((each) => each.join("=")),
+  };
+  const path = databasePath(database, "import", { ...given, "dry-run": true });
+  const answer = usePreview(path, file, () => setOptions({}));
+  const error = answer.error ?? answer.value?.Error;
+  useEffect(() => void (answer.error?.startsWith("this is a RavenDB dump") && onDump()), [answer]);
+  useEffect(() => setImported(undefined), [path]);
+
+  const onAdvice: OnAdvice = (name, value) => {
+    if (value === undefined) {
+      form.current!.querySelector("details")!.open = true;
+      form.current!.querySelector<HTMLElement>(`[name="${name}"]`)?.focus();
+    } else if (name === "type") setTypes({ ...types, [value.slice(0, value.lastIndexOf("="))]: value.slice(value.lastIndexOf("=") + 1) });
+    else setOptions({ ...options, [name]: LISTS.includes(name) && options[name] ? `${options[name]}; ${value}` : value });
+  };
+  const bound = (name: string) => ({ name, value: options[name], onChange: (value: string) => setOptions({ ...options, [name]: value }) });
+  const columns = new Set([...Object.keys(answer.value?.File.Columns ?? {}), ...valuesOf("", options["id-field"] ?? "")]);
+  const callOf = (id?: number) => ({ path: databasePath(database, "import", { ...given, "operation-id": id }), body: file });
+  return (
+    <>
+      <div class="stack" ref={form}>
+        <div class="fields">
+          <Field label="Collection" placeholder="From each row's @metadata" {...bound("collection")} />
+          <Field label="Id column" options={[["", "Automatic"], ...columns]} {...bound("id-field")} />
+        </div>
+        <details>
+          <summary>How the file is read</summary>
+          <div class="fields">{OPTIONS.map((each) => <Field {...each} {...bound(each.name)} />)}</div>
+        </details>
+      </div>
+      <Run database={database} callOf={callOf} disabled={answer.status === 400} onResult={setImported} />
+      {imported ? (
+        <>
+          <p class="note" role="status">
+            Imported {counted(imported.Stored, "document")}{imported.Replaced ? `, of which ${count(imported.Replaced)} replaced existing ones` : ""}.{" "}
+            <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
+          </p>
+          <Remarks of={imported} onAdvice={onAdvice} />
+        </>
+      ) : (
+        <>
+          {error && <p class="error" role="alert">{answer.status === 400 && "The file cannot be read: "}<Advice text={error} onAdvice={onAdvice} /></p>}
+          {answer.value ? <Previewed preview={answer.value} types={types} onAdvice={onAdvice} /> : !error && <Pending answer={answer} />}
+          {answer.error && Object.values(types).some(Boolean) && <div><button type="button" onClick={() => setTypes({})}>Detect all types again</button></div>}
+        </>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,48 @@
+// The options of an import as fields. The server's advice names them as flags, which become buttons here.
+import type { FieldSpec } from "../../parts/actions";
+
+const DETECT = ["", "Detect"] as const;
+
+export const OPTIONS: FieldSpec[] = [
+  { name: "decimal", label: "Numbers", options: [DETECT, ["point", "1,234.5"], ["comma", "1.234,5"]] },
+  { name: "date-format", label: "Date formats", placeholder: "%d.%m.%Y; %d/%m/%Y" },
+  { name: "null", label: "Words for a missing value", placeholder: "NA; NaN" },
+  { name: "encoding", label: "Encoding", placeholder: "windows-1250" },
+  { name: "separator", label: "Separator", placeholder: "; or tab" },
+  { name: "quote", label: "Quotes", options: [DETECT, "double", "single", "none"] },
+  { name: "heading-line", label: "Line of the header", placeholder: "0 for none" },
+  { name: "columns", label: "Column names", placeholder: "Name,Age" },
+  { name: "sheet", label: "Sheet" },
+  { name: "rows-at", label: "Path of the rows in JSON", placeholder: "data.items" },
+  { name: "format", label: "Format", options: [DETECT, "csv", "json", "jsonl", "xlsx"] },
+  { name: "text", label: "All values as text", type: "checkbox" },
+  { name: "new-ids", label: "New ids for all rows", type: "checkbox" },
+  { name: "plain-json", label: "Keep MongoDB's wrappers", type: "checkbox" },
+  { name: "start-over", label: "Ignore earlier runs", type: "checkbox" },
+];
+
+/** Options whose field holds several values, with semicolons between them. */
+export const LISTS = ["date-format", "null"];
+
+const NAMED: FieldSpec[] = [...OPTIONS, { name: "collection", label: "Collection" }, { name: "id-field", label: "Id column" }, { name: "type", label: "Type" }];
+const QUOTED = String.raw`'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"`;
+// What stands in quotes by itself comes from the file, and is passed over.
+const FLAG = new RegExp(String.raw`(?<!\S)(?:${QUOTED}|--([a-z-]+)(?:[ =](${QUOTED}|(?:point|comma|none|\d+)\b|\.(?= )|(?<==)\S+))?)`, "g");
+
+/** Gets an option with the value that was advised, or without one if the reader has to choose it. */
+export type OnAdvice = (name: string, value?: string) => void;
+
+export function Advice({ text, onAdvice }: { text: string; onAdvice: OnAdvice }) {
+  const parts = [];
+  let end = 0;
+  for (const { 0: whole, 1: name, 2: given, index } of text.matchAll(FLAG)) {
+    const option = NAMED.find((each) => each.name === name);
+    if (!option) continue;
+    const value = given?.replace(/^(['"])(.*)\1$/s, "$2").replace(/\\(['"\\])/g, "$1");
+    const shown = option.options?.find((each) => each[0] === value && typeof each !== "string")?.[1] ?? value;
+    const onClick = () => onAdvice(name, option.type === "checkbox" ? "true" : value);
+    parts.push(text.slice(end, index), <button type="button" class="inline" onClick={onClick}>{option.label}{shown && `: ${shown}`}</button>);
+    end = index + whole.length;
+  }
+  return <>{parts}{text.slice(end)}</>;
+}

@@ -1,0 +1,43 @@
+// The button that starts an import, with its progress and its error.
+import { useState } from "preact/hooks";
+import { perform } from "../../parts/actions";
+import { Copy, Problem } from "../../parts/basics";
+import { Operation } from "../../parts/Operation";
+import { type Call, asCurl, ask, databasePath } from "../../server";
+
+export const PREVIEW_SIZE_BYTES = 16 * 2 ** 20; // only so much of a file is sent for a preview, if its beginning can be read alone
+const QUIET_MS = 500; // the server knows the operation once the upload has begun, and a small file is done by then
+
+interface Props<Result> {
+  database: string;
+  callOf: (operationId?: number) => Call;
+  disabled?: boolean;
+  onResult: (result?: Result) => void;
+}
+
+export function Run<Result>({ database, callOf, disabled, onResult }: Props<Result>) {
+  const [state, setState] = useState<{ isBusy?: boolean; id?: number; error?: string }>({});
+  async function start() {
+    setState({ isBusy: true });
+    onResult();
+    const id = (await ask<{ Id: number }>({ path: databasePath(database, "operations/next-operation-id") })).value?.Id;
+    const timer = setTimeout(() => setState({ isBusy: true, id }), QUIET_MS);
+    const hold = (event: Event) => event.preventDefault(); // closing the page would end the upload
+    addEventListener("beforeunload", hold);
+    const { value, error } = await perform<Result>("Import", callOf(id));
+    removeEventListener("beforeunload", hold);
+    clearTimeout(timer);
+    setState({ error });
+    onResult(value);
+  }
+  return (
+    <>
+      <div class="bar">
+        <button type="button" class="primary" disabled={disabled} aria-busy={state.isBusy} onClick={() => state.isBusy || start()}>Import</button>
+        <Copy label="Copy as curl" text={() => asCurl(callOf())} />
+      </div>
+      {state.id !== undefined && <Operation id={state.id} database={database} label="The import" />}
+      <Problem error={state.error} />
+    </>
+  );
+}

@@ -1,0 +1,51 @@
+// Where a database is and whether this node serves it, as its card and its pages show it.
+import { Action } from "../../parts/actions";
+import { Empty, Heading, Problem } from "../../parts/basics";
+import { link, route } from "../../route";
+import type { Database } from "../../server";
+import { isTenant } from "../../session";
+
+/** A program that shows its own database gives no state. */
+export const isServed = ({ State = "online" }: Database) => ["online", "idle"].includes(State.toLowerCase());
+
+export const isRemote = (database: Database) => database.State.includes("not on this node");
+
+export const refusalOf = ({ Status }: { Status: { Reason?: string }[] }) => Status[0].Reason;
+
+export const Enable = ({ name }: { name: string }) => (
+  <Action label="Enable" needs="operator" call={{ path: "admin/databases/enable", body: { DatabaseNames: [name] } }} check={refusalOf} done={`${name} is enabled.`} />
+);
+
+/** The nodes that have it. If this one is not among them, each is a link to `page` there. */
+export function Holders({ database, page }: { database: Database; page: string }) {
+  const { Members = [], Promotables = [], Rehabs = [], Status = {} } = database.NodesTopology ?? {};
+  const isSilent = (tag: string) => Status[tag]?.LastStatus === "NotResponding";
+  return (
+    <>
+      {Members.map(({ NodeTag, NodeUrl }) => isSilent(NodeTag) ? <span class="badge warning">{NodeTag} does not respond</span>
+        : isRemote(database) && /^https?:/.test(NodeUrl ?? "") ? <a class="badge" href={`${NodeUrl}/studio/index.html${page}`}>Open on node {NodeTag}</a>
+        : <span class="badge plain">Node {NodeTag}</span>)}
+      {Promotables.map(({ NodeTag }) => <span class="badge plain">{NodeTag} is catching up</span>)}
+      {Rehabs.map(({ NodeTag }) => <span class="badge warning">{NodeTag} {isSilent(NodeTag) ? "does not respond" : "is in rehab"}</span>)}
+    </>
+  );
+}
+
+/** Stands in the place of a page that needs the database on this node. */
+export function NotServed({ name, database }: { name: string; database?: Database }) {
+  const { page, given } = route.value;
+  return (
+    <>
+      <Heading title={name} />
+      {!database ? (
+        <Empty title={`There is no database ${name}${isTenant() ? " that your certificate may read" : ""}`}><p><a href="#databases">Show the databases</a></p></Empty>
+      ) : database.Disabled ? <Empty title="This database is disabled"><p>Its data is kept.</p><div><Enable name={name} /></div></Empty>
+        : isRemote(database) ? (
+          <Empty title="This database is not on this node">
+            <p class="bar"><Holders database={database} page={link(page, given)} /></p>
+            <p>Its <a href={link("databases/group", { database: name })}>group</a> can take in this node too.</p>
+          </Empty>
+        ) : <Problem error={`This database cannot be opened: ${database.LoadError}`} />}
+    </>
+  );
+}

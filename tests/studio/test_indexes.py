@@ -1,0 +1,89 @@
+"""The Studio's pages of indexes in a real browser, before a real server process."""
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.studio.conftest import MARKUP, check_accessibility, click, confirm, press, visit, write
+from tests.walk.stage import Stage
+
+pytestmark = pytest.mark.usefixtures("refusals")
+BY_CITY = (
+    "map('Users', u => { if (!u.Address) throw new Error('homeless'); return { City: u.Address.City, Count: 1 } })"
+)
+COUNTED = "groupBy(x => x.City).aggregate(g => ({ City: g.key, Count: g.values.reduce((n, x) => n + x.Count, 0) }))"
+
+
+def row(page: Page, text: str) -> Locator:
+    return page.get_by_role("row").filter(has_text=text)
+
+
+def test_indexes(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
+    """An index is written, tested and saved; its errors, terms, tree and the reason for staleness are shown."""
+    for number, city in enumerate(("Oslo", "Oslo", MARKUP, None), 1):
+        stage.put(1, db, f"users/{number}", {"Address": city and {"City": city}, "@metadata": {"@collection": "Users"}})
+    main = page.get_by_role("main")
+    refusals |= {400, 500}  # of the map that does not compile
+    visit(page, stage.url(1), "databases/indexes", database=db)
+    expect(main).to_contain_text("This database has no indexes")
+    check_accessibility(page, "no-indexes")
+    click(page, "New index")
+    page.get_by_label("Name").fill("Users/ByCity")
+    write(page, "Map", "map('Users', user => ({")
+    press(page, "Test")
+    expect(main.get_by_role("alert")).to_be_visible()
+    write(page, "Map", BY_CITY)
+    press(page, "Test")
+    expect(row(page, "users/3")).to_contain_text(MARKUP)
+    expect(page.get_by_label("Errors of the test")).to_contain_text("users/4")
+    press(page, "Add reduce")
+    write(page, "Reduce", COUNTED)
+    press(page, "Test")
+    expect(page.get_by_label("Groups")).to_contain_text('"Count": 2')
+    check_accessibility(page, "index-editor")
+    press(page, "Save")
+
+    click(page, "Errors 1")
+    expect(row(page, "users/4")).to_contain_text("Map")
+    check_accessibility(page, "index-errors")
+    click(page, "Terms")
+    expect(page.get_by_label("Terms of City")).to_contain_text("oslo")
+    click(page, "Map-reduce tree")
+    page.get_by_label("Only the groups of the document").fill("users/2")
+    press(page, "Show")
+    expect(page.get_by_label("Groups").get_by_role("link")).to_have_text(["users/2", "users/1"])
+    press(page, "Pause")
+    expect(main).to_contain_text("paused")
+    stage.put(1, db, "users/5", {"Address": {"City": "Rome"}, "@metadata": {"@collection": "Users"}})
+    expect(page.get_by_label("Why it is stale")).to_contain_text("It is paused on this node")
+    check_accessibility(page, "index")
+    click(page, "Indexes")
+    expect(row(page, "Users/ByCity")).to_contain_text("up to 1 change")
+    check_accessibility(page, "indexes")
+    press(page, "Resume")
+    expect(row(page, "Users/ByCity")).to_contain_text("up to date")
+
+    click(page, "Users/ByCity")
+    click(page, "Edit")
+    press(page, "Remove reduce")
+    press(page, "Save")
+    expect(main.get_by_role("link", name="Terms")).to_be_visible()
+    expect(main.get_by_role("link", name="Map-reduce tree")).to_have_count(0)
+    click(page, "History")
+    expect(page.locator("del").first).to_be_visible()
+    check_accessibility(page, "index-history")
+    press(page, "Delete")
+    confirm(page, "Delete")
+    expect(main).to_contain_text("This database has no indexes")
+
+
+def test_an_automatic_index(page: Page, stage: Stage, shop: str) -> None:
+    """A query leads to its index, whose tree names the documents and whose terms lead back to a query."""
+    visit(page, stage.url(1), "databases/query", database=shop, query="from Products group by Category select count()")
+    click(page, "Auto/Products")
+    click(page, "Map-reduce tree")
+    expect(page.get_by_label("Groups")).to_contain_text("products/1-A")
+    check_accessibility(page, "tree")
+    click(page, "Terms")
+    page.get_by_label("Field").select_option("Category")
+    click(page, "categories/2-a")
+    expect(page.get_by_role("status")).to_contain_text("1 result")

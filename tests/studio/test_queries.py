@@ -1,0 +1,133 @@
+"""The Studio's query page in a real browser, before a real server process."""
+
+import re
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.studio.conftest import (
+    check_accessibility,
+    click,
+    confirm,
+    editor,
+    note,
+    press,
+    put_notes,
+    run_query,
+    visit,
+    write,
+)
+from tests.walk.stage import Stage
+
+pytestmark = pytest.mark.usefixtures("refusals")
+
+
+def test_querying(page: Page, stage: Stage, shop: str, refusals: set[int]) -> None:
+    """Completion, every view, export and history; results survive a reload, and an error is marked in place."""
+
+    def found(query: str) -> list[dict[str, Any]]:
+        return stage.ask(1, "POST", f"/databases/{shop}/queries", {"Query": query})["Results"]
+
+    visit(page, stage.url(1), "databases/query", database=shop)
+    expect(editor(page, "RQL")).to_be_focused()
+    check_accessibility(page, "query-empty")
+    for typed, offered in (("from Comp", "Companies"), (" where Address.Cou", "Address.Country")):
+        page.keyboard.type(typed)
+        page.get_by_role("option", name=offered).click()
+    page.keyboard.type(" != 'Spain'")
+    press(page, "Run")
+    click(page, "Map")
+    expect(page.locator("circle")).to_have_count(len(found("from Companies where Address.Country != 'Spain'")))
+    check_accessibility(page, "map")
+    click(page, "Index entries")
+    expect(page.get_by_role("region", name="Table")).to_contain_text("france")
+    click(page, "Plan")
+    expect(page.get_by_role("main")).to_contain_text("uses the field 'Address.Country'")
+    expect(page.get_by_role("region", name="Timings")).to_contain_text("Match")
+    check_accessibility(page, "plan")
+    click(page, "Table")
+    groups = "from Orders group by ShipTo.Country where count() > $n order by count() desc select key() as C, count()"
+    first, second = found(groups.replace("$n", "1"))[:2]
+    cells = [first["C"], str(first["Count"]), second["C"], str(second["Count"])]
+    run_query(page, f"{groups} limit 2", '{"n": 1}')
+    page.reload()
+    expect(page.locator("td[title]")).to_have_text(cells)
+    with page.expect_download() as download:
+        click(page, "Export CSV")
+    assert f'"{cells[0]}",{cells[1]}' in download.value.path().read_text()
+    click(page, "Chart")
+    expect(page.get_by_role("region", name="Count by C")).to_have_text("".join(cells))
+    check_accessibility(page, "chart")
+    run_query(page, "from Orders select facet(ShipTo.Country)")
+    expect(page.get_by_role("region", name="Count by Range")).to_contain_text(f"{cells[0].lower()}{cells[1]}")
+    click(page, "Table")
+    expect(page.get_by_role("row").filter(has_text=cells[0].lower())).to_contain_text(cells[1])
+    click(page, "Chart")
+    run_query(page, "from Orders select OrderedAt, Freight")
+    expect(page.get_by_role("img", name="Freight by OrderedAt").locator("canvas")).to_be_visible()
+    click(page, "Table")
+    run_query(page, "from Orders select Freight limit 20, 103")
+    click(page, "Next")
+    expect(page.locator("td.id")).to_have_count(3)
+    run_query(page, "from Orders order by OrderedAt")
+    click(page, "Next")
+    expect(page.locator("td.id").first).to_have_text(found("from Orders order by OrderedAt")[100]["@metadata"]["@id"])
+    check_accessibility(page, "query")
+    run_query(page, "from Products where id() = 'products/1-A' include Category")
+    click(page, "Includes")
+    expect(page.get_by_role("region", name="JSON")).to_contain_text('"@collection": "Categories"')
+    run_query(page, "from Orders", "{n}")
+    expect(page.get_by_role("alert")).to_contain_text("not JSON")
+    write(page, "RQL", "from Orders\nwhere Name = '😀' ordr by Freight")
+    expect(page.locator(".cm-lintRange-error")).to_have_text("ordr")
+    check_accessibility(page, "query-typo")
+    refusals |= {400, 404, 500}
+    run_query(page, "from index 'None'")
+    expect(page.locator(".cm-lintRange-error")).to_have_text("None")
+    check_accessibility(page, "query-error")
+    press(page, "History")
+    press(page.get_by_role("row").filter(has_text="Spain"), "Keep")
+    press(page, "Clear those without a star")
+    expect(page.get_by_role("dialog").get_by_role("link")).to_have_count(1)
+    check_accessibility(page, "history")
+    click(page, "from Companies where Address.Country != 'Spain'")
+    expect(page.get_by_role("status")).to_contain_text("from Auto/Companies")
+
+
+def test_patching(page: Page, stage: Stage, db: str) -> None:
+    """A patch and a deletion show what they would hit, and change nothing before they are confirmed."""
+    stage.put(1, db, "tags/1", {"Name": "hot"})
+    for number in range(3):
+        stage.put(1, db, f"notes/{number}", note(N=number, Tag="tags/1"))
+    visit(page, stage.url(1), "databases/query", database=db)
+    patch = "declare function twice(x) { return 2 * x }\nfrom Notes as n where n.N > 0 load n.Tag as t"
+    run_query(page, f"{patch} update {{ n.N = twice(n.N) + $more; n.Tag = t.Name + '}}' }}", '{"more": 10}')
+    expect(page.get_by_role("status")).to_contain_text("It would patch 2 documents")
+    page.get_by_label("Tried on").select_option("notes/2")
+    expect(page.locator("ins")).to_have_text(['"N": 14,', '"Tag": "hot}",'])
+    check_accessibility(page, "patch")
+    assert stage.field(1, db, "notes/2", "N") == 2
+    press(page, "Patch these")
+    confirm(page, "Patch")
+    expect(page.get_by_text("The patch is complete: 2 documents")).to_be_visible()
+    assert stage.field(1, db, "notes/2", "N") == 14
+    run_query(page, "from Notes where id() = 'notes/0'")
+    press(page, "Delete these")
+    expect(page.get_by_role("dialog", name="Delete 1 document of Notes?")).to_be_visible()
+    confirm(page, "Delete")
+    expect(page.get_by_text("The deletion is complete: 1 document")).to_be_visible()
+    assert stage.get(1, db, "notes/0") is None
+
+    put_notes(stage, db, [(f"notes/{number}", {}) for number in range(300)])
+    page.route(re.compile("staleTimeout"), lambda route: route.continue_(url=f"{route.request.url}&maxOpsPerSec=1"))
+    run_query(page, "from Notes")
+    click(page, "Write a patch")
+    press(page, "Patch these")
+    confirm(page, "Patch")
+    expect(page.get_by_role("progressbar")).to_have_attribute("max", "300")
+    click(page, "Notes 300")  # the patch goes on, among the notices
+    expect(page.get_by_role("complementary").get_by_role("progressbar")).to_have_attribute("max", "300")
+    check_accessibility(page, "background")
+    press(page, "Cancel")
+    expect(page.get_by_text("The patch was cancelled")).to_be_visible()
