@@ -1,5 +1,6 @@
-"""The Studio's pages for indexes, tasks and operations, by mouse, before one server process."""
+"""The Studio's pages for tasks and operations, by mouse, before one server process."""
 
+import re
 import sqlite3
 import zipfile
 from collections.abc import Iterator
@@ -9,17 +10,16 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Page, expect
 
-from tests.studio.conftest import check_accessibility, click, confirm, press, visit, write
+from pynori.backup.destinations import Bucket
+from tests.etl.test_queues import kafka  # noqa: F401  (a fixture)
+from tests.studio.administering import check_page, fill, main, new_connection, new_task, row
+from tests.studio.conftest import click, confirm, press, visit, write
 from tests.waiting import wait_until
 from tests.walk.stage import Stage, free_port
 
 MARKUP = "<b>Tom & Jerry</b>"
-BY_CITY = (
-    "map('Users', u => { if (!u.Address) throw new Error('homeless'); return { City: u.Address.City, Count: 1 } })"
-)
-COUNTED = "groupBy(x => x.City).aggregate(g => ({ City: g.key, Count: g.values.reduce((n, x) => n + x.Count, 0) }))"
 
 
 class OneNode(Stage):
@@ -47,98 +47,37 @@ def database(stage: Stage, request: pytest.FixtureRequest) -> str:
     return name
 
 
-def row(page: Page, text: str) -> Locator:
-    return page.get_by_role("row").filter(has_text=text)
-
-
-def fill(within: Page | Locator, **values: str) -> None:
-    for label, value in values.items():
-        within.get_by_label(label.replace("_", " "), exact=True).fill(value)
-
-
-def main(page: Page) -> Locator:
-    return page.get_by_role("main")
-
-
-def new_task(page: Page, kind: str) -> None:
-    click(page, "New task")
-    page.get_by_role("link", name=kind, exact=True).click()
-
-
-def new_connection(page: Page, **values: str) -> None:
-    press(page, "New connection string")
-    fill(page.get_by_role("dialog"), **values)
-    confirm(page, "Save")
-
-
-def test_indexes(page: Page, stage: Stage, database: str) -> None:
-    """An index is written, tested and saved; its errors, terms, tree and the reason for staleness are shown."""
-    visit(page, stage.url(1), "databases/indexes", database=database)
-    expect(main(page)).to_contain_text("This database has no indexes")
-    click(page, "New index")
-    fill(page, Name="Users/ByCity")
-    write(page, "Map", "map('Users', user => ({")
-    press(page, "Test")
-    expect(main(page).get_by_role("alert")).to_be_visible()
-    write(page, "Map", BY_CITY)
-    press(page, "Test")
-    expect(row(page, "users/3")).to_contain_text(MARKUP)
-    expect(page.get_by_label("Errors of the test")).to_contain_text("users/4")
-    press(page, "Add reduce")
-    write(page, "Reduce", COUNTED)
-    press(page, "Test")
-    expect(page.get_by_label("Groups")).to_contain_text('"Count": 2')
-    check_accessibility(page, "index-editor")
-    press(page, "Save")
-
-    click(page, "Errors 1")
-    expect(row(page, "users/4")).to_contain_text("Map")
-    click(page, "Terms")
-    expect(page.get_by_label("Terms of City")).to_contain_text("oslo")
-    click(page, "Map-reduce tree")
-    page.get_by_label("Only the groups of the document").fill("users/2")
-    press(page, "Show")
-    expect(page.get_by_label("Groups").get_by_role("link")).to_have_text(["users/2", "users/1"])
-    press(page, "Pause")
-    expect(main(page)).to_contain_text("paused")
-    stage.put(1, database, "users/5", {"Address": {"City": "Rome"}, "@metadata": {"@collection": "Users"}})
-    expect(page.get_by_label("Why it is stale")).to_contain_text("It is paused on this node")
-    check_accessibility(page, "index")
-    click(page, "Indexes")
-    expect(row(page, "Users/ByCity")).to_contain_text("up to 1 change")
-    check_accessibility(page, "indexes")
-    press(page, "Resume")
-    expect(row(page, "Users/ByCity")).to_contain_text("up to date")
-
-    click(page, "Users/ByCity")
-    click(page, "Edit")
-    press(page, "Remove reduce")
-    press(page, "Save")
-    expect(main(page).get_by_role("link", name="Terms")).to_be_visible()
-    expect(main(page).get_by_role("link", name="Map-reduce tree")).to_have_count(0)
-    press(page, "Delete")
-    confirm(page, "Delete")
-    expect(main(page)).to_contain_text("This database has no indexes")
-
-
 def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
-    """A backup is scheduled, fails, is corrected, runs and is restored."""
+    """An encrypted backup is scheduled, fails, is corrected, runs and is restored."""
     (tmp_path / "file").touch()
     visit(page, stage.url(1), "databases/backups", database=database)
     expect(main(page)).to_contain_text("A replica is not a backup")
-    check_accessibility(page, "tasks-empty")
+    check_page(page, "tasks-empty")
     click(page, "Schedule a backup")
-    fill(page, Folder=str(tmp_path / "in" / "backups"), Keep_backups_for="soon", Full_backups="30 4 * * 1")
-    expect(main(page)).to_contain_text("Every Monday at 04:30.")
+    fill(
+        page,
+        Folder=str(tmp_path / "in" / "backups"),
+        Keep_backups_for="soon",
+    )
+    page.get_by_label("Full backups, as a cron expression").fill("30 4 * * 1")
+    expect(main(page)).to_contain_text("Every Monday at 04:30")
+    page.get_by_label("Incremental backups", exact=True).select_option("Never")
+    press(page, "Test the destination")
+    expect(main(page)).to_contain_text("The folder will be created")
+    assert [each.name for each in tmp_path.iterdir()] == ["file"]
+    page.get_by_label("Encryption").select_option("With a key of its own")
+    key = page.get_by_label("Key", exact=True).input_value()
     press(page, "Save")
     expect(main(page).get_by_role("alert")).to_contain_text("must be a duration")
-    check_accessibility(page, "backup-editor")
+    check_page(page, "backup-editor")
     fill(page, Keep_backups_for="3d", Name="Nightly")
     press(page, "Save")
     expect(row(page, "Nightly")).to_contain_text("next in")
     click(page, "Nightly")
     expect(page.get_by_label("Keep backups for")).to_have_value("3d")
     fill(page, Folder=str(tmp_path / "file" / "backups"))
+    press(page, "Test the destination")
+    expect(main(page).get_by_role("alert")).to_contain_text("is in the way")
     press(page, "Save")
     press(page, "Back up now")
     confirm(page, "Back up now")
@@ -150,12 +89,39 @@ def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> Non
 
     click(page, "Restore")
     expect(page.get_by_label("Folder", exact=True)).to_have_value(str(tmp_path / "file" / "backups"))
-    press(page, "List backups")
-    press(page, "Restore")
+    press(row(page, "encrypted"), "Restore")
+    fill(page, Key_of_the_backup=key)
     confirm(page, "Restore")
     expect(main(page)).to_contain_text("backups-restored was restored")
-    check_accessibility(page, "restore")
+    check_page(page, "restore")
     assert stage.field(1, "backups-restored", "users/1", "Name") == "N1"
+
+
+def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, stage: Stage, database: str) -> None:
+    """A server-wide task is tested and saved. Each database shows it, and can only run it."""
+    visit(page, stage.url(1), "server", view="Backups")
+    click(page, "Schedule a backup of all databases")
+    page.get_by_label("To a folder of the server").uncheck()
+    page.get_by_label("To an S3 bucket").check()
+    names = {"Bucket": "BucketName", "Folder_in_the_bucket": "RemoteFolderName", "Endpoint": "CustomServerUrl"}
+    fill(page, Name="All", Secret_key="wrong", Access_key=s3_settings["AwsAccessKey"])
+    fill(page, **{label: s3_settings[name] for label, name in names.items()})
+    press(page, "Test the destination")
+    expect(main(page).get_by_role("alert")).to_contain_text("403")
+    fill(page, Secret_key=s3_settings["AwsSecretKey"])
+    press(page, "Test the destination")
+    expect(main(page)).to_contain_text("This node can write to s3://")
+    assert Bucket(s3_settings).list() == []
+    check_page(page, "bucket")
+    press(page, "Save")
+    expect(row(page, "All")).to_contain_text("Every day at 02:00")
+    check_page(page, "server-backups")
+    visit(page, stage.url(1), "databases/tasks", database=database)
+    expect(row(page, "All").get_by_role("button")).to_have_text(["Back up now"])
+    click(row(page, "All"), "All")
+    press(row(page, "All"), "Delete")
+    confirm(page, "Delete")
+    expect(main(page)).to_contain_text("No backup applies to all databases")
 
 
 def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
@@ -180,10 +146,10 @@ def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
         expect(page.get_by_label("Test with the document")).to_have_attribute("placeholder", "users/4")
         press(page, "Test script")
         expect(main(page)).to_contain_text("INSERT INTO")
-        check_accessibility(page, "etl-editor")
+        check_page(page, "etl-editor")
         press(page, "Save")
         expect(row(page, "reports")).to_contain_text("users/3")
-        check_accessibility(page, "tasks")
+        check_page(page, "tasks")
         assert sql.execute("SELECT count(*) FROM Users").fetchone() == (3,)
         click(page, "SQL ETL to reports")
         write(page, "Script", "loadToUsers({ Name: this.Name + '!' })")
@@ -202,16 +168,18 @@ def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
     expect(main(page)).to_contain_text("No connection strings")
 
 
-def test_other_etl(page: Page, stage: Stage, database: str, tmp_path: Path, dead_url: str) -> None:
-    """The example script of each other type passes its test, and can be saved."""
+def test_other_etl(page: Page, stage: Stage, database: str, tmp_path: Path, dead_url: str, kafka: str) -> None:  # noqa: F811
+    """Each other type tests its connection. Its example script passes its test, and can be saved."""
     visit(page, stage.url(1), "databases/tasks", database=database)
     for kind, string in {
         "ETL to a database": {"URLs": dead_url, "Database": "copy"},
         "ETL to Parquet": {"Folder": str(tmp_path)},
-        "ETL to a queue": {"Bootstrap_servers": dead_url.removeprefix("http://")},
+        "ETL to a queue": {"Bootstrap_servers": kafka, "Options": "client.id = studio"},
     }.items():
         new_task(page, kind)
         new_connection(page, Name="target", **string)
+        press(page, "Test connection")
+        expect(main(page)).to_contain_text("was not found" if "URLs" in string else "This node reaches")
         fill(page, Test_with_the_document="users/2")
         press(page, "Test script")
         expect(main(page)).to_contain_text("N2")
@@ -233,7 +201,7 @@ def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
     expect(main(page)).to_contain_text("The source can be captured")
     press(page, "Test the last table")
     expect(main(page)).to_contain_text("spade")
-    check_accessibility(page, "capture-editor")
+    check_page(page, "capture-editor")
     press(page, "Save")
     expect(row(page, "legacy")).to_contain_text("active")
     wait_until(lambda: stage.field(1, database, "Items/1", "UnitName") == "spade")
@@ -260,7 +228,7 @@ def test_activity(page: Page, stage: Stage, database: str) -> None:
     stage.ask(1, "POST", f"/databases/{database}/queries", {"Query": slow})
     click(page, "Slow queries")
     expect(row(page, "Date.now")).to_contain_text("retrieve")
-    check_accessibility(page, "slow-queries")
+    check_page(page, "slow-queries")
     click(page, "Requests")
     wait_until(lambda: stage.get(1, database, "users/2") and row(page, "docs?id=users/2").count())
     click(page, "Storage")
@@ -268,11 +236,11 @@ def test_activity(page: Page, stage: Stage, database: str) -> None:
     press(page, "Compact")
     confirm(page, "Compact")
     expect(main(page)).to_contain_text("The compaction is complete")
-    check_accessibility(page, "storage")
+    check_page(page, "storage")
 
 
 def test_settings(page: Page, stage: Stage, database: str) -> None:
-    """Revisions, expiration and limits of a database are set."""
+    """Revisions, expiration, limits and clients of a database are set."""
     visit(page, stage.url(1), "databases/settings", database=database)
     press(page, "Add rule")
     page.get_by_label("Collection", exact=True).select_option("Users")
@@ -283,12 +251,17 @@ def test_settings(page: Page, stage: Stage, database: str) -> None:
     page.get_by_label("Delete documents after their @expires").check()
     press(page.get_by_role("region", name="Expiration"), "Save")
     expect(page.get_by_label("Notices")).to_contain_text("Expiration was saved")
-    check_accessibility(page, "database-settings")
+    check_page(page, "database-settings")
     click(page, "Limits")
     page.get_by_label("Size, in MB").fill("500")
     press(page, "Save")
     expect(page.get_by_label("Notices")).to_contain_text("The limits were saved")
+    click(page, "Clients")
+    page.get_by_label("Clients read").select_option("from all members in turn")
+    press(page, "Save")
+    expect(page.get_by_label("Notices")).to_contain_text("The settings of clients were saved")
     record = stage.ask(1, "GET", f"/databases/{database}/admin/record")
+    assert record["Client"]["ReadBalanceBehavior"] == "RoundRobin"
     assert record["Revisions"]["Collections"]["Users"]["MinimumRevisionAgeToKeep"] == "1.12:00:00"
     assert (record["Expiration"]["Disabled"], record["Settings"]) == (False, {"Limits.MaxSizeInMb": "500"})
 
@@ -301,14 +274,14 @@ def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
     stage.ask(1, "POST", f"/databases/{database}/admin/tasks/external-replication", task)
     visit(page, stage.url(1), "dashboard")
     expect(page.get_by_role("img", name="Requests per second")).to_be_visible()
-    check_accessibility(page, "dashboard")
+    check_page(page, "dashboard")
     page.get_by_role("link", name="Server", exact=True).click()
     click(page, "Logs")
     press(page, "Log level: info")
     page.get_by_label("Write lines from").select_option("debug")
     confirm(page, "Save")
     expect(main(page)).to_contain_text("Log level: debug")
-    check_accessibility(page, "logs")
+    check_page(page, "logs")
     click(page, "Settings")
     fill(page, Filter="slowquery")
     expect(row(page, "SlowQueryInMs")).to_contain_text("the command line")
@@ -316,12 +289,18 @@ def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
     expect(main(page)).to_contain_text("does not use certificates")
     click(page, "Storage")
     expect(row(page, "Checkpoint").first).to_be_visible()
+    stage.ask(1, "POST", f"/databases/{database}/queries", {"Query": "from Users where Name = 'N1'"})
+    click(page, "Indexing")
+    expect(row(page, database)).to_contain_text("Auto/Users/ByName")
+    click(page, "Threads")
+    expect(row(page, "MainThread")).to_be_visible()
+    check_page(page, "threads")
     with page.expect_download() as download:
         click(page, "Download debug package")
     assert zipfile.ZipFile(download.value.path()).namelist()
     click(page, "Alerts")
     expect(row(page, "gone")).to_be_visible()
-    check_accessibility(page, "alerts")
+    check_page(page, "alerts")
     press(row(page, "gone"), "Dismiss")
     expect(row(page, "gone")).to_have_count(0)
 
@@ -340,7 +319,7 @@ def test_keys(page: Page, stage: Stage) -> None:
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("the condition does not hold")
     press(page, "Close")
     expect(row(page, "a/b ?%")).to_contain_text("theirs")
-    check_accessibility(page, "keys")
+    check_page(page, "keys")
     press(row(page, "%ff"), "Delete")
     confirm(page, "Delete")
     expect(row(page, "%ff")).to_have_count(0)
@@ -349,4 +328,31 @@ def test_keys(page: Page, stage: Stage) -> None:
     press(page, "Move")
     confirm(page, "Move")
     expect(main(page)).to_contain_text("The transfer is complete")
-    check_accessibility(page, "shards")
+    check_page(page, "shards")
+
+
+def test_snapshots_of_keys(page: Page, stage: Stage, tmp_path: Path) -> None:
+    """Snapshots are scheduled, and one is taken and restored. It overwrites keys only when that is asked for."""
+    stage.ask(1, "PUT", "/kv/kept", 1)
+    visit(page, stage.url(1), "key-value", view="Snapshots")
+    click(page, "New schedule")
+    fill(page, Folder=str(tmp_path))
+    press(page, "Save")
+    expect(row(page, "Every day at 02:00")).to_contain_text(str(tmp_path))
+    press(page, "Take a snapshot")
+    confirm(page, "Take a snapshot")
+    expect(main(page)).to_contain_text(re.compile("The snapshot of .* is complete"))
+    assert len(list(tmp_path.iterdir())) == 1
+    check_page(page, "snapshots")
+    stage.ask(1, "PUT", "/kv/kept", 2)
+    press(page, "Restore")
+    confirm(page, "Restore")
+    expect(main(page).get_by_role("alert")).to_contain_text("has keys")
+    press(page, "Restore")
+    page.get_by_label("Overwrite shards that have keys").check()
+    confirm(page, "Restore")
+    expect(main(page)).to_contain_text(re.compile("The restore of .* is complete"))
+    assert stage.ask(1, "GET", "/kv/kept") == 1
+    press(page, "Delete")
+    confirm(page, "Delete")
+    expect(main(page)).to_contain_text("No snapshot is scheduled")

@@ -1,159 +1,236 @@
-"""The Studio steps of the walkthroughs about clusters, by mouse, before four server processes."""
+"""A cluster of three, run from one Studio: behind a proxy, by keyboard, and in few clicks."""
 
+import http.client
 import re
+import threading
 from collections.abc import Iterator
+from contextlib import closing, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect
+from playwright.sync_api import Locator, Page, expect
 
-from tests.studio.conftest import check_accessibility, click, confirm, press, visit, watched_page
-from tests.studio.test_administration import fill, main, new_connection, new_task, row
-from tests.waiting import wait_until
+from tests.studio.administering import check_page, fill, main, menu, node_row, row
+from tests.studio.conftest import click, confirm, press
+from tests.studio.walking import TAGS, Nodes, until
 from tests.walk.stage import Stage
 
+PREFIX = "/db/pynori"
+SLOW = "from @all_docs as u select { N: (() => { const end = Date.now() + 150; while (Date.now() < end); })() } limit 1"
+TAB_STOPS_MAX = 150
 
-class Nodes(Stage):
-    def line(self, node: int) -> list[str]:
-        return [*super().line(node), "--replace-after", "900"]
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[Stage]:
+    running = Nodes("studio-cluster", quiet=True)
+    try:
+        running.start(1, 2, 3, 4)
+        running.join(1, 2, 3)
+        yield running
+    finally:
+        running.end()
 
 
 @pytest.fixture
-def stage() -> Iterator[Stage]:
-    running = Nodes("studio-cluster", quiet=True)
-    running.start(1, 2, 3, 4)
-    yield running
-    running.end()
+def database(cluster: Stage, request: pytest.FixtureRequest) -> Iterator[str]:
+    """On A and B, with one document."""
+    name = request.node.name.removeprefix("test_")[:20]
+    cluster.create(1, name, members=["A", "B"])
+    cluster.put(1, name, "users/1", {"Name": "Ada"})
+    until(lambda: cluster.get(2, name, "users/1"))
+    yield name
+    cluster.ask(1, "DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True})
 
 
-def node(page: Page, tag: str) -> Locator:
-    return page.get_by_role("row").filter(has=page.get_by_role("cell", name=re.compile(f"^(Node )?{tag}$")))
+@pytest.fixture
+def outsider(cluster: Stage) -> Iterator[str]:
+    """The address of a node that the test adds to the cluster."""
+    yield cluster.url(4)
+    for tag, url in cluster.cluster(1)["Topology"]["AllNodes"].items():
+        if url == cluster.url(4):
+            cluster.ask(1, "DELETE", f"/admin/cluster/node?nodeTag={tag}")
+    until(lambda: cluster.tag(4) == "?")
 
 
-def add_node(page: Page, url: str, is_watcher: bool = False) -> None:
-    press(page, "Add node")
-    fill(page, URL=url)
-    page.get_by_label("As a watcher").set_checked(is_watcher)
-    confirm(page, "Add node")
+@pytest.fixture
+def proxy(cluster: Stage) -> Iterator[str]:
+    """It serves node C below a path, and nothing else."""
+
+    class Forwarder(BaseHTTPRequestHandler):
+        def forward(self) -> None:
+            if not self.path.startswith(f"{PREFIX}/"):
+                strays.append(self.path)
+                self.send_error(404)
+                return
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            with closing(http.client.HTTPConnection(cluster.url(3).removeprefix("http://"))) as node, suppress(OSError):
+                node.request(self.command, self.path.removeprefix(PREFIX), body, dict(self.headers))
+                response = node.getresponse()
+                self.send_response_only(response.status)
+                for name, value in response.getheaders():
+                    if name.lower() not in ("transfer-encoding", "connection"):
+                        self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(response.read())
+
+        do_GET = do_POST = do_PUT = do_DELETE = forward
+
+    strays: list[str] = []
+    with ThreadingHTTPServer(("127.0.0.1", 0), Forwarder) as server:
+        threading.Thread(target=server.serve_forever).start()
+        yield f"http://127.0.0.1:{server.server_port}{PREFIX}/"
+        server.shutdown()
+    assert strays == []
 
 
-def add_to_group(page: Page, tag: str) -> None:
-    press(page, "Add node")
-    page.get_by_role("dialog").get_by_role("combobox").select_option(tag)
-    confirm(page, "Add node")
+def run_slow_query(cluster: Stage, node: int, database: str) -> None:
+    cluster.ask(node, "POST", f"/databases/{database}/queries", {"Query": SLOW})
 
 
-def grow_to_two(a: Page, b: Page, stage: Stage) -> None:
-    """A second node joins the cluster, and then the group."""
-    visit(a, stage.url(1), "cluster")
-    expect(main(a)).to_contain_text("belongs to no cluster yet")
-    stage.create(1, "Spade")
-    stage.put(1, "Spade", "users/1", {"Name": "Ada", "@metadata": {"@collection": "Users"}})
-    expect(node(a, "A")).to_contain_text("leader")
-    add_node(a, stage.url(2))
-    expect(node(a, "B")).to_contain_text("member")
-    expect(main(a)).to_contain_text("one failure stops decisions")
-    visit(b, stage.url(2), "cluster", view="Database groups")
-    expect(b).to_have_title(re.compile(r"\[B\]"))
-    click(b, "Spade")
-    add_to_group(b, "B")
-    expect(node(b, "B")).to_contain_text("member")
-    expect(row(b, "A → B")).to_contain_text("none")
-    press(node(b, "B"), "Move up")
-    expect(b.get_by_role("img", name="Group: B member, A member")).to_be_visible()
+def make_conflict(cluster: Stage, database: str) -> None:
+    pause = f"/databases/{database}/admin/replication/pause"
+    cluster.ask(1, "POST", pause)
+    for node in (1, 2):
+        links = f"/databases/{database}/instances?node={TAGS[node - 1]}"
+        until(lambda links=links: not any(e["IsConnected"] for e in cluster.ask(1, "GET", links)["Nodes"][0]["Links"]))
+    for node in (1, 2):
+        cluster.put(node, database, "users/1", {"Name": f"Written on {node}"})
+    cluster.ask(1, "POST", f"{pause}?value=false")
+    until(lambda: cluster.ask(1, "GET", f"/databases/{database}/replication/conflicts")["TotalResults"])
 
 
-def lose_one_of_two(b: Page, stage: Stage) -> None:
-    """Without a majority the page says so, and a change is refused with the reason."""
-    stage.kill(1)
-    b.get_by_role("link", name="Cluster", exact=True).click()
-    expect(node(b, "A")).to_contain_text("unreachable")
-    expect(main(b)).to_contain_text("The cluster has no leader")
-    check_accessibility(b, "cluster-broken")
-    press(b, "Add node")
-    fill(b, URL=stage.url(3))
-    press(b.get_by_role("dialog"), "Add node")
-    expect(b.get_by_role("dialog").get_by_role("alert")).to_contain_text("no leader")
-    press(b, "Close")
-    stage.start(1)
-    expect(b.get_by_role("cell", name="leader", exact=True)).to_be_visible()
+def test_behind_a_proxy(page: Page, cluster: Stage, database: str, proxy: str, tmp_path: Path) -> None:
+    """The browser reaches only C, which does not hold the database, and still sees and steers the other nodes."""
+    run_slow_query(cluster, 2, database)
+    page.goto(proxy)
+    menu(page, "Server")
+    click(page, "Slow queries")
+    expect(row(page, database).get_by_role("cell", name="B", exact=True)).to_be_visible()
+    click(page, "Logs")
+    page.get_by_label("Node").select_option("A")
+    expect(page.get_by_role("region", name="Log lines")).to_contain_text("has joined")
+    with page.expect_download() as download:
+        click(page, "Download debug package")
+    assert download.value.failure() is None
+    menu(page, "Dashboard")
+    expect(node_row(page, "A")).to_contain_text("up for")
+
+    menu(page, "Cluster")
+    expect(node_row(page, "C").get_by_role("link")).to_have_attribute("href", re.compile("^#cluster"))
+    term = cluster.cluster(3)["CurrentTerm"]
+    press(page, "Step down")
+    until(lambda: (seen := cluster.cluster(3))["CurrentTerm"] > term and seen["Leader"])
+    press(node_row(page, "B"), "Drain")
+    confirm(page, "Drain")
+    expect(node_row(page, "B")).to_contain_text("drained")
+    press(node_row(page, "B"), "End drain")
+    expect(node_row(page, "B")).not_to_contain_text("drained")
+    click(page, "Raft log")
+    page.get_by_label("Node").select_option("B")
+    expect(page.get_by_label("Latest entries")).to_contain_text("new leader")
+    check_page(page, "raft")
+
+    click(page, "Database groups")
+    press(page, "Balance")
+    expect(page.get_by_role("dialog")).to_contain_text("They are balanced")
+    press(page, "Close")
+    click(page, database)
+    expect(row(page, "A → B")).to_contain_text("none")
+    expect(page.get_by_role("img", name=re.compile("Group: . member, . member"))).to_be_visible()
+    menu(page, "Tasks")
+    click(page, "Schedule a backup")
+    fill(page, Folder=str(tmp_path))
+    press(page, "Save")
+    press(page, "Back up now")
+    confirm(page, "Back up now")
+    expect(row(page, "Backup to Local")).to_contain_text(str(tmp_path))
 
 
-def change_roles(a: Page, b: Page, stage: Stage) -> None:
-    """Members and watchers change places, and the leader steps down."""
-    add_node(b, stage.url(3))
-    expect(node(b, "C")).to_contain_text("member")
-    add_node(b, stage.url(4), is_watcher=True)
-    expect(node(b, "D")).to_contain_text("watcher")
-    press(node(b, "D"), "Promote")
-    expect(main(b)).to_contain_text("3 of 4 members")
-    press(node(b, "D"), "Demote")
-    confirm(b, "Demote")
-    expect(main(b)).to_contain_text("2 of 3 members")
-    check_accessibility(b, "cluster")
-    leader = stage.cluster(2)["Leader"]
-    if page := {"A": a, "B": b}.get(leader):
-        press(page, "Step down")
-        expect(node(page, leader)).to_contain_text("member")
+def test_a_backup_of_a_new_database(cluster: Stage, tmp_path: Path) -> None:
+    """Its responsible node learns of the database together with the request, and is still opening it."""
+    task = {"FullBackupFrequency": "0 0 1 1 *", "MentorNode": "B", "LocalSettings": {"FolderPath": str(tmp_path)}}
+    names = [f"New{number}" for number in range(4)]
+    for name in names:
+        creation = threading.Thread(target=cluster.create, args=(1, name, 2, ["A", "B"]))
+        if cluster.cluster(1)["Leader"] == "B":
+            cluster.ask(1, "POST", "/admin/cluster/reelect?nodeTag=B")
+        until(lambda: cluster.cluster(1)["Leader"] in ("A", "C"))
+        cluster.freeze(2)
+        try:
+            creation.start()
+            until(lambda name=name: cluster.ask(1, "GET", f"/databases/{name}/stats"))
+            id = cluster.ask(1, "POST", f"/databases/{name}/admin/periodic-backup", task)["TaskId"]
+        finally:
+            cluster.thaw(2)
+        assert cluster.ask(1, "POST", f"/databases/{name}/admin/backup/database?taskId={id}")["OperationId"]
+        creation.join()
+    cluster.ask(1, "DELETE", "/admin/databases", {"DatabaseNames": names, "HardDelete": True})
 
 
-def move_work(b: Page, stage: Stage) -> None:
-    """A lost member becomes a rehab and its task moves; a new node stays promotable while the supervisor rests."""
-    stage.create(2, "Copy", members=["D"])
-    visit(b, stage.url(2), "databases/tasks", database="Spade")
-    new_task(b, "External replication")
-    new_connection(b, Name="copy", URLs=stage.url(4), Database="Copy")
-    press(b, "Test connection")
-    expect(main(b)).to_contain_text(f"This node reaches {stage.url(4)}")
-    b.get_by_label("Preferred node").select_option("A")
-    press(b, "Save")
-    expect(row(b, "Copy at")).to_contain_text(re.compile("active.*on node A.*none"))
-    assert stage.field(4, "Copy", "users/1", "Name") == "Ada"
+class Keyboard:
+    """Reaches each control with Tab, and counts how many it has used."""
 
-    stage.kill(1)
-    stage.put(2, "Spade", "users/2", {"Name": "Grace"})
-    expect(row(b, "Copy at")).to_contain_text("on node B")
-    wait_until(lambda: stage.get(4, "Copy", "users/2"))
-    click(b, "Group")
-    expect(node(b, "A")).to_contain_text("rehab")
-    expect(b.get_by_label("Decisions", exact=True)).to_contain_text("of node A")
-    b.get_by_role("link", name="Cluster", exact=True).click()
-    click(b, "Supervisor")
-    press(b, "Suspend")
-    expect(main(b)).to_contain_text("suspended")
-    b.go_back()
-    b.go_back()
-    add_to_group(b, "C")
-    expect(b.get_by_role("img", name="Group: B member, C promotable, A rehab")).to_be_visible()
-    expect(node(b, "C")).to_contain_text(re.compile("2 documents.*Fed by node B"))
-    check_accessibility(b, "group")
-    visit(b, stage.url(2), "cluster", view="Supervisor")
-    press(b, "Resume")
-    click(b, "Raft log")
-    expect(b.get_by_label("Latest entries")).to_be_visible()
-    click(b, "Dashboard")
-    expect(node(b, "A").first).to_contain_text("unreachable")
-    expect(b.get_by_role("img", name="Memory")).to_be_visible()
-    check_accessibility(b, "dashboard-cluster")
+    def __init__(self, page: Page) -> None:
+        self.page = page
+        self.uses = 0
+
+    def reach(self, control: Locator) -> None:
+        expect(control).to_be_visible()
+        for _ in range(TAB_STOPS_MAX):
+            if control.evaluate("each => each === document.activeElement"):
+                return
+            self.page.keyboard.press("Tab")
+        pytest.fail(f"Tab does not reach {control}")
+
+    def use(self, role: str, name: str, within: Locator | None = None) -> None:
+        named = re.compile(rf"^{name}( \d+)?$".replace("/", r"\/"))
+        self.reach((within or self.page).get_by_role(role, name=named).first)
+        self.page.keyboard.press("Enter")
+        self.uses += 1
+
+    def type(self, label: str, text: str) -> None:
+        self.reach(self.page.get_by_label(label, exact=True))
+        self.page.keyboard.type(text)
+
+    def begin(self, url: str) -> None:
+        self.page.goto(url)
+        self.uses = 0
 
 
-def shrink(b: Page, stage: Stage) -> None:
-    """A node leaves the group, and another one the cluster."""
-    visit(b, stage.url(2), "databases/group", database="Spade")
-    expect(node(b, "C")).to_contain_text("member")
-    press(node(b, "C"), "Remove")
-    confirm(b, "Remove")
-    expect(node(b, "C")).to_have_count(0)
-    visit(b, stage.url(2), "cluster")
-    press(node(b, "A"), "Remove")
-    confirm(b, "Remove")
-    expect(node(b, "A")).to_have_count(0)
+def test_everyday_jobs(page: Page, cluster: Stage, database: str, outsider: str, tmp_path: Path) -> None:
+    """Each works by keyboard alone. From the start page it uses as many links and buttons as the manual says."""
+    keys, start = Keyboard(page), cluster.url(1)
+    card = page.get_by_role("listitem")
+    run_slow_query(cluster, 2, database)
+    keys.begin(start)
+    keys.use("link", "Server")
+    keys.use("link", "Slow queries")
+    expect(row(page, database)).to_contain_text("Date.now")
+    assert keys.uses == 2
 
+    keys.begin(start)
+    keys.use("link", database, card)
+    keys.use("link", "Tasks")
+    keys.use("link", "Schedule a backup")
+    keys.type("Folder", str(tmp_path))
+    keys.use("button", "Save")
+    expect(row(page, "Backup to Local")).to_contain_text("next")
+    assert keys.uses == 4
 
-def test_a_cluster_grows_fails_and_shrinks(browser: Browser, stage: Stage) -> None:
-    with watched_page(browser) as b:
-        with watched_page(browser) as a:
-            grow_to_two(a, b, stage)
-            lose_one_of_two(b, stage)
-            change_roles(a, b, stage)
-        move_work(b, stage)
-        shrink(b, stage)
+    make_conflict(cluster, database)
+    keys.begin(start)
+    keys.use("link", database, card)
+    keys.use("link", "Conflicts")
+    keys.use("link", "users/1", page.get_by_role("region", name="Conflicts"))
+    keys.use("button", "Resolve and save")
+    until(lambda: cluster.field(2, database, "users/1", "Name") == "Written on 2")
+    assert keys.uses == 4
+
+    keys.begin(start)
+    keys.use("link", "Cluster")
+    keys.use("button", "Add node", main(page))
+    keys.type("URL", f"{outsider.removeprefix('http://')}/studio/index.html#databases")
+    keys.use("button", "Add node", page.get_by_role("dialog"))
+    expect(row(page, outsider)).to_contain_text("member")
+    assert keys.uses == 3

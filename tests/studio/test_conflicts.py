@@ -1,93 +1,180 @@
-"""A database on two nodes by mouse: its card, a conflict that is resolved by hand, and rules that resolve others."""
+"""W10, a conflict that is made and resolved by hand, and W11, rules that resolve conflicts.
+
+Stopping and starting both nodes takes long, so one split serves several documents.
+"""
 
 import json
+import re
 from collections.abc import Callable
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
+from pynori_core.documents import compare_vectors
 
-from tests.studio.conftest import check_accessibility, click, confirm, press, write
+from tests.studio.administering import check_page, fill, main, menu, row
+from tests.studio.conftest import click, confirm, press, write
+from tests.studio.walking import Person, person, until  # noqa: F401  (a fixture)
 from tests.walk.stage import Stage
+from tests.walk.w09 import CART_SCRIPT, TRIAL, cart, conflict_count, content, line, split, vector
 
-DB = "Spade"
-MOST_OF_EACH = """const items = {};
-for (const item of docs.flatMap(cart => cart.Items)) {
-    if (!(items[item.Name]?.Quantity >= item.Quantity)) items[item.Name] = item;
-}
-output(`${docs.length} carts`);
-return { Items: Object.values(items) };"""
+MILK, BREAD, EGGS = ("products/2134-B", "Milk"), ("products/9231-C", "Bread"), ("products/8412-B", "Eggs")
+MERGED = {"Name": "Oren Eini", "Items": [line(MILK, 2), line(BREAD, 1), line(EGGS, 2)]}
 
 
-def cart(**quantities: int) -> dict:
-    items = [{"Name": name, "Quantity": quantity} for name, quantity in quantities.items()]
-    return {"Items": items, "@metadata": {"@collection": "Carts"}}
+def test_conflicts(person: Person) -> None:  # noqa: F811
+    person.form_cluster(1, 2)
+    person.create(TRIAL, on="AB")
+    by_hand(person)
+    without_rules(person)
+    by_script(person)
+    by_rules(person)
 
 
-def edit(stage: Stage, node: int, name: str, items: dict) -> None:
-    for id in ("users/1", "users/2"):
-        stage.put(node, DB, id, {"Name": name, name: True, "@metadata": {"@collection": "Users"}})
-    stage.put(node, DB, "carts/1", items)
+def on_both(holds: Callable[[int], object]) -> None:
+    until(lambda: holds(1) and holds(2))
 
 
-def on_both(stage: Stage, holds: Callable[[int], bool]) -> None:
-    assert stage.wait("both nodes agree", lambda: holds(1) and holds(2), 120)
+def name(stage: Stage, node: int, text: str, *ids: str, **more: object) -> None:
+    for id in ids:
+        stage.put(node, TRIAL, id, {"Name": text, **more, "@metadata": {"@collection": id.split("/")[0].title()}})
 
 
-def test_conflicts(page: Page, stage: Stage) -> None:
-    stage.start(2)
-    stage.join(1, 2)
-    page.goto(stage.url(1))
-    press(page, "Create database")
-    page.get_by_label("Name").fill(DB)
-    page.get_by_label("Replication factor").select_option("2")
-    check_accessibility(page, "create")
-    confirm(page, "Create")
-    expect(page.get_by_role("listitem")).to_contain_text("Node B")
+def has_name(stage: Stage, id: str, text: str | None) -> None:
+    on_both(lambda node: stage.field(node, TRIAL, id, "Name") == text)
 
-    on_both(stage, lambda node: stage.ask(node, "GET", f"/databases/{DB}/stats")["CountOfDocuments"] == 0)
-    stage.kill(2)
-    edit(stage, 1, "John", cart(Milk=2, Bread=1))
-    stage.kill(1)
-    stage.start(2)
-    edit(stage, 2, "Doe", cart(Milk=1, Eggs=2))
-    stage.start(1)
 
-    attention = page.get_by_role("region", name="Needs attention")
-    expect(attention).to_contain_text("conflict", timeout=120_000)
-    check_accessibility(page, "attention")
-    click(attention, DB)
-    click(page, "Conflicts 3")
-    click(page, "users/1")
+def by_hand(me: Person) -> None:
+    """W10, steps 1 to 6."""
+    page, stage = me.page, me.stage
+    me.enter(1, TRIAL)
+    me.put("users/1", "Users", Name="Nobody")
+    has_name(stage, "users/1", "Nobody")
+
+    def rename(node: int, text: str) -> None:
+        me.enter(node, TRIAL)
+        me.change("users/1", "Users", Name=text)
+
+    split(stage, TRIAL, lambda: rename(1, "John"), lambda: rename(2, "Doe"))
+    on_both(lambda node: conflict_count(stage, node) == 1)
+    for node in (1, 2):
+        me.enter(node, TRIAL, "Conflicts")
+        expect(page.get_by_role("region", name="Conflicts").get_by_role("link")).to_have_text(["users/1"])
+        expect(page.get_by_role("link", name="Users 1")).to_have_count(0)
+    check_page(page, "conflicts")
+    versions = stage.ask(1, "GET", f"/databases/{TRIAL}/replication/conflicts?docId=users/1")["Results"]
+
+    click(main(page), "users/1")
+    expect(page.get_by_role("region", name="Differences")).to_contain_text(re.compile("John.*Doe"))
+    expect(main(page)).to_contain_text(re.compile("on node A.*on node B"))
     expect(page.locator("mark")).to_have_text("Name")
-    expect(page.get_by_role("textbox", name="Merged document")).to_contain_text('"Name": "Doe",  "Doe": true')
-    check_accessibility(page, "conflict")
     write(page, "Merged document", json.dumps({"Name": "John Doe", "@metadata": {"@collection": "Users"}}))
     press(page, "Resolve and save")
-    on_both(stage, lambda node: stage.field(node, DB, "users/1", "Name") == "John Doe")
+    expect(main(page)).to_contain_text("There are no conflicts")
+    expect(page.get_by_role("link", name="Users 1")).to_be_visible()
+    has_name(stage, "users/1", "John Doe")
+    assert {compare_vectors(vector(stage, 1, "users/1"), each["ChangeVector"]) for each in versions} == {"newer"}
 
+
+def without_rules(me: Person) -> None:
+    """W10, step 7, and W11, step 1. The conflicts of carts/1, notes/1 and users/5 stay for the next steps."""
+    page, stage = me.page, me.stage
+    name(stage, 1, "Old", "users/3", "users/4")
+    has_name(stage, "users/4", "Old")
+
+    def edit(node: int, text: str, items: list) -> None:
+        name(stage, node, text, "users/1", "users/5", "notes/1")
+        name(stage, node, text, "users/6", Address={"City": f"{text}town", "Zip": 2**62 + node}, **{text: True})
+        name(stage, node, "Same", "users/2")
+        stage.delete(node, TRIAL, "users/3")
+        stage.delete(node, TRIAL, "users/4") if node == 1 else name(stage, node, text, "users/4")
+        cart(stage, node, items)
+
+    split(
+        stage, TRIAL, lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]), lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)])
+    )
+    on_both(lambda node: conflict_count(stage, node) == 6)
+    name(stage, 1, "John Doe", "users/1")
+    for id, text in (("users/1", "John Doe"), ("users/2", "Same"), ("users/3", None)):
+        has_name(stage, id, text)
+
+    me.open(1)
+    expect(page.get_by_role("region", name="Needs attention")).to_contain_text("conflict")
+    me.enter(1, TRIAL, "Conflicts")
+    listed = page.get_by_role("region", name="Conflicts").get_by_role("link")
+    expect(listed).to_have_text(["carts/1", "notes/1", "users/4", "users/5", "users/6"])
+    click(main(page), "users/4")
+    expect(main(page)).to_contain_text("although one node has deleted it")
+    press(page, "Delete the document")
+    confirm(page, "Delete the document")
+    has_name(stage, "users/4", None)
+
+    click(main(page), "users/6")
+    press(page, '"John"')
+    press(page, str(2**62 + 1))
+    press(row(page, "Doe").filter(has_text="no such field"), "no such field")
+    check_page(page, "conflict")
+    press(page, "Resolve and save")
+    has_name(stage, "users/6", "John")
+    merged = stage.get(2, TRIAL, "users/6") or {}
+    assert (merged["Address"], merged["John"], "Doe" in merged) == ({"City": "Doetown", "Zip": 2**62 + 1}, True, False)
+
+
+def by_script(me: Person) -> None:
+    """W11, steps 3, 5 and 6."""
+    page, stage = me.page, me.stage
     click(page, "Rules")
     click(page, "New script")
-    page.get_by_label("Collection").fill("Carts")
+    fill(page, Collection="ShoppingCarts")
     page.get_by_label("Take them from").select_option("carts/1")
     expect(page.get_by_role("textbox", name="Versions", exact=True)).to_contain_text("Bread")
     write(page, "Script", "const a = 1;\nreturn missing.Items")
+    with me.expecting(500):
+        me.is_refused("Test", "line 2")
+    write(page, "Script", CART_SCRIPT)
     press(page, "Test")
-    expect(page.get_by_role("alert")).to_contain_text("line 2")
-    write(page, "Script", MOST_OF_EACH)
-    press(page, "Test")
-    expect(page.get_by_role("region", name="JSON")).to_contain_text("Eggs")
-    expect(page.get_by_text("2 carts")).to_be_visible()
-    check_accessibility(page, "script")
-    assert stage.ask(1, "GET", f"/databases/{DB}/collections/stats")["CountOfConflicts"] == 2
+    expect(page.get_by_role("region", name="JSON")).to_contain_text(re.compile("Milk.*Bread.*Eggs", re.DOTALL))
+    check_page(page, "script")
+    assert conflict_count(stage, 1) == 3
     press(page, "Save the script")
-    on_both(stage, lambda node: stage.field(node, DB, "carts/1", "Items") == cart(Milk=2, Bread=1, Eggs=2)["Items"])
-    expect(page.get_by_role("region", name="Merge scripts")).to_contain_text("Carts")
-    page.get_by_label("The version of this node wins").select_option("A")
-    press(page, "Save the rules")
-    on_both(stage, lambda node: stage.field(node, DB, "users/2", "Name") == "John")
-    check_accessibility(page, "rules")
-    click(page, "Open")
-    expect(page.get_by_text("There are no conflicts")).to_be_visible()
+    on_both(lambda node: content(stage, node) == MERGED)
 
-    click(page, "Databases")
-    press(page, "Load the sample")  # on this node, whichever the cluster would choose
-    expect(page.get_by_role("link", name="Orders 830")).to_be_visible()
+    click(page, "New script")
+    fill(page, Collection="Notes")
+    write(page, "Script", "throw new Error('undecided')")
+    press(page, "Save the script")
+    expect(page.get_by_role("region", name="Merge scripts").get_by_text(re.compile("Error: undecided"))).to_be_visible()
+    check_page(page, "rules")
+    menu(page, "Server")
+    click(row(page, "undecided"), TRIAL)
+    press(row(page, "Notes"), "Delete")
+    confirm(page, "Delete")
+    assert conflict_count(stage, 1) == 2
+
+
+def by_rules(me: Person) -> None:
+    """W11, steps 2 to 4."""
+    page, stage = me.page, me.stage
+    page.get_by_label("Authoritative node, whose version wins").select_option("A")
+    press(page, "Save the rules")
+    has_name(stage, "users/5", "John")
+    page.get_by_label("Authoritative node, whose version wins").select_option("None")
+    page.get_by_label("Otherwise the latest version wins").check()
+    press(page, "Save the rules")
+    solver = f"/databases/{TRIAL}/replication/conflicts/solver"
+    on_both(lambda node: stage.ask(node, "GET", solver)["ResolveToLatest"])
+
+    def edit(node: int, text: str, items: list) -> None:
+        name(stage, node, text, "users/7")
+        cart(stage, node, items)
+
+    split(
+        stage, TRIAL, lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]), lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)])
+    )
+    has_name(stage, "users/7", "Doe")
+    on_both(lambda node: content(stage, node) == MERGED)
+    until(lambda: vector(stage, 1, "carts/1") == vector(stage, 2, "carts/1"))
+    settled = vector(stage, 1, "carts/1")
+    me.enter(2, TRIAL, "Conflicts")
+    expect(main(page)).to_contain_text("There are no conflicts")
+    click(page, "Resolved")
+    expect(row(page, "users/7").first).to_be_visible()
+    assert [vector(stage, node, "carts/1") for node in (1, 2)] == [settled] * 2

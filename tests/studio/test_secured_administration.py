@@ -2,12 +2,14 @@
 
 import zipfile
 from contextlib import contextmanager
+from pathlib import Path
 
+import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.access.conftest import Client, Node, node, patient_door  # noqa: F401  (fixtures)
-from tests.studio.conftest import check_accessibility, click, confirm, press, visit, watched_page
-from tests.studio.test_administration import fill, main, row
+from tests.studio.administering import check_page, fill, main, row
+from tests.studio.conftest import click, confirm, press, visit, watched_page
 
 LINQ = {
     "Name": "Notes/ByPlace",
@@ -36,7 +38,7 @@ def test_certificates(browser: Browser, node: Node) -> None:  # noqa: F811
         fill(page, Databases_to_read="other", Databases_to_administer="own")
         confirm(page, "Save")
         expect(row(page, "billing")).to_contain_text("own: Admin")
-        check_accessibility(page, "certificates")
+        check_page(page, "certificates")
         press(row(page, "billing"), "Delete")
         fill(page, Type_billing_to_confirm="billing")
         confirm(page, "Delete")
@@ -53,6 +55,58 @@ def test_a_reader_sees_no_controls(browser: Browser, node: Node) -> None:  # noq
         expect(main(page).get_by_role("button")).to_have_count(0)
         visit(page, node.url, "dashboard")
         expect(main(page)).to_contain_text("does not allow this page")
+
+
+SHOWN_TO = {
+    "Read": ({"databases/tasks": ["Tasks"], "server": ["Alerts"], "cluster": ["Nodes", "Database groups"]}, []),
+    "Admin": ({"databases/tasks": ["Tasks", "Connection strings"], "server": ["Alerts"]}, ["Back up once"]),
+}
+
+
+@pytest.mark.parametrize("access", SHOWN_TO)
+def test_a_tenant_is_offered_nothing_that_is_refused(browser: Browser, node: Node, access: str) -> None:  # noqa: F811
+    """Each tab that it gets opens without a refusal, and none names another database or shows a secret."""
+    string = {"Type": "Sql", "Name": "reports", "ConnectionString": "postgresql://ada:hush@db.invalid/reports"}
+    node.root.call("PUT", "/databases/own/admin/connection-strings", string)
+    tabs, buttons = SHOWN_TO[access]
+    pages = ["databases/tasks", "databases/group", "databases/conflicts", "cluster", "server", "key-value"]
+    with page_of(browser, node.user(own=access), node.url) as page:
+        refused: list[str] = []
+        page.on("response", lambda response: response.status >= 400 and refused.append(response.url))
+        for address in pages + (["databases/activity", "databases/settings"] if access == "Admin" else []):
+            page.goto("about:blank")
+            visit(page, node.url, address, database="own")
+            expect(main(page).get_by_role("heading", level=1)).to_be_visible()
+            if address == "databases/tasks":
+                expect(main(page).get_by_role("button")).to_have_text(buttons)
+            views = main(page).get_by_role("navigation", name="View").get_by_role("link")
+            if address in tabs:
+                expect(views).to_have_text(tabs[address])
+            for view in views.all():
+                view.click()
+                expect(view).to_have_attribute("aria-current", "true")
+                expect(main(page).get_by_text("Loading …")).to_have_count(0)
+                expect(main(page).get_by_role("link", name="other", exact=True)).to_have_count(0)
+                expect(main(page)).not_to_contain_text("hush")
+        assert refused == []
+
+
+def test_an_operator_cannot_change_the_nodes(browser: Browser, node: Node) -> None:  # noqa: F811
+    with page_of(browser, node.user("Operator"), node.url) as page:
+        visit(page, node.url, "cluster")
+        expect(row(page, "leader")).to_contain_text("Version")
+        expect(main(page).get_by_role("button")).to_have_count(0)
+
+
+def test_who_may_test_destinations_and_see_queries(node: Node, tmp_path: Path) -> None:  # noqa: F811
+    """The admin of a database cannot make the server write to a folder of its choice, or look at other databases."""
+    admin, body = node.user(own="Admin"), {"LocalSettings": {"FolderPath": str(tmp_path)}}
+    admin.refusal("POST", "/databases/own/admin/backup/test", body)
+    assert node.root.call("POST", "/databases/own/admin/backup/test", body)["Success"]
+    assert list(tmp_path.iterdir()) == []
+    admin.refusal("GET", "/databases/other/admin/queries")
+    assert admin.call("GET", "/databases/own/admin/queries")["Nodes"][0]["Queries"] == []
+    assert not admin.call("POST", "/databases/own/admin/queries/cancel?id=7&indexName=x")["WasRunning"]
 
 
 def test_trials_of_indexes(node: Node) -> None:  # noqa: F811

@@ -268,7 +268,8 @@ class Driver:
         try:
             self._node.propose_change(change)
         except ProposalDropped:
-            raise NoLeader("the cluster has no leader, so its membership cannot change") from None
+            self._check_leader()
+            raise NoLeader("the cluster has no leader: a majority of its voting members has to elect one") from None
         self._pump()
 
     def step_down(self, among: Set[int] | None = None) -> bool:

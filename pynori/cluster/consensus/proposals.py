@@ -87,7 +87,10 @@ class Proposals:
                 raise  # what the command itself ended with
             seconds = f"{self._wait_s:g} s"
             if not waiting.sent_at:
-                raise NoLeader(f"the cluster had no leader for {seconds}: nothing was changed") from None
+                raise NoLeader(
+                    f"the cluster had no leader for {seconds}: nothing was changed. "
+                    "Check that a majority of its voting members can reach each other."
+                ) from None
             raise OutcomeNotKnown(
                 f"the cluster did not agree on '{waiting.proposal.name}' within {seconds}; "
                 "it is not known whether it will"

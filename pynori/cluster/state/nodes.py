@@ -83,6 +83,7 @@ class Nodes:
         tag = topology.tag_for(known, url) if tag is None else topology.check_tag(tag)
         if tag in topology.nodes(known):
             raise InvalidArgument(f"node '{tag}' is already in the cluster")
+        await state.driver.read_barrier()  # without a majority, the other node must not be told that it has joined
         if not self._node(state.node_tag)["url"]:
             await self._tell_address()
         if shard_table.NODES in state.tables["cluster"]:
@@ -212,7 +213,11 @@ class Nodes:
             if now > deadline:
                 raise OutcomeNotKnown("the cluster did not agree on the change; it is not known whether it will")
             if now >= next_try:
-                driver.propose_change(change)
+                try:
+                    driver.propose_change(change)
+                except NoLeader:
+                    if driver.is_cut_off:  # else an election is under way
+                        raise
                 next_try = now + limits.MEMBERSHIP_RETRY_MS / 1_000
             await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
 

@@ -60,6 +60,7 @@ class Shapes:
                 "Etag": known["etag"],
             },
             "Quorum": topology.quorum(len(having(topology.MEMBER))),
+            "Drained": topology.drained(known),
             "Status": self._status(),
         }
 

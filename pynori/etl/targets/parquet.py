@@ -19,6 +19,7 @@ from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.schedule import Schedule
 from pynori.errors import InvalidArgument
 from pynori.etl.definitions import Definition
+from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, TRANSFORMATION, Entry, Failed, Load
 from pynori.etl.targets.base import METADATA, Refused, Setting, Target, encode, own_metadata
 from pynori.parts.fields import OBJECTS, TEXT, typed
@@ -93,17 +94,7 @@ class ParquetTarget(Target):
         return "olap"
 
     def open(self) -> None:
-        found = _destinations(self.setting.string)
-        for kind, settings in found.items():
-            if kind not in ("Local", "S3") or settings.get("GetBackupConfigurationScript"):
-                what = kind if kind not in ("Local", "S3") else "a destination that a script computes"
-                raise InvalidArgument(f"ETL to {what} is not supported. Use 'LocalSettings' or 'S3Settings'.")
-        if not found:
-            raise InvalidArgument("the connection string must have 'LocalSettings' or 'S3Settings'")
-        self._destinations = [
-            Bucket(each) if kind == "S3" else Folder(self.setting.folders.allowed(str(each.get("FolderPath") or "")))
-            for kind, each in found.items()
-        ]
+        self._destinations = destinations_of(self.setting.string, self.setting.folders)
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
@@ -170,6 +161,21 @@ class ParquetTarget(Target):
         seconds = int(datetime.fromisoformat(change.last_modified).timestamp())
         row = load.fields | {self._id_column(load.name): change.id, TIME_COLUMN: seconds}
         return row | {METADATA: own_metadata(row[METADATA])} if METADATA in row else row
+
+
+def destinations_of(string: Definition, folders: Folders) -> list[Destination]:
+    """Of a connection string. Raises: InvalidArgument."""
+    found = _destinations(string)
+    for kind, settings in found.items():
+        if kind not in ("Local", "S3") or settings.get("GetBackupConfigurationScript"):
+            what = kind if kind not in ("Local", "S3") else "a destination that a script computes"
+            raise InvalidArgument(f"ETL to {what} is not supported. Use 'LocalSettings' or 'S3Settings'.")
+    if not found:
+        raise InvalidArgument("the connection string must have 'LocalSettings' or 'S3Settings'")
+    return [
+        Bucket(each) if kind == "S3" else Folder(folders.allowed(str(each.get("FolderPath") or "")))
+        for kind, each in found.items()
+    ]
 
 
 def _destinations(string: Definition) -> dict[str, Definition]:

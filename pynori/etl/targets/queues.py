@@ -7,11 +7,13 @@ at least once, and the last one of a document is its newest. `brokers.py` speaks
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from typing import Any, Final
 from urllib.parse import quote
 
 from pynori.errors import InvalidArgument
 from pynori.etl.definitions import Definition
+from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, Entry, Failed, Load
 from pynori.etl.targets.base import METADATA, Setting, Target, encode, own_metadata
 from pynori.etl.targets.brokers import BROKERS, Broker, Message
@@ -127,6 +129,16 @@ class QueueTarget(Target):
 def _body(load: Load[Any]) -> bytes:
     fields = load.fields
     return encode(fields | {METADATA: own_metadata(fields[METADATA])} if METADATA in fields else fields)
+
+
+def reach_broker(string: Definition, folders: Folders) -> str:
+    """Connect to the broker of a connection string, and return its address. Blocks. Raises: PynoriError."""
+    if (kind := _type_of(string)) not in BROKERS:
+        raise InvalidArgument(f"'BrokerType' must be Kafka or RabbitMq, got '{kind[:40]}'")
+    require_extra(kind.lower(), f"ETL to {kind}")
+    with closing(BROKERS[kind](_settings_of(string), folders, False)) as broker:
+        broker.send([])
+    return QueueTarget.address(string)
 
 
 def _type_of(given: Definition) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from datetime import timedelta
 from typing import Any
 from urllib.parse import quote
@@ -9,12 +10,13 @@ from urllib.parse import quote
 import msgspec
 
 from pynori.cluster.commands.backups import SERVER_WIDE
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, StorageFailed
 from pynori.http.authentication.backup_rights import admit_backup, admit_steering
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.http.handlers.databases import record_of
 from pynori.replication.relay import relay
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import SWITCH, TEXTS, duration_ms, typed
@@ -32,6 +34,7 @@ async def back_up(request: Request) -> Response:
     """Start a one-time backup on this node. With `Incremental`, continue the newest chain at the destination."""
     given = typed(request.json_object(), Incremental=SWITCH)
     configuration, server = configuration_of(given), request.server
+    await server.databases.until_made(request.database_name)
     await admit_backup(request, configuration, request.open_database().record)
     is_full, operation_id = not given.get("Incremental"), request.number("operationid", 0)
     run = server.backups.start_once(request.open_database(), configuration, is_full, operation_id, request.caller.id)
@@ -41,6 +44,7 @@ async def back_up(request: Request) -> Response:
 async def start(request: Request) -> Response:
     """Run a backup task now, on its responsible node or, if that is unreachable, on this node."""
     server, is_full = request.server, request.flag("isfullbackup", True)
+    await server.databases.until_made(request.database_name)
     task = _steered_task(request, request.database_name)
     if answer := await _passed_on(request, request.database_name, task, isFullBackup=str(is_full).lower()):
         if request.audit_line is not None:  # the log of that node has the outcome
@@ -71,6 +75,23 @@ def status(request: Request) -> Response:
     request.require(Permission.READ, "the status of a backup", database)
     found = shapes.status(task_id, request.server.backups.status(database, task_id))
     return json_response({"IsSharded": False, "Status": shown_to(request, found)})
+
+
+async def test_destinations(request: Request) -> Response:
+    """Write and delete a small file at each destination of a backup configuration, from this node."""
+    from pynori.backup.probe import probe
+
+    configuration, server = configuration_of(request.json_object()), request.server
+    await admit_backup(request, configuration, record_of(request) if request.database_name else None)
+
+    def try_all() -> list[str]:
+        found = [server.backups.places.destination(configuration, kind) for kind in configuration.destinations]
+        return [probe(each, server.rand) for each in found]
+
+    try:
+        return json_response({"Success": True, "Messages": await asyncio.to_thread(try_all)})
+    except StorageFailed as error:
+        return json_response({"Success": False, "Error": error.message})
 
 
 def _steered_task(request: Request, database: str) -> dict[str, Any]:

@@ -9,23 +9,24 @@ from typing import Any
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
+from pynori.http.handlers.tasks import string_list
 from pynori.parts.fields import TEXT, TEXTS, typed
 from pynori.replication.outgoing import find_instance
 
 
 async def post(request: Request) -> Response:
-    """Connect to the database of a connection string of type Raven or Sql, without storing the string."""
+    """Connect from this node to what a connection string names, without storing the string."""
     given = typed(
         request.json_object(), Type=TEXT, Database=TEXT, TopologyDiscoveryUrls=TEXTS, ConnectionString=TEXT,
         FactoryName=TEXT,
     )  # fmt: skip
-    if given.get("Type") not in ("Raven", "Sql"):
-        raise InvalidArgument(f"'Type' must be Raven or Sql for a test, got '{str(given.get('Type'))[:40]}'")
+    string_list(given.get("Type"))
     try:
-        if given["Type"] == "Sql":
-            reached = await asyncio.to_thread(_reach_sql, request, given)
-        else:
+        if given["Type"] == "Raven":
             reached = await _reach_database(request, given)
+        else:
+            reach = {"Sql": _reach_sql, "Olap": _reach_files, "Queue": _reach_broker}[given["Type"]]
+            reached = await asyncio.to_thread(reach, request, given)
     except (PynoriError, OSError) as error:
         return json_response({"Success": False, "Error": str(error)})
     return json_response({"Success": True, "Address": reached})
@@ -46,3 +47,18 @@ def _reach_sql(request: Request, given: dict[str, Any]) -> str:
     located = address.with_files(request.server.databases.etl_folders.allowed)
     with sql_errors(address, "cannot connect to"), closing(connect(located, read_only=True)):
         return str(address)
+
+
+def _reach_files(request: Request, given: dict[str, Any]) -> str:
+    from pynori.backup.probe import probe
+    from pynori.etl.targets.parquet import ParquetTarget, destinations_of
+
+    for each in destinations_of(given, request.server.databases.etl_folders):
+        probe(each, request.server.rand)
+    return ParquetTarget.address(given)
+
+
+def _reach_broker(request: Request, given: dict[str, Any]) -> str:
+    from pynori.etl.targets.queues import reach_broker
+
+    return reach_broker(given, request.server.databases.etl_folders)

@@ -245,6 +245,7 @@ def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
             for tag in instances(known)
         },
         "PriorityOrder": known["PriorityOrder"],
+        "PausedReplication": database_topology.paused(known),
         "DynamicNodesDistribution": known["DynamicNodesDistribution"],
     }
 

@@ -65,6 +65,19 @@ async def slow_queries(request: Request) -> Response:
     return await _report(request, "slow-queries", database=_database(request), after=_cursor(request))
 
 
+async def queries(request: Request) -> Response:
+    """Return the running queries of all nodes."""
+    question = _question("queries", database=_database(request))
+    return json_response({"Nodes": await request.server.relay.ask_all(question, _chosen(request))})
+
+
+async def cancel_query(request: Request) -> Response:
+    """Cancel the query with the given `id` and `indexName` on `node`."""
+    id, index = request.number("id", 0), request.required("indexname")
+    request.note(query=id, index=index)
+    return await _report(request, "cancel-query", database=_database(request), count=id, id=index)
+
+
 async def requests(request: Request) -> Response:
     """Return the requests since the cursor `after`. They are recorded for 15 seconds after each such call."""
     return await _report(request, "requests", database=_database(request), after=_cursor(request))

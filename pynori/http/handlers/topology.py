@@ -7,10 +7,11 @@ from typing import Any
 
 import pynori
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
-from pynori.errors import BadRequest, DatabaseDoesNotExist
+from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
+from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
 
 BUILD = {
@@ -104,9 +105,15 @@ def resume_voting(request: Request) -> Response:
     return json_response({"WasAbstaining": server.state.driver.resume_voting() or was_abstaining})
 
 
-def reelect(request: Request) -> Response:
-    """Ask the leader to transfer leadership to the most up-to-date member. Send it to the leader."""
-    state = request.server.state
+async def reelect(request: Request) -> Response:
+    """Have the leader hand over to the most up-to-date member. Send it to the leader, or name that in `nodeTag`."""
+    state, tag = request.server.state, request.text("nodetag").upper()
+    if tag and tag != state.leader_tag:
+        raise BadRequest(f"only the leader can step down, and node {tag[:40]} is not the leader")
+    if tag and tag != state.node_tag:
+        if await relay(state.node_urls("")[tag], state.tls, request.route.path, {}) is None:
+            raise NodesNotReachable(f"node {tag} does not respond")
+        return Response(204)
     if not state.driver.is_leader:
         leader = state.node_urls("").get(state.leader_tag, "not elected yet")
         raise BadRequest(f"only the leader can step down, and the leader is {leader}")
@@ -117,7 +124,8 @@ def reelect(request: Request) -> Response:
 
 def node_info(request: Request) -> Response:
     """Return the identity of this node and its platform."""
-    return json_response({**request.server.state.shapes.node_info(), "Certificate": _certificate(request)})
+    own = {"Certificate": _certificate(request), "HasKeyValueService": request.server.kv is not None}
+    return json_response(request.server.state.shapes.node_info() | own)
 
 
 def tcp(request: Request) -> Response:

@@ -313,6 +313,15 @@ class Databases(OpenDatabases):
 
     # ------------------------------------------------------------ waiting for other nodes
 
+    async def until_made(self, name: str) -> None:
+        """Wait, for a while, until this node has opened its instance of a database that was just created."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + limits.DATABASE_MADE_WAIT_MS / 1_000
+        while self._instances.is_wanted(name) and self._state.files.is_unmade(name) and loop.time() < deadline:
+            if any(self.look_up(name.lower())) or name.lower() in self.unloaded:
+                return
+            await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+
     async def _made_elsewhere(self, name: str) -> None:
         """Wait until the other nodes have made the files of their instances: those that can be reached, for a while."""
 

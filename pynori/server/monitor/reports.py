@@ -76,6 +76,26 @@ def _slow_queries(monitor: Monitor, question: Question) -> Report:
     return monitor.slow_queries.page(_group_id(monitor, question), question.after)
 
 
+def _queries(monitor: Monitor, question: Question) -> Report:
+    now_ms = monitor.clock.monotonic_ms()
+    found = [
+        {
+            "Database": opened.name, "Id": each.id, "Index": each.index_name, "Query": each.request.text,
+            "DurationMs": round(now_ms - each.began_ms, 3), "IsStreaming": each.is_streaming,
+        }
+        for opened in monitor.databases.open_databases()
+        if question.database is None or question.database.lower() == opened.name.lower()
+        for each in opened.running_queries.all()
+    ]  # fmt: skip
+    return {"Queries": found}
+
+
+def _cancel_query(monitor: Monitor, question: Question) -> Report:
+    """`count` is the query's id, and `id` the name of its index."""
+    opened, _ = monitor.databases.look_up((question.database or "").lower())
+    return {"WasRunning": opened is not None and opened.running_queries.kill(question.id, question.count)}
+
+
 def _requests(monitor: Monitor, question: Question) -> Report:
     return monitor.traffic.poll(_group_id(monitor, question), question.after)
 
@@ -212,7 +232,8 @@ def _readiness(monitor: Monitor, question: Question) -> Report:
 REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
     "alerts": _alerts, "dismiss": _dismiss, "history": _history, "slow-queries": _slow_queries, "requests": _requests,
     "logs": _logs, "settings": _settings, "raft": _raft, "storage": _storage, "indexes": _indexes, "threads": _threads,
-    "metrics": _metrics, "readiness": _readiness, "instance": _instance,
+    "metrics": _metrics, "readiness": _readiness, "instance": _instance, "queries": _queries,
+    "cancel-query": _cancel_query,
 }  # fmt: skip
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.retention import Restored, Retention
 from pynori.backup.schedule import LONG_AGO, Schedule, names_both_days
+from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.model.records import is_encrypted
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
@@ -153,6 +154,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
         "IsEncrypted": mode != "None" if mode else is_encrypted(record),
         "BackupUploadMode": "DirectUpload" if S3 in kinds else "Default",
         "HasCloudBackup": S3 in kinds,
+        "IsServerWide": bool(task.get(ORIGIN)),
     }
 
 

@@ -6,9 +6,11 @@ import { link } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { Badge, Loaded, POLL_MS, post } from "../operations/shared";
 
+type Decision = Record<"Date" | "Database" | "Message", string>;
+
 interface Log {
   Suspended: boolean;
-  ObserverLog: { Date: string; Database: string; Message: string }[];
+  ObserverLog: Decision[];
 }
 
 export function Decisions({ database }: { database?: string }) {
@@ -19,11 +21,12 @@ export function Decisions({ database }: { database?: string }) {
         <div class="bar">
           <h2>Decisions of the supervisor</h2>
           <span class="grow">{isSuspended && <Badge text="suspended: no node is promoted, demoted or replaced" isBad />}</span>
-          {!database && <Action label={isSuspended ? "Resume" : "Suspend"} call={post(pathOf("admin/cluster/observer/suspend", { value: !isSuspended }))} />}
+          {(!database || isSuspended) && <Action label={isSuspended ? "Resume" : "Suspend"} call={post(pathOf("admin/cluster/observer/suspend", { value: !isSuspended }))}
+            done={`The supervisor ${isSuspended ? "continues" : "is suspended"}.`} />}
         </div>
         <List label="Decisions" rows={log.filter((each) => !database || each.Database.toLowerCase() === database.toLowerCase()).toReversed()} columns={[
           { title: "Time", cell: (each) => <Moment utc={each.Date} /> },
-          { title: "Database", cell: (each) => <a href={link("databases/group", { database: each.Database })}>{each.Database}</a> },
+          ...(database ? [] : [{ title: "Database", cell: (each: Decision) => <a href={link("databases/group", { database: each.Database })}>{each.Database}</a> }]),
           { title: "Decision and reason", kind: "wrap", cell: (each) => each.Message },
         ]}><Empty title="No decisions yet"><p>The supervisor promotes nodes that have caught up, and demotes nodes that fail.</p></Empty></List>
       </>

@@ -1,15 +1,16 @@
-// The key-value service: a map of its shards with their leaders, and its keys.
+// The key-value service: a map of its shards with their leaders, its keys and its snapshots.
 import { useState } from "preact/hooks";
 import { count } from "../../format";
-import { Action } from "../../parts/actions";
+import { Action, type Values } from "../../parts/actions";
 import { Empty, Heading, Tabs, chosenTab } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { linkWith, route } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, Loaded, POLL_MS, post, words } from "../operations/shared";
+import { Badge, Facts, Loaded, POLL_MS, checkbox, post } from "../operations/shared";
 import { Keys } from "./Keys";
+import { Snapshots } from "./Snapshots";
 
 const HUES = [150, 215, 35, 290, 345, 185, 70];
 
@@ -28,7 +29,8 @@ interface Placement {
   Shards: Shard[];
 }
 
-function ShardDetails({ shard }: { shard: Shard }) {
+function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
+  const chosen = (values: Values) => names.filter((each) => values[`on ${each}`]);
   const [started, setStarted] = useState<Started>();
   return (
     <section class="box chosen-shard" aria-label={`Shard ${shard.Id}`}>
@@ -36,9 +38,9 @@ function ShardDetails({ shard }: { shard: Shard }) {
         <h2>Shard {shard.Id}</h2>
         <span class="grow">Leader: {shard.Leader ?? "none"}. Replicas: {shard.Replicas.join(", ")}.{shard.MovingTo?.length ? ` Moving to ${shard.MovingTo.join(", ")}.` : ""}</span>
         <Action<Started> label="Move" title={`Move shard ${shard.Id}`} done="The transfer has started." onDone={setStarted} fields={[
-          { name: "replicas", label: "Replicas", value: shard.Replicas.join(", "), required: true, hint: "Names of nodes, separated by commas." },
-          { name: "leader", label: "Leader", value: shard.Leader ?? "" },
-        ]} call={({ replicas, leader }) => post("admin/shards/transfer", { Shard: shard.Id, Replicas: words(replicas), Leader: leader.trim() || null })} />
+          ...names.map((each) => ({ name: `on ${each}`, label: `A replica on ${each}`, ...checkbox(shard.Replicas.includes(each)) })),
+          { name: "leader", label: "Leader", value: "", options: [["", "Any of them"], ...names] },
+        ]} call={(values) => post("admin/shards/transfer", { Shard: shard.Id, Replicas: chosen(values), Leader: values.leader || null })} />
       </div>
       {started && <Operation id={started.OperationId} label="The transfer" />}
     </section>
@@ -55,11 +57,11 @@ function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { 
       <List label="Nodes of the key-value service" rows={nodes} columns={[
         { title: "Node", cell: (each) => <span class="badge" style={{ ...colour(each.Name), color: "var(--text)" }}>{each.Tag}</span> },
         { title: "Name", cell: (each) => each.Name }, { title: "Address", cell: (each) => each.Address }, { title: "Zone", cell: (each) => each.Zone },
-        { title: "State", cell: (each) => <Badge text={each.IsLeaving ? `${each.State}, leaving` : each.State} isPlain /> },
+        { title: "State", cell: (each) => <Badge text={each.IsLeaving ? `${each.State}, leaving` : each.State} isBad={each.IsLeaving || each.State.toLowerCase() !== "alive"} /> },
         { title: "Replicas", kind: "number", cell: (each) => count(each.Replicas) }, { title: "Leads", kind: "number", cell: (each) => count(each.Leads) },
         { title: "Actions", kind: "actions", cell: (each) => each.IsLeaving && <Action label="Keep" needs="clusterAdmin" call={post(pathOf("admin/cluster/node/keep", { nodeTag: each.Tag }))} /> },
       ]} />
-      {chosen && <ShardDetails key={chosen.Id} shard={chosen} />}
+      {chosen && <ShardDetails key={chosen.Id} shard={chosen} names={nodes.map((each) => each.Name)} />}
       {shards.length ? (
         <nav class="shards" aria-label="Shards and their leaders">
           {shards.map((each) => (
@@ -78,14 +80,15 @@ const Shards = () => (
 );
 
 export function KeyValue() {
-  const names = may("operator") ? ["Shards", "Keys"] : ["Keys"];
-  const probe = useAnswer(may("operator") ? { path: "admin/shards" } : undefined);
+  const names = may("operator") ? ["Shards", "Keys", "Snapshots"] : ["Keys"];
+  const View = { Shards, Keys, Snapshots }[chosenTab(names)]!;
+  const node = useAnswer<{ HasKeyValueService: boolean }>({ path: "cluster/node-info" });
   return (
     <>
       <Heading title="Key-value service" />
-      {probe.error?.includes("--rpc-addr") ? (
+      <Loaded answer={node}>{({ HasKeyValueService: isRunning }) => (isRunning ? <><Tabs names={names} /><View /></> : (
         <Empty title="This node does not run the key-value service"><p>Start it with <code>pynori serve --rpc-addr 127.0.0.1:6000</code>.</p></Empty>
-      ) : <><Tabs names={names} />{chosenTab(names) === "Shards" ? <Shards /> : <Keys />}</>}
+      ))}</Loaded>
     </>
   );
 }

@@ -11,9 +11,12 @@ export type GroupNode = Placed & { role: "Member" | "Promotable" | "Rehab" };
 
 export interface GroupInfo {
   Name: string;
+  IsEncrypted: boolean;
   NodesTopology: Record<"Members" | "Promotables" | "Rehabs", Placed[]> & {
     Status: Record<string, { LastStatus: string; LastError?: string }>;
     PriorityOrder?: string[];
+    /** Tags, or "*" for all nodes. */
+    PausedReplication: string[];
     DynamicNodesDistribution: boolean;
   };
 }

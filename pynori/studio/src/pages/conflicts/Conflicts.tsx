@@ -1,18 +1,15 @@
-// The documents in conflict, and for one of them its versions side by side with a proposed merge.
-import { useMemo, useRef, useState } from "preact/hooks";
+// The documents in conflict, those that were, and the rules.
+import { useMemo, useRef } from "preact/hooks";
 import { counted } from "../../format";
-import { Action, Form } from "../../parts/actions";
-import { Empty, Heading, Moment, Pager, Pending, Tabs, Vector, chosenTab, documentLink } from "../../parts/basics";
-import { Diff } from "../../parts/Diff";
-import { Editor } from "../../parts/heavy";
+import { Empty, Heading, Moment, Pager, Pending, Tabs, chosenTab, documentLink } from "../../parts/basics";
 import { List } from "../../parts/List";
-import { go, linkWithin, paging, route } from "../../route";
+import { linkWith, linkWithin, paging, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
 import { RevisionList } from "../documents/Revisions";
-import { checked, merged } from "../documents/stored";
+import { Merge } from "./Merge";
 import { Rules } from "./Rules";
-import { type Version, versionsCall, versionsOf } from "./versions";
+import { versionsCall, versionsOf } from "./versions";
 
 const VIEWS = ["Open", "Resolved", "Rules"];
 const PAGE_SIZE = 100;
@@ -35,47 +32,8 @@ function Open({ database }: { database: string }) {
       >
         <Empty title="There are no conflicts"><p>One arises when two nodes change a document before either has the other's change.</p></Empty>
       </List>
+      {rows.length > 1 && may("admin") && <p class="quiet">A <a href={linkWith({ view: "Rules" })}>rule</a> resolves all of them at once, and those to come.</p>}
       <Pager size={PAGE_SIZE} hasMore={rows.length > PAGE_SIZE} />
-    </>
-  );
-}
-
-function Merge({ database, id, versions }: { database: string; id: string; versions: Version[] }) {
-  const proposal = useMemo(() => merged(versions.toSorted((one, other) => other.modified.localeCompare(one.modified)).flatMap((each) => each.text ?? [])), []);
-  const [text, setText] = useState(proposal.text);
-  const path = databasePath(database, "docs", { id });
-  const leave = () => go(linkWithin("databases/conflicts"));
-  const title = (index: number) => `Version ${index + 1}${versions[index].text ? "" : " (deleted)"}`;
-  const deletion = (
-    <Action label="Delete the document" kind="danger" title={`Delete all versions of ${id}?`} call={{ method: "DELETE", path }} onDone={leave} />
-  );
-  return (
-    <>
-      <div class="columns">
-        {versions.map((each, index) => (
-          <div class="bar note">
-            <strong>{title(index)}</strong><Vector text={each.vector} /><span class="quiet grow"><Moment utc={each.modified} /></span>
-            {each.text && may("write") && <button type="button" onClick={() => setText(each.text!)}>Use version {index + 1}</button>}
-          </div>
-        ))}
-      </div>
-      {versions.slice(1).map((each, index) => (
-        <div class="sample"><Diff before={versions[0].text ?? ""} after={each.text ?? ""} titles={[title(0), title(index + 1)]} /></div>
-      ))}
-      {may("write") && (
-        <>
-          <div class="bar"><h2 class="grow">Proposed merge</h2>{deletion}</div>
-          <Form label="Resolve and save" call={() => ({ method: "PUT", path, body: checked(text) })} done="The conflict is resolved." onDone={leave}>
-            <p>
-              It has the fields of all versions.
-              {proposal.clashes.length > 0 && (
-                <> They differ in <mark>{proposal.clashes.join(", ")}</mark>, where it takes the latest value, or the items of all arrays.</>
-              )}
-            </p>
-            <Editor label="Merged document" language="json" value={text} onChange={setText} />
-          </Form>
-        </>
-      )}
     </>
   );
 }
@@ -89,7 +47,7 @@ function Conflict({ database, id }: { database: string; id: string }) {
     <>
       <Heading title={id} note={versions.length ? `${counted(versions.length, "version")} in conflict` : ""} />
       {!response ? <Pending answer={answer} />
-        : versions.length ? <Merge key={versions.map((each) => each.vector).join()} database={database} id={id} versions={versions} />
+        : versions.length ? <Merge database={database} id={id} versions={versions} />
         : <Empty title="This document is not in conflict"><p><a href={documentLink(id)}>Open it</a></p></Empty>}
     </>
   );

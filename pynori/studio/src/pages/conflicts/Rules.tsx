@@ -2,20 +2,21 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Json, spell } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
-import { Action, Field, Form, perform } from "../../parts/actions";
+import { Action, Field, Form, type Values, perform } from "../../parts/actions";
 import { Empty, Pending, Problem } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
-import { go, linkWith, route } from "../../route";
+import { linkWith, route } from "../../route";
 import { type Answer, type Call, type Database, ask, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
+import { leave, useDraft, useKept } from "../operations/draft";
 import { markOf } from "../query/rql";
 import { versionsCall, versionsOf } from "./versions";
 
 const FIRST_SCRIPT = "// docs has the versions. Return the merged document, resolveToTombstone, or nothing.\nreturn Object.assign({}, ...docs);";
 const FIRST_VERSIONS = spell([{ Name: "John" }, { Name: "Doe" }], "");
-const OFFERED_CONFLICTS = 100;
+const [OFFERED_CONFLICTS, POLL_MS] = [100, 3_000];
 
 interface Solver {
   ResolveByCollection: Record<string, { Script: string }>;
@@ -44,19 +45,26 @@ const without = ({ ResolveByCollection }: Solver, collection: string) =>
 
 function ScriptEditor(props: Props & { collection: string }) {
   const { database, solver, collection } = props;
-  const [script, setScript] = useState(new Map(Object.entries(solver.ResolveByCollection)).get(collection)?.Script ?? FIRST_SCRIPT);
+  const [{ script }, change] = useDraft({ script: new Map(Object.entries(solver.ResolveByCollection)).get(collection)?.Script ?? FIRST_SCRIPT });
   const [versions, setVersions] = useState({ id: "", text: FIRST_VERSIONS, hasTombstone: false });
   const [{ value, error }, setTried] = useState<Answer<Tried>>({});
   const path = databasePath(database, "replication/conflicts", { pageSize: OFFERED_CONFLICTS });
   const ids = useAnswer<{ Results: { Id: string }[] }>({ path }).value?.Results.map((each) => each.Id) ?? [];
   const end = useRef<HTMLDivElement>(null);
   useEffect(() => void ((value || error) && end.current!.scrollIntoView({ block: "nearest" })), [value, error]);
-  const close = () => go(linkWith({ script: "", new: "" }));
+  const close = () => leave(linkWith({ script: "", new: "" }));
 
   async function take(id: string) {
     const all = versionsOf((id && (await ask<string>(versionsCall(database, id))).value) || "{}");
     const kept = all.filter((each) => each.text).map((each) => each.whole);
     setVersions({ id, text: id ? pretty(`[${kept}]`) : versions.text, hasTombstone: kept.length < all.length });
+  }
+
+  function save({ name }: Values) {
+    const others = without(solver, collection);
+    const taken = Object.keys(others).find((each) => each.toLowerCase() === name.trim().toLowerCase());
+    if (taken) throw new Error(`${taken} already has a merge script. Edit that one, or delete it first.`);
+    return saving(props, { ResolveByCollection: { ...others, [name.trim()]: { Script: script } } });
   }
 
   async function test() {
@@ -71,13 +79,13 @@ function ScriptEditor(props: Props & { collection: string }) {
       <Form
         label="Save the script" done="The script is saved. It also resolves the open conflicts." onDone={close}
         fields={[{ name: "name", label: "Collection", value: collection, required: true }]}
-        call={({ name }) => saving(props, { ResolveByCollection: { ...without(solver, collection), [name.trim()]: { Script: script } } })}
+        call={save}
         buttons={<><button type="button" onClick={test}>Test</button><button type="button" onClick={close}>Cancel</button></>}
       >
         <div class="columns">
           <div class="stack">
             <h2>Script</h2>
-            <Editor label="Script" language="javascript" value={script} onChange={setScript} onSubmit={test} lines={10} mark={markOf(script, error)} />
+            <Editor label="Script" language="javascript" value={script} onChange={(text) => change({ script: text })} onSubmit={test} lines={10} mark={markOf(script, error)} />
           </div>
           <div class="stack">
             <h2>Versions to test with</h2>
@@ -116,7 +124,7 @@ function Fallback(props: Props) {
       <Form
         label="Save the rules" done="The rules are saved. They also resolve the open conflicts."
         fields={[
-          { name: "node", label: "The version of this node wins", value: AuthoritativeNode ?? "", options: [["", "None"], ...tags.filter(Boolean).sort()] },
+          { name: "node", label: "Authoritative node, whose version wins", value: AuthoritativeNode ?? "", options: [["", "None"], ...tags.filter(Boolean).sort()] },
           {
             name: "latest", label: "Otherwise the latest version wins", type: "checkbox", value: ResolveToLatest ? "true" : "",
             hint: "Without a rule, a conflict stays open until someone saves the document.",
@@ -129,8 +137,8 @@ function Fallback(props: Props) {
 }
 
 export function Rules({ database }: { database: string }) {
-  const answer = useAnswer<Solver>({ path: databasePath(database, "replication/conflicts/solver") });
-  const solver = answer.value;
+  const answer = useAnswer<Solver>({ path: databasePath(database, "replication/conflicts/solver") }, POLL_MS);
+  const solver = useKept(answer.value);
   const { script = "", new: isNew } = route.value.given;
   if (!solver) return <Pending answer={answer} />;
   if ((script || isNew) && may("admin")) return <ScriptEditor key={script} database={database} solver={solver} collection={script} />;
@@ -147,8 +155,8 @@ export function Rules({ database }: { database: string }) {
       <List
         label="Merge scripts" rows={Object.entries(solver.ResolveByCollection)} keyOf={([name]) => name}
         columns={[
-          { title: "Collection", cell: ([name]) => name }, { title: "Script", kind: "wrap", cell: ([, each]) => <code>{each.Script.slice(0, 200)}</code> },
-          { title: "Last error", kind: "wrap", cell: ([name]) => failures.get(name.toLowerCase()) }, { title: "Actions", kind: "actions", cell: buttons },
+          { title: "Collection", cell: ([name]) => name }, { title: "Script", kind: "wrap", cell: ([, each]) => <code>{each.Script.replace(/\s+/g, " ").replace(/(?<=^.{120}).+/, "…")}</code> },
+          { title: "Last error", kind: "wrap", cell: ([name]) => <span class="trouble">{failures.get(name.toLowerCase())}</span> }, { title: "Actions", kind: "actions", cell: buttons },
         ]}
       >
         <Empty title="No collection has a merge script"><p>A script makes one document of the versions in conflict.</p></Empty>

@@ -1,28 +1,14 @@
 // What one database is doing: running queries, slow queries, live requests, and how its files are used.
 import { useState } from "preact/hooks";
-import { count, duration, size } from "../../format";
+import { count, size } from "../../format";
 import { Action } from "../../parts/actions";
-import { Empty, Heading, Tabs, chosenTab } from "../../parts/basics";
+import { Heading, Tabs, chosenTab } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { databasePath, useAnswer } from "../../server";
 import { Requests, SlowQueries } from "./feeds";
+import { RunningQueries } from "./reports";
 import { Facts, Loaded, post } from "./shared";
-
-function Running({ database }: { database: string }) {
-  type Query = { QueryId: number; IndexName: string; DurationInMs: number; IsStreaming: boolean; QueryInfo: { Query: string } };
-  const answer = useAnswer<Record<string, Query[]>>({ path: databasePath(database, "debug/queries/running") }, 1_000);
-  const cancel = (query: Query) => post(databasePath(database, "debug/queries/kill", { indexName: query.IndexName, id: query.QueryId }));
-  return (
-    <Loaded answer={answer}>{(byIndex) => (
-      <List label="Running queries" rows={Object.values(byIndex).flat()} keyOf={(each) => each.QueryId} columns={[
-        { title: "Query", kind: "wrap", cell: (each) => <><code>{each.QueryInfo.Query}</code><small>{each.IndexName}{each.IsStreaming && ", streaming"}</small></> },
-        { title: "Running for", kind: "number", sort: (each) => each.DurationInMs, cell: (each) => duration(each.DurationInMs) },
-        { title: "Actions", kind: "actions", cell: (each) => <Action label="Cancel" kind="danger" call={cancel(each)} done="The query was cancelled." /> },
-      ]}><Empty title="No query is running on this node"><p>Those that took long are under Slow queries.</p></Empty></List>
-    )}</Loaded>
-  );
-}
 
 interface Report {
   DataFile: { AllocatedSpaceInBytes: number; UsedSpaceInBytes: number; FreeSpaceInBytes: number };
@@ -64,7 +50,7 @@ function Storage({ database }: { database: string }) {
   );
 }
 
-const VIEWS: Record<string, typeof Running> = { "Running queries": Running, "Slow queries": SlowQueries, Requests, Storage };
+const VIEWS: Record<string, typeof Storage> = { "Running queries": RunningQueries, "Slow queries": SlowQueries, Requests, Storage };
 
 export function Activity({ database }: { database: string }) {
   const View = VIEWS[chosenTab(Object.keys(VIEWS))];

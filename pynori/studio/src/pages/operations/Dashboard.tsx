@@ -32,6 +32,7 @@ const percent = (value: number) => `${rate(value)} %`;
 const CHARTS: [string, string, (value: number) => string][] = [
   ["Requests per second", "RequestsPerSecond", rate], ["Writes per second", "WritesPerSecond", rate], ["Latency, 99th percentile", "LatencyP99Ms", duration],
   ["CPU, of one core", "CpuPercent", percent], ["Memory", "MemoryBytes", size], ["Errors per second", "ErrorsPerSecond", rate],
+  ["Queries per second", "QueriesPerSecond", rate], ["Indexed per second", "IndexedPerSecond", rate], ["Time of a disk sync", "SyncMs", duration],
   ["Index lag", "IndexLagSeconds", seconds], ["Replication lag", "ReplicationLagSeconds", seconds], ["Free disk space", "DiskFreeBytes", size],
 ];
 
@@ -99,7 +100,7 @@ export function Dashboard() {
         {Boolean(alerts) && <a class="badge warning" href={link("server", {})}>{counted(alerts!, "alert")}</a>}
         <button type="button" onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</button>
       </Heading>
-      {(!answer.value || answer.error) && <Pending answer={answer} />}
+      {!answer.value && <Pending answer={answer} />}
       {answer.value && (
         <>
           <List label="Nodes" rows={nodes} columns={[

@@ -1,4 +1,4 @@
-// The settings of a database: revisions, expiration, refresh, archival and limits, and its whole record.
+// The settings of a database: revisions, expiration, refresh, archival, limits and clients, and its whole record.
 import { useContext } from "preact/hooks";
 import type { Json } from "../../json";
 import { Action, type FieldSpec, Form, type Values } from "../../parts/actions";
@@ -7,7 +7,7 @@ import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, Loaded, numberOf, post, timespanOf, timespanText } from "./shared";
+import { Badge, Facts, Loaded, checkbox, numberOf, post, timespanOf, timespanText } from "./shared";
 
 interface Rule {
   Disabled?: boolean;
@@ -26,16 +26,15 @@ interface Props {
     Refresh: Timed;
     DataArchival: Timed;
     Settings: Record<string, string>;
+    Client?: { Disabled?: boolean; ReadBalanceBehavior?: string | number; MaxNumberOfRequestsPerSession?: number };
   };
 }
 
-const checked = (isOn?: boolean) => ({ type: "checkbox", value: isOn ? "true" : "" });
-
 const ruleFields = (rule?: Rule): FieldSpec[] => [
-  { name: "isOn", label: "Keep revisions", ...checked(!rule?.Disabled) },
+  { name: "isOn", label: "Keep revisions", ...checkbox(!rule?.Disabled) },
   { name: "count", label: "At least this many of a document", placeholder: "all", value: String(rule?.MinimumRevisionsToKeep ?? "") },
   { name: "age", label: "At least for", placeholder: "ever", hint: "Such as 30d.", value: timespanText(rule?.MinimumRevisionAgeToKeep ?? "") },
-  { name: "purges", label: "Delete the revisions of a deleted document", ...checked(rule?.PurgeOnDelete) },
+  { name: "purges", label: "Delete the revisions of a deleted document", ...checkbox(rule?.PurgeOnDelete) },
 ];
 
 const ruleOf = ({ isOn, count, age, purges }: Values, earlier?: Rule): Rule => ({
@@ -62,7 +61,9 @@ function Revisions({ database, record }: Props) {
         { title: "Actions", kind: "actions", cell: ({ name, rule }) => (
           <>
             <Action label="Edit" title={`Revisions: ${titleOf(name)}`} submit="Save" fields={ruleFields(rule)} call={(values) => save(name, ruleOf(values, rule))} />
-            <Action label="Remove" kind="danger" title={`Remove the rule for ${name || "all other collections"}?`} call={save(name)} />
+            <Action label="Remove" kind="danger" title={`Remove the rule for ${name || "all other collections"}?`} call={save(name)}>
+              <p>The revisions that exist are kept.</p>
+            </Action>
           </>
         ) },
       ]}><Empty title="This database keeps no revisions"><p>Add a rule to keep the earlier versions of documents.</p></Empty></List>
@@ -88,7 +89,7 @@ const Expiration = ({ database, record }: Props) => (
       <section class="box" aria-label={title}>
         <h2>{title}</h2>
         <Form label="Save" done={`${title} was saved.`} fields={[
-          { name: "isOn", label, ...checked(Boolean(record[field]) && !record[field]!.Disabled) },
+          { name: "isOn", label, ...checkbox(Boolean(record[field]) && !record[field]!.Disabled) },
           { name: "every", label: "Check every, in seconds", placeholder: "60", value: String(record[field]?.[interval] ?? "") },
         ]} call={({ isOn, every }) => post(databasePath(database, `admin/${path}/config`), {
           Disabled: !isOn, [interval]: numberOf("The interval", every), MaxItemsToProcess: record[field]?.MaxItemsToProcess ?? null,
@@ -116,7 +117,27 @@ function Limits({ database, record }: Props) {
   return <div class="box narrow"><p class="quiet">Each applies on each node. 0 means no limit.</p><Form label="Save" done="The limits were saved." fields={fields} call={call} /></div>;
 }
 
-const VIEWS: Record<string, typeof Limits> = { Revisions, Expiration, Limits, Record: ({ record }) => <JsonView value={record as unknown as Json} /> };
+const READS = [["None", "from the first member"], ["RoundRobin", "from all members in turn"], ["FastestNode", "from the fastest member"]] as const;
+
+function Clients({ database, record: { Client: client } }: Props) {
+  const reads = READS.find(([name], number) => client?.ReadBalanceBehavior === name || client?.ReadBalanceBehavior === number)?.[0];
+  const call = ({ isOn, reads, requests }: Values) => ({
+    method: "PUT", path: databasePath(database, "admin/configuration/client"),
+    body: { ...client, Disabled: !isOn, ReadBalanceBehavior: reads || null, MaxNumberOfRequestsPerSession: numberOf("The number of requests", requests) },
+  });
+  return (
+    <div class="box narrow">
+      <p class="quiet">Running clients of RavenDB take these settings over with their next request.</p>
+      <Form label="Save" done="The settings of clients were saved." call={call} fields={[
+        { name: "isOn", label: "Apply these settings", ...checkbox(!client?.Disabled) },
+        { name: "reads", label: "Clients read", value: reads ?? "", options: [["", "as each client chooses"], ...READS] },
+        { name: "requests", label: "Requests of a session, at most", placeholder: "as each client chooses", value: String(client?.MaxNumberOfRequestsPerSession ?? "") },
+      ]} />
+    </div>
+  );
+}
+
+const VIEWS: Record<string, typeof Limits> = { Revisions, Expiration, Limits, Clients, Record: ({ record }) => <JsonView value={record as unknown as Json} /> };
 
 export function DatabaseSettings({ database }: { database: string }) {
   const answer = useAnswer<Props["record"]>({ path: databasePath(database, "admin/record") });

@@ -1,14 +1,15 @@
-// The operation of the nodes: alerts, slow queries, requests, logs, storage, certificates, settings and restores.
+// The operation of the nodes: alerts, queries, requests, logs, reports, backups, certificates and settings.
 import type { ComponentType } from "preact";
-import { count, duration, size } from "../../format";
 import { Action } from "../../parts/actions";
 import { Empty, Heading, Tabs, chosenTab, lazy } from "../../parts/basics";
 import { List } from "../../parts/List";
-import { link, linkWith, route } from "../../route";
+import { linkWith, route } from "../../route";
 import { pathOf, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
+import { alertLink } from "./alertPage";
 import { Certificates } from "./Certificates";
 import { Logs, Requests, SlowQueries } from "./feeds";
+import { Indexing, RunningQueries, Storage, Threads, useReport } from "./reports";
 import { Ago, Argument, Badge, Loaded, NodeChoice, POLL_MS, filtered, post } from "./shared";
 
 interface Alert {
@@ -23,9 +24,6 @@ interface Alert {
   Since: string;
 }
 
-const pageOf = ({ Kind: kind }: Alert) =>
-  `databases/${/^index/.test(kind) ? "indexes" : /^(backup|etl|task|cdc|subscription)/.test(kind) ? "tasks" : /^(replication|instance|link)/.test(kind) ? "group" : "documents"}`;
-
 function Alerts() {
   const { all } = route.value.given;
   const answer = useAnswer<{ Alerts: Alert[]; Nodes: { Tag: string; Error?: string }[] }>({ path: pathOf("alerts", { all }) }, 2 * POLL_MS);
@@ -37,7 +35,7 @@ function Alerts() {
         <List label="Alerts" rows={alerts} keyOf={(each) => each.Id} columns={[
           { title: "Severity", cell: (each) => <Badge text={each.State === "active" ? each.Severity : each.State} isBad={each.State === "active" && each.Severity !== "hint"} isPlain /> },
           { title: "Alert", kind: "wrap", cell: (each) => <>{each.Text}<small>{each.Advice}</small></> },
-          { title: "Database", cell: (each) => each.Database && <a href={link(pageOf(each), { database: each.Database })}>{each.Database}</a> },
+          { title: "Where", cell: (each) => alertLink(each) && <a href={alertLink(each)}>{each.Database ?? "Show"}</a> },
           { title: "Nodes", cell: (each) => each.Nodes.join(", ") },
           { title: "Since", cell: (each) => <Ago utc={each.Since} /> },
           { title: "Actions", kind: "actions", cell: (each) => mayDismiss(each) && <Action label="Dismiss" call={post(pathOf("admin/alerts/dismiss", { id: each.Id }))} /> },
@@ -45,35 +43,6 @@ function Alerts() {
         <p><a href={linkWith({ all: all ? "" : "true" })}>{all ? "Show only active alerts" : "Show dismissed and resolved alerts too"}</a></p>
       </>
     )}</Loaded>
-  );
-}
-
-const useReport = <Value,>(name: string, everyMs?: number) => useAnswer<Value>({ path: pathOf(`admin/monitoring/${name}`, { node: route.value.given.node }) }, everyMs);
-
-function Storage() {
-  type Times = Record<"Count" | "MeanMs" | "P50Ms" | "P99Ms", number>;
-  type Usage = { Name: string } & Record<"SizeBytes" | "Commits" | "Syncs" | "JournalBytes" | "Checkpoints" | "QueuedTransactions", number>;
-  const figure = <Name extends string>(title: string, name: Name, format: (value: number) => string) =>
-    ({ title, kind: "number" as const, sort: (row: Record<Name, number>) => row[name], cell: (row: Record<Name, number>) => (row[name] == null ? "–" : format(row[name])) });
-  const titles: Record<string, string> = { LargeSync: "Sync of a large write" };
-  const answer = useReport<{ Times: Record<string, Times>; Databases: Usage[] }>("storage", POLL_MS);
-  return (
-    <>
-      <div class="bar"><NodeChoice /></div>
-      <Loaded answer={answer}>{({ Times: times, Databases: databases }) => (
-        <>
-          <List label="Disk operations" rows={Object.entries(times).map(([name, each]) => ({ name, ...each }))} columns={[
-            { title: "Disk operation", cell: (each) => titles[each.name] ?? each.name }, figure("Count", "Count", count), figure("Mean", "MeanMs", duration),
-            figure("Median", "P50Ms", duration), figure("99th percentile", "P99Ms", duration),
-          ]} />
-          <List label="Storage of the loaded databases" rows={databases} columns={[
-            { title: "Database", sort: (each) => each.Name, cell: (each) => <a href={link("databases/activity", { database: each.Name, view: "Storage" })}>{each.Name}</a> },
-            figure("Size", "SizeBytes", size), figure("Commits", "Commits", count), figure("Syncs", "Syncs", count), figure("Written to journals", "JournalBytes", size),
-            figure("Checkpoints", "Checkpoints", count), figure("Queued", "QueuedTransactions", count),
-          ]}><Empty title="No database is loaded on this node" /></List>
-        </>
-      )}</Loaded>
-    </>
   );
 }
 
@@ -96,9 +65,12 @@ function Settings() {
 }
 
 const Restore = lazy(async () => (await import("../tasks/Restore")).Restore);
+const Backups = lazy(async () => (await import("../tasks/ServerBackups")).ServerBackups);
+
+const VIEWS = { Alerts, "Running queries": RunningQueries, "Slow queries": SlowQueries, Requests, Logs, Indexing, Threads, Storage, Backups, Restore, Certificates, Settings };
 
 export function Server() {
-  const views: Record<string, ComponentType<{ database?: string }>> = may("operator") ? { Alerts, "Slow queries": SlowQueries, Requests, Logs, Storage, Certificates, Settings, Restore } : { Alerts };
+  const views: Record<string, ComponentType<{ database?: string }>> = may("operator") ? VIEWS : { Alerts };
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>

@@ -1,68 +1,86 @@
-// The editor of a backup task: destinations, schedule and retention.
-import { Field } from "../../parts/actions";
+// The editor of a backup task: destinations, schedule and retention. And a backup without a task.
+import { useState } from "preact/hooks";
+import { Dialog, Field, Form } from "../../parts/actions";
+import { Operation, type Started } from "../../parts/Operation";
 import { databasePath } from "../../server";
 import { may } from "../../session";
 import { useDraft } from "../operations/draft";
-import { post, timespanOf, timespanText } from "../operations/shared";
-import { type Bucket, bucketFields } from "./destination";
+import { numberOf, post, timespanOf, timespanText } from "../operations/shared";
+import { DestinationFields, type Destinations } from "./destination";
 import type { Common, EditorProps } from "./kinds";
-import { TaskFrame } from "./TaskFrame";
+import { Schedule } from "./Schedule";
+import { TaskFrame, useGroup } from "./TaskFrame";
 
-const DAYS = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
-
-interface Backup extends Common {
+export interface Backup extends Common, Destinations {
   BackupType?: string;
   FullBackupFrequency?: string | null;
   IncrementalBackupFrequency?: string | null;
   TimeZone?: string | null;
-  LocalSettings?: { FolderPath?: string; Disabled?: boolean } | null;
-  S3Settings?: Bucket | null;
-  RetentionPolicy?: { Disabled?: boolean; MinimumBackupAgeToKeep?: string | null } | null;
-  BackupEncryptionSettings?: { EncryptionMode: string } | null;
+  RetentionPolicy?: { Disabled?: boolean; MinimumBackupAgeToKeep?: string | null; MinimumBackupCountToKeep?: number | null } | null;
 }
 
-/** The common cron expressions in words. */
-function sentence(cron?: string | null): string {
-  const text = cron?.trim().replace(/\s+/g, " ");
-  if (!text) return "Never.";
-  const [, step] = /^\*(?:\/(\d+))? \* \* \* \*$/.exec(text) ?? [text, "none"];
-  if (step !== "none") return step ? `Every ${step} minutes.` : "Every minute.";
-  const [, minute, hour, day] = /^([0-5]?\d) (\*|[01]?\d|2[0-3]) \* \* ([*0-7])$/.exec(text) ?? [];
-  if (!minute || (hour === "*" && day !== "*")) return "A cron expression: minute, hour, day, month, weekday.";
-  return hour === "*" ? `Every hour, at minute ${minute}.` : `Every ${DAYS[Number(day)] ?? "day"} at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")}.`;
+const TYPES = [["Backup", "Backup: smaller; a restore rebuilds the indexes"], ["Snapshot", "Snapshot: with the indexes; faster to restore"]] as const;
+
+export const newBackup = (): Backup => ({
+  Name: "", BackupType: "Backup", FullBackupFrequency: "0 2 * * *", IncrementalBackupFrequency: "0 * * * *", LocalSettings: { FolderPath: "" },
+  TimeZone: Intl.DateTimeFormat().resolvedOptions().timeZone, RetentionPolicy: { MinimumBackupAgeToKeep: "14.00:00:00" },
+});
+
+/** What all schedules of backups and snapshots have. `made` gives the definition, or throws an Error. */
+export function useBackup<Definition extends Backup>(first: Definition, options: { testPath: string; isEncrypted?: boolean; isOnlyFull?: boolean }) {
+  const policy = first.RetentionPolicy?.Disabled ? undefined : first.RetentionPolicy;
+  const [draft, change] = useDraft<Backup>(first);
+  const [kept, keep] = useDraft({ age: timespanText(policy?.MinimumBackupAgeToKeep), count: String(policy?.MinimumBackupCountToKeep || "") });
+  function made() {
+    const [age, count] = [timespanOf("The time to keep backups", kept.age), numberOf("The number of backups", kept.count)];
+    return { ...draft, RetentionPolicy: { ...draft.RetentionPolicy, Disabled: !age && !count, MinimumBackupAgeToKeep: age, MinimumBackupCountToKeep: count } } as Definition;
+  }
+  const fields = (
+    <>
+      <DestinationFields draft={draft} change={change} {...options} />
+      <Schedule label={options.isOnlyFull ? "Snapshots" : "Full backups"} value={draft.FullBackupFrequency} onChange={(value) => change({ FullBackupFrequency: value })} />
+      {!options.isOnlyFull && <Schedule label="Incremental backups" value={draft.IncrementalBackupFrequency} onChange={(value) => change({ IncrementalBackupFrequency: value })} />}
+      <div class="columns">
+        <Field label="Keep backups for" value={kept.age} placeholder="ever" hint="Such as 14d." onChange={(age) => keep({ age })} />
+        <Field label="Keep at least this many full ones" value={kept.count} onChange={(count) => keep({ count })} />
+        <Field label="Time zone" value={draft.TimeZone ?? ""} placeholder="the server's" onChange={(value) => change({ TimeZone: value || null })} />
+        {!options.isOnlyFull && <Field label="Type" value={draft.BackupType ?? "Backup"} options={TYPES} onChange={(BackupType) => change({ BackupType })} />}
+      </div>
+    </>
+  );
+  return { draft, change, made, fields };
+}
+
+function useTarget(database: string) {
+  return { testPath: databasePath(database, "admin/backup/test"), isEncrypted: Boolean(useGroup(database)?.IsEncrypted) };
 }
 
 export function BackupEditor({ stored, ...props }: EditorProps<Backup>) {
-  const first: Backup = stored ?? {
-    Name: "", BackupType: "Backup", FullBackupFrequency: "0 2 * * *", IncrementalBackupFrequency: "0 * * * *", LocalSettings: { FolderPath: "" },
-    TimeZone: Intl.DateTimeFormat().resolvedOptions().timeZone, RetentionPolicy: { MinimumBackupAgeToKeep: "14d" },
-  };
-  const [{ keep, ...draft }, change] = useDraft({ ...first, keep: first.RetentionPolicy?.Disabled ? "" : timespanText(first.RetentionPolicy?.MinimumBackupAgeToKeep ?? "") });
-  const { LocalSettings: local, S3Settings: bucket } = draft;
-  const [hasFolder, hasBucket] = [local && !local.Disabled, bucket && !bucket.Disabled];
-  function call() {
-    const age = timespanOf("The time to keep backups", keep);
-    return post(databasePath(props.database, "admin/periodic-backup"), { ...draft, RetentionPolicy: { ...draft.RetentionPolicy, Disabled: !age, MinimumBackupAgeToKeep: age } });
-  }
-  const cron = (label: string, name: "FullBackupFrequency" | "IncrementalBackupFrequency") =>
-    <Field label={label} value={draft[name] ?? ""} hint={sentence(draft[name])} onChange={(value) => change({ [name]: value || null })} />;
+  const { draft, change, made, fields } = useBackup(stored ?? newBackup(), useTarget(props.database));
   if (!may("operator") && (stored?.S3Settings || stored?.BackupEncryptionSettings?.EncryptionMode === "UseProvidedKey")) {
     return <p class="note">This task has keys that your certificate may not read, so only an operator can edit it.</p>;
   }
+  return <TaskFrame {...props} draft={draft} change={change} call={() => post(databasePath(props.database, "admin/periodic-backup"), made())}>{fields}</TaskFrame>;
+}
+
+/** It needs no majority of the cluster. */
+export function BackupOnce({ database, onClose }: { database: string; onClose: () => void }) {
+  const [draft, setDraft] = useState<Destinations & { BackupType: string }>({ BackupType: "Backup", LocalSettings: { FolderPath: "" } });
+  const [started, setStarted] = useState<Started>();
+  const target = useTarget(database);
+  const change = (changed: Partial<typeof draft>) => setDraft((last) => ({ ...last, ...changed }));
   return (
-    <TaskFrame {...props} draft={draft} change={change} call={call}>
-      <Field label="To a folder of the server" type="checkbox" value={hasFolder ? "true" : ""} onChange={(value) => change({ LocalSettings: value ? { ...first.LocalSettings, Disabled: false } : null })} />
-      {local && hasFolder && <Field label="Folder" required value={local.FolderPath ?? ""} placeholder="/var/backups/pynori" hint="On the node that runs the task. Use another disk than that of the data." onChange={(FolderPath) => change({ LocalSettings: { ...local, FolderPath } })} />}
-      <Field label="To an S3 bucket" type="checkbox" value={hasBucket ? "true" : ""} onChange={(value) => change({ S3Settings: value ? { ...first.S3Settings, Disabled: false } : null })} />
-      {hasBucket && <div class="columns">{bucketFields(bucket).map((each) => <Field {...each} onChange={(value) => change({ S3Settings: { ...bucket, [each.name]: value || null } })} />)}</div>}
-      <div class="columns">
-        {cron("Full backups", "FullBackupFrequency")}
-        {cron("Incremental backups", "IncrementalBackupFrequency")}
-        <Field label="Time zone" value={draft.TimeZone ?? ""} placeholder="the server's" onChange={(value) => change({ TimeZone: value || null })} />
-        <Field label="Keep backups for" value={keep} placeholder="ever" onChange={(value) => change({ keep: value })} />
-      </div>
-      <Field label="Type" value={draft.BackupType ?? "Backup"} onChange={(BackupType) => change({ BackupType })}
-        options={[["Backup", "Backup: smaller; a restore rebuilds the indexes"], ["Snapshot", "Snapshot: with the indexes; faster to restore"]]} />
-    </TaskFrame>
+    <Dialog title={`Back up ${database} once, on this node`} onClose={onClose}>
+      {started ? (
+        <Operation<{ Messages: string[] }> id={started.OperationId} database={database} label={`The backup of ${database}`}>
+          {({ Messages: messages }) => <>The backup is complete. {messages.join(". ")}</>}
+        </Operation>
+      ) : (
+        <Form<Started> label="Back up" call={post(databasePath(database, "admin/backup"), draft)} onDone={setStarted}>
+          <DestinationFields draft={draft} change={change} {...target} />
+          <Field label="Type" value={draft.BackupType} options={TYPES} onChange={(BackupType) => change({ BackupType })} />
+        </Form>
+      )}
+    </Dialog>
   );
 }

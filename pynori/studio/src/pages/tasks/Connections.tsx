@@ -5,7 +5,7 @@ import { Empty, Problem } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Loaded, post, words } from "../operations/shared";
+import { Loaded, addressOf, post, words } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { type Bucket, bucketFields, bucketOf } from "./destination";
 import type { StringType } from "./kinds";
@@ -20,7 +20,7 @@ export interface Connection {
   LocalSettings?: { FolderPath: string } | null;
   S3Settings?: Bucket | null;
   BrokerType?: string;
-  KafkaConnectionSettings?: { BootstrapServers: string };
+  KafkaConnectionSettings?: { BootstrapServers: string; ConnectionOptions?: Record<string, string> | null };
   RabbitMqConnectionSettings?: { ConnectionString: string };
 }
 
@@ -34,6 +34,14 @@ interface Target {
 
 const one = (label: string, value: string | undefined, placeholder: string): FieldSpec => ({ name: "address", label, value, placeholder, required: true });
 
+/** A value that was not edited stays as it is stored, since it may have several lines. */
+const optionsOf = (text: string, stored?: Connection) => Object.fromEntries(text.split("\n").filter((each) => each.trim()).map((line, index) => {
+  const [, name, value] = /^\s*([^=\s]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
+  if (!name) throw new Error(`Option ${index + 1} must have the form name=value.`);
+  const earlier = stored?.KafkaConnectionSettings?.ConnectionOptions?.[name];
+  return [name, earlier !== undefined && String(earlier).replaceAll("\n", "\\n") === value ? earlier : value];
+}));
+
 const TARGETS: Target[] = [
   {
     title: "Pynori or RavenDB", type: "Raven",
@@ -41,7 +49,7 @@ const TARGETS: Target[] = [
       { ...one("URLs", stored?.TopologyDiscoveryUrls?.join(", "), "http://10.0.1.1:8080"), hint: "Of one or more nodes, separated by commas." },
       { name: "database", label: "Database", value: stored?.Database, required: true },
     ],
-    made: ({ address, database }) => ({ TopologyDiscoveryUrls: words(address), Database: database.trim() }),
+    made: ({ address, database }) => ({ TopologyDiscoveryUrls: words(address).map(addressOf), Database: database.trim() }),
   },
   {
     title: "SQL database", type: "Sql",
@@ -59,8 +67,16 @@ const TARGETS: Target[] = [
   { title: "S3 bucket", type: "Olap", fields: (stored) => bucketFields(stored?.S3Settings), made: (values, stored) => ({ S3Settings: bucketOf(values, stored?.S3Settings) }) },
   {
     title: "Kafka", type: "Queue", matches: (stored) => stored.BrokerType === "Kafka",
-    fields: (stored) => [one("Bootstrap servers", stored?.KafkaConnectionSettings?.BootstrapServers, "broker1:9092,broker2:9092")],
-    made: ({ address }, stored) => ({ BrokerType: "Kafka", KafkaConnectionSettings: { ...stored?.KafkaConnectionSettings, BootstrapServers: address.trim() } }),
+    fields: (stored) => [
+      one("Bootstrap servers", stored?.KafkaConnectionSettings?.BootstrapServers, "broker1:9092,broker2:9092"),
+      {
+        name: "options", label: "Options", type: "textarea", placeholder: "security.protocol=SASL_SSL", hint: "Of librdkafka, one name=value in each line.",
+        value: Object.entries(stored?.KafkaConnectionSettings?.ConnectionOptions ?? {}).map(([name, value]) => `${name}=${String(value).replaceAll("\n", "\\n")}`).join("\n"),
+      },
+    ],
+    made: ({ address, options }, stored) => ({
+      BrokerType: "Kafka", KafkaConnectionSettings: { ...stored?.KafkaConnectionSettings, BootstrapServers: address.trim(), ConnectionOptions: optionsOf(options, stored) },
+    }),
   },
   {
     title: "RabbitMQ", type: "Queue",
@@ -114,7 +130,7 @@ function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Pro
   return (
     <Dialog title={stored ? `Edit ${stored.Name}` : "New connection string"} onClose={onClose}>
       {targets.length > 1 && <Field label="Target" options={targets.map((each) => each.title)} value={title} onChange={setTitle} />}
-      <Form key={title} label="Save" call={save} done="The connection string was saved." buttons={["Raven", "Sql"].includes(target.type) && test.button}
+      <Form key={title} label="Save" call={save} done="The connection string was saved." buttons={test.button}
         fields={[...(stored ? [] : [{ name: "name", label: "Name", required: true }]), ...target.fields(stored)]}
         onDone={(_, values) => { onSaved?.(made(values).Name); onClose(); }}>
         {(values) => { typed.current = values; return test.result; }}
@@ -136,7 +152,7 @@ export function ConnectionButton(props: Props) {
 
 export function Connections({ database }: { database: string }) {
   const place = (each: Connection) =>
-    (each.Database ? `database ${each.Database}` : each.LocalSettings?.FolderPath ?? each.S3Settings?.BucketName ?? each.KafkaConnectionSettings?.BootstrapServers);
+    (each.Database ? `database ${each.Database} at ${each.TopologyDiscoveryUrls?.map((url) => url.replace(/\/\/.*@/, "//")).join(", ")}` : each.LocalSettings?.FolderPath ?? each.S3Settings?.BucketName ?? each.KafkaConnectionSettings?.BootstrapServers);
   return (
     <Loaded answer={useConnections(database)}>{(all) => (
       <>

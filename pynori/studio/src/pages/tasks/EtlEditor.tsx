@@ -11,6 +11,7 @@ import { Loaded, post, words } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { useConnections } from "./Connections";
 import { type Common, type EditorProps, KINDS } from "./kinds";
+import { Schedule } from "./Schedule";
 import { TaskFrame } from "./TaskFrame";
 
 interface Transform {
@@ -105,7 +106,7 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
         <button type="button" onClick={() => change({ Transforms: [...scripts, newScript(type, collection, scripts.length + 1)] })}>Add script</button>
         {tables && <button type="button" onClick={() => change({ SqlTables: [...tables, { TableName: "", DocumentIdColumn: "" }] })}>Add table</button>}
       </div>
-      {type === "OlapEtl" && <Field label="Schedule" placeholder="0 * * * *" hint="A cron expression." value={draft.RunFrequency ?? ""} onChange={(value) => change({ RunFrequency: value || null })} />}
+      {type === "OlapEtl" && <Schedule label="Runs" none="As documents change" value={draft.RunFrequency} onChange={(RunFrequency) => change({ RunFrequency })} />}
     </TaskFrame>
   );
 }

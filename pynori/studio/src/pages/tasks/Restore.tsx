@@ -5,67 +5,102 @@ import { Action, Field, Form, type Values } from "../../parts/actions";
 import { Empty, Moment } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
-import { link } from "../../route";
+import { link, linkWith, replace, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
-import { Badge, post } from "../operations/shared";
-import { PLACES, bucketFields, bucketOf } from "./destination";
+import { Badge, Loaded, post } from "../operations/shared";
+import { type Destinations, PLACES, keyOf, placeFields, placeOf } from "./destination";
+
+const SHOWN_STEP = 100;
 
 interface Point {
   DateTime: string;
   FileName: string;
   DatabaseName: string;
+  NodeTag: string;
   IsIncremental: boolean;
   IsSnapshotRestore: boolean;
   IsEncrypted: boolean;
   Documents?: number;
+  Error?: string;
+  Doubt?: string;
 }
 
-type Scheduled = { PeriodicBackups: { LocalSettings?: { FolderPath?: string } }[] };
+const listing = ({ LocalSettings: local, S3Settings: bucket }: Destinations) => post(pathOf("admin/restore/points", { type: local ? "Local" : "S3" }), local ?? bucket!);
 
-function RestoreButton({ point, source, onStarted }: { point: Point; source: object; onStarted: (id: number, name: string) => void }) {
-  const call = ({ name, key, tasks }: Values) => post("admin/restore/database", {
+function RestoreButton({ point, place, onStarted }: { point: Point; place: Destinations; onStarted: (id: number, name: string) => void }) {
+  const source = place.LocalSettings ? { Type: "Local", BackupLocation: place.LocalSettings.FolderPath } : { Type: "S3", Settings: place.S3Settings };
+  const call = ({ name, key, isClear, tasks }: Values) => post("admin/restore/database", {
     ...source, DatabaseName: name.trim(), LastFileNameToRestore: point.FileName, DisableOngoingTasks: !tasks, StartOngoingTasks: Boolean(tasks),
-    ...(key?.trim() && { EncryptionKey: key.trim(), BackupEncryptionSettings: { EncryptionMode: "UseProvidedKey", Key: key.trim() } }),
+    BackupEncryptionSettings: keyOf(key), InTheClear: Boolean(isClear),
   });
+  const encryption = [
+    { name: "key", label: "Key of the backup", type: "password", required: true, hint: "If the original was encrypted, this key also encrypts the new database." },
+    { name: "isClear", label: "Do not encrypt the new database", type: "checkbox" },
+  ];
   return (
     <Action<Started> label="Restore" title={`Restore ${point.DatabaseName} as a new database`} call={call} done="The restore has started."
       onDone={(started, { name }) => onStarted(started.OperationId, name.trim())} fields={[
         { name: "name", label: "Name of the new database", value: `${point.DatabaseName}-restored`, required: true },
-        ...(point.IsEncrypted ? [{ name: "key", label: "Encryption key", type: "password", hint: "The key of the backup. It also encrypts the new database." }] : []),
+        ...(point.IsEncrypted ? encryption : []),
         { name: "tasks", type: "checkbox", label: "Start its tasks", hint: "They write to the same targets as those of the original." },
-      ]}><p>It has the state of <Moment utc={point.DateTime} />.</p></Action>
+      ]}><p>It has the state of <Moment utc={point.DateTime} />, and is created on this node.</p></Action>
   );
 }
 
-export function Restore({ database }: { database?: string }) {
-  const record = useAnswer<Scheduled>(database ? { path: databasePath(database, "admin/record") } : undefined).value;
-  const folder = record?.PeriodicBackups.map((each) => each.LocalSettings?.FolderPath).find(Boolean);
-  const [type, setType] = useState("Local");
-  const [found, setFound] = useState<{ points: Point[]; source: object }>();
+function Points({ place }: { place: Destinations }) {
   const [started, setStarted] = useState<{ id: number; name: string }>();
-  const isLocal = type === "Local";
+  const [shown, setShown] = useState(SHOWN_STEP);
+  const answer = useAnswer<{ List: Point[] }>(listing(place));
   return (
     <>
-      <div class="box narrow">
-        <Field label="The backups are in" options={PLACES} value={type} onChange={setType} />
-        <Form<{ List: Point[] }> key={type} label="List backups" fields={isLocal ? [{ name: "folder", label: "Folder", value: folder, required: true }] : bucketFields()}
-          call={(values) => post(pathOf("admin/restore/points", { type }), isLocal ? { FolderPath: values.folder } : bucketOf(values))}
-          onDone={({ List: points }, values) => setFound({ points, source: isLocal ? { Type: type, BackupLocation: values.folder } : { Type: type, Settings: bucketOf(values) } })} />
-      </div>
       {started && (
         <Operation id={started.id} label={`The restore of ${started.name}`}>
           {() => <p>The database <a href={link("databases/documents", { database: started.name })}>{started.name}</a> was restored.</p>}
         </Operation>
       )}
-      {found && (
-        <List label="Backups" rows={found.points} keyOf={(each) => each.FileName} columns={[
-          { title: "State of", cell: (each) => <Moment utc={each.DateTime} /> },
-          { title: "Database", cell: (each) => each.DatabaseName },
-          { title: "Type", cell: (each) => <>{each.IsIncremental ? "incremental" : each.IsSnapshotRestore ? "snapshot" : "full"} {each.IsEncrypted && <Badge text="encrypted" isPlain />}</> },
-          { title: "Documents", kind: "number", cell: (each) => each.Documents != null && count(each.Documents) },
-          { title: "Actions", kind: "actions", cell: (each) => <RestoreButton point={each} source={found.source} onStarted={(id, name) => setStarted({ id, name })} /> },
-        ]}><Empty title="There are no backups"><p>Give the folder that the backup task names.</p></Empty></List>
-      )}
+      <Loaded answer={answer}>{({ List: points }) => (
+        <>
+          <List label="Backups" rows={points.slice(0, shown)} keyOf={(each) => each.FileName} columns={[
+            { title: "State of", cell: (each) => <Moment utc={each.DateTime} /> },
+            { title: "Database", kind: "wrap", cell: (each) => <>{each.DatabaseName}{(each.Error ?? each.Doubt) && <p class="trouble">{each.Error ?? each.Doubt}</p>}</> },
+            { title: "Node", cell: (each) => each.NodeTag },
+            { title: "Type", cell: (each) => <>{each.IsIncremental ? "incremental" : each.IsSnapshotRestore ? "snapshot" : "full"} {each.IsEncrypted && <Badge text="encrypted" isPlain />}</> },
+            { title: "Documents", kind: "number", cell: (each) => each.Documents != null && count(each.Documents) },
+            { title: "Actions", kind: "actions", cell: (each) => <RestoreButton point={each} place={place} onStarted={(id, name) => setStarted({ id, name })} /> },
+          ]}><Empty title="There are no backups"><p>Give the folder that the backup task names. It must be readable on this node.</p></Empty></List>
+          {points.length > shown && <div class="bar"><button type="button" onClick={() => setShown(shown + SHOWN_STEP)}>Show older ones</button></div>}
+        </>
+      )}</Loaded>
     </>
+  );
+}
+
+/** A folder is kept in the address. A bucket is not, since it comes with keys. */
+function Choice({ scheduled }: { scheduled?: Destinations }) {
+  const { folder } = route.value.given;
+  const [bucket, setBucket] = useState<Destinations>();
+  const place = bucket ?? (folder ? { LocalSettings: { FolderPath: folder } } : scheduled);
+  const [type, setType] = useState(place && !place.LocalSettings ? "S3" : "Local");
+  function choose(_: unknown, values: Values) {
+    setBucket(type === "S3" ? placeOf(type, values) : undefined);
+    replace(linkWith({ folder: values.folder?.trim() }));
+  }
+  return (
+    <>
+      <div class="box narrow">
+        <Field label="The backups are in" options={PLACES} value={type} onChange={setType} />
+        <Form key={type} label="List backups" fields={placeFields(type, { ...scheduled, ...place }, { required: true })} call={(values) => listing(placeOf(type, values))} onDone={choose} />
+      </div>
+      {place && <Points place={place} />}
+    </>
+  );
+}
+
+export function Restore({ database }: { database?: string }) {
+  const answer = useAnswer<Record<string, Destinations[]>>({ path: database ? databasePath(database, "admin/record") : "admin/configuration/server-wide/tasks" });
+  return (
+    <Loaded answer={answer}>{({ PeriodicBackups, Results }) => (
+      <Choice scheduled={(PeriodicBackups ?? Results).find((each) => each.LocalSettings?.FolderPath || each.S3Settings)} />
+    )}</Loaded>
   );
 }

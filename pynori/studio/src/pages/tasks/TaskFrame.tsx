@@ -5,6 +5,7 @@ import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
 import { leave } from "../operations/draft";
+import { checkbox } from "../operations/shared";
 import { ConnectionButton, useConnectionTest, useConnections } from "./Connections";
 import { type FrameProps, KINDS } from "./kinds";
 
@@ -19,26 +20,33 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
       <div class="bar filters">
         <div class="grow">
           <Field label="Connection string" required value={draft.ConnectionStringName ?? ""} onChange={choose}
-            options={[["", own.length ? "Choose one" : "None yet: an operator creates them"], ...own.map((each) => each.Name)]} />
+            options={[["", own.length ? "Choose one" : may("operator") ? "None yet: create one" : "None yet: an operator creates them"], ...own.map((each) => each.Name)]} />
         </div>
         <ConnectionButton database={database} type={stringType} all={all} onSaved={choose} />
-        {may("operator") && ["Raven", "Sql"].includes(stringType) && test.button}
+        {may("operator") && test.button}
       </div>
       {test.result}
     </>
   );
 }
 
+export const useGroup = (database: string) => useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value;
+
 export function TaskFrame(props: FrameProps) {
   const { database, type, draft, change, call, buttons, children } = props;
-  const members = useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value?.NodesTopology.Members.map((each) => each.NodeTag) ?? [];
+  const group = useGroup(database);
+  const members = group?.NodesTopology.Members.map((each) => each.NodeTag) ?? [];
+  const close = () => leave(linkWithin("databases/tasks"));
   const mentor = draft.MentorNode ?? "";
   return (
     <div class="narrow">
-      <Form label="Save" call={call} buttons={buttons} done="The task was saved." onDone={() => leave(linkWithin("databases/tasks"))}>
+      <Form label="Save" call={call} buttons={<>{buttons}<button type="button" onClick={close}>Cancel</button></>} done="The task was saved." onDone={close}>
         <Field label="Name" value={draft.Name} required={type === "CdcSink"} placeholder={type === "CdcSink" ? "" : "optional"} onChange={(Name) => change({ Name })} />
         {KINDS[type].stringType && <ConnectionChoice {...props} />}
         {children}
+        {group?.IsEncrypted && type.endsWith("Etl") && (
+          <Field label="Allow a connection that is not encrypted" {...checkbox(draft.AllowEtlOnNonEncryptedChannel)} onChange={(value) => change({ AllowEtlOnNonEncryptedChannel: Boolean(value) })} />
+        )}
         {(members.length > 1 || mentor) && (
           <div class="bar filters">
             <Field label="Preferred node" value={mentor} options={[["", "Any"], ...new Set([...members, mentor].filter(Boolean))]}

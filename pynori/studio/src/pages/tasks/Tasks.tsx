@@ -1,18 +1,23 @@
 // All tasks of a database in one list, with its connection strings and the restore of backups.
+import { useState } from "preact/hooks";
 import { count, counted, size } from "../../format";
 import { Action } from "../../parts/actions";
-import { Empty, Heading, Tabs, chosenTab } from "../../parts/basics";
+import { Empty, Heading, Tabs, chosenTab, lazy } from "../../parts/basics";
 import { List } from "../../parts/List";
-import { linkWithin } from "../../route";
-import { databasePath, useAnswer } from "../../server";
+import { link, linkWithin } from "../../route";
+import { databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Ago, Badge, type Instance, Loaded, POLL_MS, type TaskStatus, post, seconds } from "../operations/shared";
+import { Ago, Badge, type Instance, Loaded, POLL_MS, type TaskStatus, post, seconds, timespanOf } from "../operations/shared";
 import { Connections } from "./Connections";
 import { KINDS, type Task, isPipeline, needOf } from "./kinds";
 import { Restore } from "./Restore";
 
+const BackupOnce = lazy(async () => (await import("./BackupEditor")).BackupOnce);
+
 /** `statuses` come from the responsible node: one for each script of an ETL task, none for a backup. */
 type Row = Task & { statuses: TaskStatus[]; nodeError?: string };
+
+const mayChange = (task: Task) => may(task.IsServerWide ? "operator" : needOf(task.TaskType));
 
 const errorOf = (row: Row) => row.statuses.find((each) => each.Failure)?.Failure ?? row.Error ?? row.nodeError;
 
@@ -47,13 +52,18 @@ function Buttons({ database, row }: { database: string; row: Row }) {
   const isDisabled = row.TaskState === "Disabled";
   const backUp = (isFullBackup: boolean) => post(databasePath(database, "admin/backup/database", { taskId: id, isFullBackup }));
   const failed = row.statuses.reduce((sum, each) => sum + (each.Failed ?? 0), 0);
-  if (!may(needOf(type))) return null;
+  const running = type === "Backup" && !isDisabled && (row.OnGoingBackup ? (
+    <Action key="stop" label="Postpone" title={`Stop and postpone ${name}?`} fields={[{ name: "delay", label: "For", value: "1h", required: true }]}
+      call={({ delay }) => post(pathOf("admin/backup-task/delay", { database, taskId: id, duration: timespanOf("The delay", delay)! }))} />
+  ) : (
+    <Action key="start" label="Back up now" title={`Run ${name} now`} done="The backup has started." call={({ extent }) => backUp(extent === "Full")}
+      fields={[{ name: "extent", label: "Extent", options: row.LastFullBackup ? ["Incremental", "Full"] : ["Full"] }]} />
+  ));
+  if (!mayChange(row)) return null;
+  if (row.IsServerWide) return <>{running}</>;
   return (
     <>
-      {type === "Backup" && (
-        <Action label="Back up now" disabled={Boolean(row.OnGoingBackup)} title={`Run ${name} now`} done="The backup has started." call={({ extent }) => backUp(extent === "Full")}
-          fields={[{ name: "extent", label: "Extent", options: row.LastFullBackup ? ["Incremental", "Full"] : ["Full"] }]} />
-      )}
+      {running}
       {failed > 0 && (
         <Action label="Retry" title={`Retry the ${count(failed)} failed documents of ${name}?`} fields={[{ name: "discard", type: "checkbox", label: "Forget them instead" }]}
           call={({ discard }) => post(databasePath(database, "admin/etl/retry", { configurationName: name, discard: Boolean(discard) }))} />
@@ -63,7 +73,7 @@ function Buttons({ database, row }: { database: string; row: Row }) {
           <p>It processes all its data again.</p>
         </Action>
       )}
-      <Action label={isDisabled ? "Enable" : "Disable"} call={post(databasePath(database, `${path}/state`, { key: id, type, disable: !isDisabled }))} />
+      <Action label={isDisabled ? "Enable" : "Disable"} done={`${name} is ${isDisabled ? "enabled" : "disabled"}.`} call={post(databasePath(database, `${path}/state`, { key: id, type, disable: !isDisabled }))} />
       <Action label="Delete" kind="danger" title={`Delete the task ${name}?`} call={{ method: "DELETE", path: databasePath(database, path, { id, type }) }}>
         <p>Its progress is lost. What it has written is kept.</p>
       </Action>
@@ -80,10 +90,10 @@ function TaskList({ database }: { database: string }) {
   }
   function named(task: Task) {
     const target = task.Address ?? task.Query ?? (task.DestinationUrl ? `${task.DestinationDatabase} at ${task.DestinationUrl}` : folderOf(task));
-    const editor = linkWithin("databases/tasks/edit", { type: task.TaskType, id: String(task.TaskId) });
+    const editor = task.IsServerWide ? link("server", { view: "Backups" }) : linkWithin("databases/tasks/edit", { type: task.TaskType, id: String(task.TaskId) });
     return (
       <>
-        {may(needOf(task.TaskType)) ? <a href={editor}>{task.TaskName}</a> : task.TaskName} {task.IsEncrypted && <Badge text="encrypted" isPlain />}
+        {mayChange(task) ? <a href={editor}>{task.TaskName}</a> : task.TaskName} {task.IsEncrypted && <Badge text="encrypted" isPlain />}
         <small>{KINDS[task.TaskType]?.title ?? task.TaskType}{target && `: ${target.slice(0, 160)}`}</small>
       </>
     );
@@ -97,7 +107,7 @@ function TaskList({ database }: { database: string }) {
             { title: "State", cell: (each) => <State row={each} /> },
             { title: "Lag", cell: (each) => <Lag row={each} /> },
             { title: "Last success", cell: (each) => (lastSuccess(each) ? <Ago utc={lastSuccess(each)} /> : "–") },
-            { title: "Actions", kind: "actions", cell: (each) => <Buttons database={database} row={each} /> },
+            ...(may("write") ? [{ title: "Actions", kind: "actions" as const, cell: (each: Row) => <Buttons database={database} row={each} /> }] : []),
           ]} />
         )}
         {!tasks.some((each) => each.TaskType === "Backup") && (
@@ -112,11 +122,16 @@ function TaskList({ database }: { database: string }) {
 }
 
 export function Tasks({ database }: { database: string }) {
+  const [isBackingUp, setBackingUp] = useState(false);
   const views = { Tasks: TaskList, ...(may("admin") && { "Connection strings": Connections }), ...(may("operator") && { Restore }) } as Record<string, typeof TaskList>;
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>
-      <Heading title="Tasks">{may("write") && <a class="button" href={linkWithin("databases/tasks/edit")}>New task</a>}</Heading>
+      <Heading title="Tasks">
+        {may("admin") && <button type="button" onClick={() => setBackingUp(true)}>Back up once</button>}
+        {may("write") && <a class="button primary" href={linkWithin("databases/tasks/edit")}>New task</a>}
+      </Heading>
+      {isBackingUp && <BackupOnce database={database} onClose={() => setBackingUp(false)} />}
       <Tabs names={Object.keys(views)} />
       <View database={database} />
     </>

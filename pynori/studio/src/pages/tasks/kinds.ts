@@ -42,6 +42,7 @@ export interface Task {
   DestinationUrl?: string;
   Query?: string;
   IsEncrypted?: boolean;
+  IsServerWide?: boolean;
   LastFullBackup?: string;
   LastIncrementalBackup?: string;
   NextBackup?: { DateTime: string; IsFull: boolean };
@@ -56,6 +57,7 @@ export interface Common {
   ConnectionStringName?: string;
   MentorNode?: string | null;
   PinToMentorNode?: boolean;
+  AllowEtlOnNonEncryptedChannel?: boolean;
 }
 
 export interface EditorProps<Definition> {

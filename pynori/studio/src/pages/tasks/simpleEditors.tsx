@@ -15,7 +15,7 @@ import { TaskFrame } from "./TaskFrame";
 const TEST_DOCUMENTS = 5;
 
 export function ReplicationEditor({ stored, ...props }: EditorProps<Common & { DelayReplicationFor?: string }>) {
-  const [draft, change] = useDraft({ Name: "", ...stored, DelayReplicationFor: timespanText(stored?.DelayReplicationFor).replace(/^00:00:00$/, "") });
+  const [draft, change] = useDraft({ Name: "", ...stored, DelayReplicationFor: timespanText(stored?.DelayReplicationFor) });
   const call = () => post(databasePath(props.database, "admin/tasks/external-replication"), {
     Watcher: { ...draft, DelayReplicationFor: timespanOf("The delay", draft.DelayReplicationFor) },
   });

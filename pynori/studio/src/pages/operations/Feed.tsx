@@ -1,0 +1,97 @@
+// A list that grows while it is open, from one node or from all. Each node is asked by itself, so a silent one delays no other.
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { count } from "../../format";
+import { type Json, spell } from "../../json";
+import { Empty, Pending, download } from "../../parts/basics";
+import { List, type ListColumn } from "../../parts/List";
+import { route } from "../../route";
+import { type Answer, ask } from "../../server";
+import { nodeTag } from "../../session";
+import { Argument, NodeChoice, filtered, useNodeTags } from "./shared";
+
+const [POLL_MS, KEPT_MAX, SHOWN_MAX] = [1_000, 2_000, 200];
+
+export interface Page<Entry> {
+  Cursor: number;
+  Missed: number;
+  Entries: Entry[];
+  ThresholdMs?: number;
+  Level?: string;
+}
+
+/** By tag, the last page with the entries of all pages, the newest first. The tag "" stands for this node. */
+function usePages<Entry>(path: string, tags: string[], isPaused: boolean) {
+  const [answers, setAnswers] = useState<Record<string, Answer<Page<Entry>>>>({});
+  const cursors = useRef(new Map<string, number>());
+  useEffect(() => {
+    if (isPaused) return;
+    const controller = new AbortController();
+    async function poll(node: string) {
+      const after = cursors.current.get(node);
+      const query = new URLSearchParams({ ...(node && { node }), ...(after !== undefined && { after: String(after) }) });
+      const { value, error, status } = await ask<Page<Entry>>({ path: `${path}${path.includes("?") ? "&" : "?"}${query}` }, controller.signal);
+      if (controller.signal.aborted) return;
+      if (value) cursors.current.set(node, value.Cursor);
+      const joined = (last?: Page<Entry>) =>
+        (value ? { ...value, Missed: value.Missed + (last?.Missed ?? 0), Entries: [...value.Entries.toReversed(), ...(last?.Entries ?? [])].slice(0, KEPT_MAX) } : last);
+      setAnswers((last) => ({ ...last, [node]: { error, status, value: joined(last[node]?.value) } }));
+      setTimeout(poll, error ? 5 * POLL_MS : POLL_MS, node);
+    }
+    tags.forEach((each) => poll(each));
+    return () => controller.abort();
+  }, [isPaused]);
+  return answers;
+}
+
+interface Props<Entry> {
+  label: string;
+  path: string;
+  columns: ListColumn<Entry>[];
+  timeOf: (entry: Entry) => string;
+  /** Entries that are left out. */
+  hides?: (entry: Entry) => boolean;
+  controls?: (page: Page<Entry>, rows: Entry[]) => ComponentChildren;
+  empty: (page: Page<Entry>) => string;
+}
+
+function Entries<Entry>({ label, path, tags, columns, timeOf, hides, controls, empty }: Props<Entry> & { tags: string[] }) {
+  const [isPaused, setPaused] = useState(false);
+  const answers = usePages<Entry>(path, tags, isPaused);
+  const pages = Object.entries(answers).flatMap(([tag, { value }]) => (value ? [{ tag, ...value }] : []));
+  const page = pages.find((each) => each.tag === nodeTag.value) ?? pages[0];
+  const nodes = new Map(pages.flatMap(({ tag, Entries: entries }) => entries.filter((each) => !hides?.(each)).map((each) => [each, tag] as const)));
+  const kept = [...nodes.keys()].toSorted((one, other) => Number(timeOf(one) < timeOf(other)) - Number(timeOf(one) > timeOf(other)));
+  const rows = route.value.given.filter ? filtered(kept, (each) => Object.values(each as object).join(" ")) : kept;
+  const missed = pages.reduce((sum, each) => sum + each.Missed, 0);
+  const lineOf = (entry: Entry) => `${spell({ ...(tags.length > 1 && { Node: nodes.get(entry) }), ...entry } as Json)}\n`;
+  return (
+    <>
+      <div class="bar filters">
+        <NodeChoice offersAll />
+        <Argument name="filter" label="Filter" />
+        {page && controls?.(page, rows)}
+        <span class="grow" />
+        <button type="button" onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</button>
+        <button type="button" disabled={!rows.length} onClick={() => download(`${label.toLowerCase().replace(" ", "-")}.jsonl`, rows.toReversed().map(lineOf))}>Download</button>
+      </div>
+      {Object.values(answers).map((each) => each.error && each.status && <Pending answer={each} />)}
+      {!Object.keys(answers).length && <Pending answer={{}} />}
+      {page && (
+        <List label={label} rows={rows.slice(0, SHOWN_MAX)} columns={tags.length > 1 ? columns.toSpliced(1, 0, { title: "Node", cell: (each) => nodes.get(each) }) : columns}>
+          <Empty title={kept.length ? "Nothing matches the filter" : `No ${label.toLowerCase()} yet`}><p>{empty(page)}</p></Empty>
+        </List>
+      )}
+      {rows.length > SHOWN_MAX && <p class="quiet">The newest {SHOWN_MAX} of {count(rows.length)} are shown. Filter them, or download all.</p>}
+      {missed > 0 && <p class="quiet">{count(missed)} entries were missed, because they came faster than they were fetched.</p>}
+    </>
+  );
+}
+
+export function Feed<Entry>(props: Props<Entry>) {
+  const all = useNodeTags();
+  const { node } = route.value.given;
+  if (!all) return <Pending answer={{}} />;
+  const tags = node ? [node] : all.length > 1 ? all : [""];
+  return <Entries key={`${props.path} ${tags}`} {...props} tags={tags} />;
+}

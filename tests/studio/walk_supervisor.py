@@ -1,0 +1,134 @@
+"""W15, promotion, demotion and rehabilitation. `ci/walk studio` runs it."""
+
+import errno
+import re
+from pathlib import Path
+
+from playwright.sync_api import expect
+
+from tests.faults.tools import build_shim
+from tests.studio.administering import check_page, main, menu, new_task, node_row, row
+from tests.studio.conftest import click, confirm, press
+from tests.studio.walking import TAGS, Person, person, until  # noqa: F401  (a fixture)
+from tests.walk.w13 import fill
+
+SPADE, FOUR = "Spade", "Four"
+DOCUMENTS = 200_000
+
+
+def test_promotion_demotion_rehabilitation(person: Person, tmp_path: Path) -> None:  # noqa: F811
+    me, page, plan = person, person.page, tmp_path / "plan"
+    me.stage.environments[3] = {"LD_PRELOAD": str(build_shim(tmp_path)), "PYNORI_SHIM": str(plan)}
+    me.form_cluster(1, 2, 3, 4, 5)
+    growing(me)
+    falling(me)
+    two_up_one_rehab_one_promotable(me)
+    full_disk(me, plan)
+
+    me.open(TAGS.index(me.stage.cluster(1)["Leader"]) + 1, "Cluster")
+    click(page, "Supervisor")
+    newest_first = ("Promote of node C", "Demote of node C", "all members are lost", "Demote of node D")
+    earlier = ("Promote of node B", "Demote of node B", "Promote of node C", "indexes are still stale")
+    expect(page.get_by_role("region", name="Decisions")).to_contain_text(re.compile(".*".join(newest_first + earlier)))
+    check_page(page, "supervisor")
+
+
+def pause(me: Person, node: str = "All nodes") -> None:
+    press(me.page, "Pause replication")
+    me.page.get_by_label("To and from").select_option(node)
+    confirm(me.page, "Pause replication")
+    expect(main(me.page)).to_contain_text("Replication is paused")
+
+
+def growing(me: Person) -> None:
+    """Replication is paused at first, or C would be done before its index can be paused."""
+    page, stage = me.page, me.stage
+    me.create(SPADE, on="AB")
+    indexes = [{"Name": name, "Maps": [f"from u in docs select new {{ {name} = u.n }}"]} for name in ("One", "Two")]
+    stage.ask(1, "PUT", f"/databases/{SPADE}/admin/indexes", {"Indexes": indexes})
+    fill(stage, 1, "users", DOCUMENTS)
+    me.enter(1, SPADE, "Tasks")
+    for _ in range(3):
+        new_task(page, "Subscription")
+        me.save_task()
+    menu(page, "Group")
+    expect(node_row(page, "B")).to_contain_text("200,000 documents")
+    pause(me)
+    me.add_to_group("C")
+    me.sees_group("A member, B member, C promotable")
+    expect(node_row(page, "C")).to_contain_text(re.compile("0 documents.*Fed by node [AB]"))
+    expect(node_row(page, "C")).not_to_contain_text("Runs")
+    assert stage.group(1, SPADE)["Member"] == ["A", "B"]
+
+    me.enter(3, SPADE, "Indexes")
+    press(row(page, "One"), "Pause")
+    expect(row(page, "One")).to_contain_text("paused")
+    menu(page, "Group")
+    press(page, "Resume replication")
+    expect(node_row(page, "C")).to_contain_text(re.compile("promotable.*indexes are still stale.*200,000 documents"))
+    check_page(page, "group-promotable")
+    menu(page, "Indexes")
+    press(row(page, "One"), "Resume")
+    menu(page, "Group")
+    me.sees_group("A member, B member, C member")
+    expect(node_row(page, "C")).to_contain_text("Runs")
+
+
+def falling(me: Person) -> None:
+    """A suspended supervisor demotes nobody, however long a node is silent."""
+    page, stage = me.page, me.stage
+    me.open(1, "Cluster")
+    click(page, "Supervisor")
+    press(page, "Suspend")
+    expect(main(page)).to_contain_text("suspended: no node")
+    stage.freeze(2)
+    until(lambda: (stage.cluster(1)["Status"]["B"]["SilentForMs"] or 0) > 8_000)
+    me.group(1, SPADE)
+    me.sees_group("A member, B member, C member")
+    press(page, "Resume")
+    me.sees_group("A member, C member, B rehab")
+    expect(node_row(page, "B")).to_contain_text("has not responded")
+    expect(node_row(page, "B")).not_to_contain_text("Runs")
+    fill(stage, 1, "more", 10_000)
+    stage.thaw(2)
+    me.sees_group("A member, C member, B member")
+    assert stage.ask(2, "GET", f"/databases/{SPADE}/stats")["CountOfDocuments"] == DOCUMENTS + 10_000
+
+
+def two_up_one_rehab_one_promotable(me: Person) -> None:
+    page, stage = me.page, me.stage
+    me.create(FOUR, on="ABD")
+    me.group(3, FOUR)
+    stage.put(1, FOUR, "early/1", {})
+    until(lambda: stage.get(4, FOUR, "early/1"))
+    pause(me)
+    stage.kill(4)
+    stage.put(1, FOUR, "missed/1", {})
+    stage.put(2, FOUR, "missed/2", {})
+    me.add_to_group("E")
+    me.sees_group("A member, B member, E promotable, D rehab")
+    check_page(page, "group-broken")
+
+    stage.start(4)
+    expect(node_row(page, "D")).to_contain_text("Now: it is catching up")
+    stage.kill(1, 2)
+    me.sees_group("D member, .*")
+    stage.put(4, FOUR, "alone/1", {})
+    stage.start(1, 2)
+    press(page, "Resume replication")
+    me.sees_group("D member(, . member){3}")
+    until(lambda: all(stage.get(node, FOUR, id) for node in (1, 2, 4, 5) for id in ("missed/1", "missed/2", "alone/1")))
+
+
+def full_disk(me: Person, plan: Path) -> None:
+    page, stage = me.page, me.stage
+    me.create("Other", on="AC")
+    me.group(1, SPADE)
+    me.sees_group("(. member, ){2}. member")
+    plan.write_text(f"{errno.ENOSPC} 0 /{SPADE}/")
+    stage.put(1, SPADE, "last/1", {})
+    me.sees_group(". member, . member, C rehab")
+    expect(node_row(page, "C")).to_contain_text(re.compile("disk is full|No space left"))
+    assert "C" in stage.group(1, "Other")["Member"]
+    plan.unlink()
+    me.sees_group(". member, . member, C member")

@@ -1,0 +1,203 @@
+"""W13, external replication, and W14, work that moves. `ci/walk studio` runs them."""
+
+import re
+import sqlite3
+from collections import Counter
+from contextlib import closing
+from datetime import timedelta
+from typing import Any
+
+from playwright.sync_api import Locator, expect
+from ravendb.documents.subscriptions.options import SubscriptionOpeningStrategy, SubscriptionWorkerOptions
+
+from tests.studio.administering import check_page, fill, main, menu, new_connection, new_task, row
+from tests.studio.conftest import click, confirm, press, write
+from tests.studio.walking import TAGS, Person, person, until  # noqa: F401  (a fixture)
+from tests.walk import w13, w14
+from tests.walk.w04 import store_of
+from tests.walk.w09 import revisions
+
+SPADE, COPY = "Spade", "SpadeCopy"
+
+
+def responsible(task: Locator) -> int:
+    expect(task).to_contain_text(re.compile("on node [A-H]"))
+    return TAGS.index(re.findall("on node ([A-H])", task.inner_text())[0]) + 1
+
+
+def test_external_replication(person: Person) -> None:  # noqa: F811
+    me, stage = person, person.stage
+    me.form_cluster(1, 2, 3, 4, 5)
+    me.create(COPY, on="E")
+    copy(me, SPADE, [5])
+    me.form_cluster(6, 7, 8)
+    me.create(COPY, factor=3)
+    me.open(1)
+    copy(me, "Shovel", [6, 7, 8])
+    for lost, left in ((6, 7), (7, 8), (8, 6)):
+        stage.kill(lost)
+        stage.put(1, "Shovel", f"without/{lost}", {})
+        until(lambda lost=lost, left=left: stage.get(left, COPY, f"without/{lost}"))
+        stage.start(lost)
+
+
+def copy(me: Person, database: str, targets: list[int]) -> None:
+    """Steps 1 to 6."""
+    page, stage, target = me.page, me.stage, targets[0]
+    me.create(database, on="ABC")
+    me.enter(1, database, "Settings")
+    press(page, "Add rule")
+    confirm(page, "Save")
+    me.put("users/1", "Users", n=1)
+    me.put("users/2", "Users", n=2)
+    stage.attach(1, database, "users/1", "Hello")
+    menu(page, "Tasks")
+    me.fill_replication(COPY, *targets)
+    press(page, "Test connection")
+    expect(main(page)).to_contain_text("This node reaches")
+    me.save_task()
+
+    until(lambda: stage.attached(target, COPY, "users/1") == "Hello")
+    me.change("users/2", "Users", n="changed")
+    until(lambda: len(revisions(stage, target, COPY, "users/2")) == 2)
+    stage.delete(1, database, "users/2")
+    until(lambda: stage.get(target, COPY, "users/2") is None)
+    me.group(4, database)
+    expect(page.get_by_role("region", name="Replication links").get_by_text(f"→ To {COPY}")).to_have_count(1)
+    check_page(page, "group-external")
+    menu(page, "Tasks")
+    task = row(page, f"To {COPY}")
+    expect(task).to_contain_text(re.compile("active.*none"))
+
+    lost = responsible(task)
+    left = lost % 3 + 1
+    stage.kill(lost)
+    w13.fill(stage, left, "more", 100, database)
+    expect(task).to_contain_text(re.compile(f"active.*on node (?!{TAGS[lost - 1]})"))
+    until(lambda: w13.documents(stage, target) == 101)
+    stage.start(lost)
+
+    own_rules(me, (left, database), (target, COPY))
+    stage.kill(*targets)
+    w13.fill(stage, left, "late", 50, database)
+    me.enter(left, database, "Tasks")
+    expect(task).to_contain_text(re.compile("cannot be reached.*failing.*etags"))
+    check_page(page, "tasks-broken")
+    stage.start(*targets)
+    expect(task).to_contain_text(re.compile("active.*none"))
+    until(lambda: w13.documents(stage, target) == 152)
+
+
+def own_rules(me: Person, source: tuple[int, str], target: tuple[int, str]) -> None:
+    """Steps 4 and 5."""
+    page, stage = me.page, me.stage
+    for node, name in (source, target):
+        me.enter(node, name, "Indexes")
+        click(page, "New index")
+        fill(page, Name=f"Of{name}")
+        write(page, "Map", "from u in docs.Users select new { u.n }")
+        press(page, "Save")
+        expect(page.get_by_role("heading", name=f"Of{name}")).to_be_visible()
+        menu(page, "Conflicts")
+        click(page, "Rules")
+        click(page, "New script")
+        fill(page, Collection="Notes")
+        write(page, "Script", f"docs[0].by = '{name}'; return docs[0];")
+        press(page, "Save the script")
+        expect(row(page, "Notes")).to_contain_text(name)
+    for node, name in (target, source):
+        me.enter(node, name, "Indexes")
+        expect(main(page).get_by_role("link", name=re.compile("^Of"))).to_have_text([f"Of{name}"])
+        me.put("notes/1", "Notes", n=name)
+    until(lambda: stage.field(*target, "notes/1", "by") == COPY)
+    assert stage.field(*source, "notes/1", "by") is None
+    known = stage.ask(source[0], "GET", f"/topology?name={source[1]}")["Nodes"]
+    assert stage.url(target[0]) not in [each["Url"] for each in known]
+
+
+def test_work_that_moves(person: Person) -> None:  # noqa: F811
+    me, page, stage = person, person.page, person.stage
+    me.form_cluster(1, 2, 3)
+    me.create(COPY, factor=3)
+    me.create(SPADE, factor=3)
+    me.enter(1, SPADE)
+    me.put("users/1", "Users", minute=0)
+    table = define_tasks(me)
+    seen = [work(me, name) for name in ("one", "two")]
+
+    def is_even() -> bool:
+        return sorted(Counter(map(responsible, row(page, "on node").all())).values()) == [1, 2, 2]
+
+    def next_minute(node: int, minute: int) -> None:
+        stage.put(node, SPADE, "users/1", {"minute": minute, "@metadata": {"@collection": "Users"}})
+        until(lambda: len(w14.files(stage)) > minute)
+
+    expect(row(page, "one")).to_contain_text("active")
+    until(is_even)
+    check_page(page, "tasks-full")
+    until(lambda: w14.files(stage))
+    lost = responsible(row(page, "Nightly"))
+    left = lost % 3 + 1
+    next_minute(lost, 1)
+
+    me.enter(left, SPADE, "Tasks")
+    for name in ("one", "two"):
+        page.get_by_role("link", name=name, exact=True).click()
+        page.get_by_label("Preferred node").select_option(TAGS[lost - 1])
+        me.save_task()
+    stage.kill(lost)
+    expect(row(page, f"on node {TAGS[lost - 1]}")).to_have_count(0)
+    next_minute(left, 2)
+    assert [each.kind for each in w14.files(stage)] == ["full", "incremental", "full"]
+    until(lambda: [each["users/1"]["minute"] for each in seen] == [2, 2])
+    with closing(sqlite3.connect(table, timeout=30)) as sql:
+        until(lambda: sql.execute("SELECT Minute FROM Users").fetchall() == [(2,)])
+
+    stage.start(lost)
+    for name in ("one", "two"):
+        page.get_by_role("link", name=name, exact=True).click()
+        page.get_by_label("Preferred node").select_option("Any")
+        me.save_task()
+    until(is_even)
+    click(page, "Restore")
+    press(row(page, "incremental").last, "Restore")
+    confirm(page, "Restore")
+    click(main(page), f"{SPADE}-restored")
+    expect(me.show("users/1")).to_contain_text('"minute": 1')
+
+
+def define_tasks(me: Person) -> str:
+    """Returns the path of the ETL task's SQLite file."""
+    page, stage = me.page, me.stage
+    menu(page, "Tasks")
+    click(page, "Schedule a backup")
+    fill(page, Name="Nightly", Folder=str(stage.backups))
+    page.get_by_label("Incremental backups, as a cron expression").fill(f"*/{w14.MINUTE_S} * * * * *")
+    me.save_task()
+    me.fill_replication(COPY, 1, 2, 3)
+    me.save_task()
+    for name in ("one", "two"):
+        new_task(page, "Subscription")
+        fill(page, Name=name)
+        me.save_task()
+    table = str(stage.backups.with_name("report.db"))
+    with closing(sqlite3.connect(table)) as sql:
+        sql.execute("CREATE TABLE Users (Id TEXT, Minute)")
+    new_task(page, "ETL to SQL")
+    new_connection(page, Name="report", Connection_string=f"sqlite:///{table}")
+    write(page, "Script", "loadToUsers({ Minute: this.minute })")
+    me.save_task()
+    return table
+
+
+def work(me: Person, name: str) -> dict[str, Any]:
+    """Start a worker. The result has the last delivered version of each document."""
+    seen: dict[str, Any] = {}
+    store = me.stage.closers.enter_context(store_of(me.stage, SPADE, 1, 2, 3))
+    options = SubscriptionWorkerOptions(
+        name, SubscriptionOpeningStrategy.WAIT_FOR_FREE, time_to_wait_before_connection_retry=timedelta(seconds=0.3)
+    )
+    worker = store.subscriptions.get_subscription_worker(options, dict)
+    worker.run(lambda batch: seen.update({each.key: each.raw_result for each in batch.items}))
+    me.stage.closers.callback(worker.close)
+    return seen
