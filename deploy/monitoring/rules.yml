@@ -79,7 +79,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The p99 of {{ $labels.operation }} on {{ $labels.instance }} is {{ $value | humanize }} ms"
+          summary: "The p99 of {{ $labels.operation }} on {{ $labels.instance }} is {{ printf `%.0f` $value }} ms"
           description: Run `pynori top` and `pynori diagnose storage`.
 
       - alert: PynoriSlowSyncs
@@ -87,7 +87,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Syncs on {{ $labels.instance }} take {{ $value | humanize }} ms"
+          summary: "Syncs on {{ $labels.instance }} take {{ printf `%.0f` $value }} ms"
           description: Look for other users of the disk, and run `pynori doctor`.
 
       - alert: PynoriConflicts
@@ -115,11 +115,11 @@ groups:
           description: Raise Lsm.CompactionThreads or Lsm.CompactionMegabytesPerSecond, or use a faster disk.
 
       - alert: PynoriSlowCompactions
-        expr: histogram_quantile(0.95, rate(lsm_compaction_duration_ms_bucket{level="L0"}[30m])) > 5000
+        expr: histogram_quantile(0.95, rate(lsm_compaction_duration_ms_bucket{level="L0"}[30m])) / 1000 > 5
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "Flushes on {{ $labels.instance }} take {{ $value | humanize }} ms"
+          summary: "Flushes on {{ $labels.instance }} take {{ $value | humanize }} s"
           description: Check the disk, or lower Lsm.FlushInMb.
 
       - alert: PynoriShardsUnderReplicated

@@ -57,7 +57,7 @@ def add(url: str, address: str, tag: str | None, watcher: bool) -> None:
 @command.command()
 @URL
 @click.argument("tag")
-@click.option("--force", is_flag=True, help="Do not move its shards first. Those without another replica are lost.")
+@click.option("--force", is_flag=True, help="Do not move its shards first. Those without another replica start empty.")
 def remove(url: str, tag: str, force: bool) -> None:
     """Remove node TAG from the cluster. If it holds shards, wait until they have moved to other nodes."""
     with server_at(url) as client:

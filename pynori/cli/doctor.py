@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
@@ -47,7 +48,7 @@ def command(data_dir: Path, seconds: float, syncs_min: int, as_json: bool) -> No
     finds a problem.
     """
     folder = data_dir.resolve()
-    while not folder.exists():
+    while not os.path.exists(folder):  # `Path.exists` raises below a folder that may not be read
         folder = folder.parent
     findings = [*_of_disk(folder, seconds, syncs_min), *_of_resources(), _of_clock()]
     if as_json:

@@ -391,3 +391,4 @@ def _text_of(file: IO[bytes] | None) -> str:
 
 
 command.add_command(etl_cdc.command)
+command.add_command(etl_cdc.forget_slot)

@@ -1,4 +1,4 @@
-"""`pynori etl capture`: creates a CDC sink from the source's own columns and keys."""
+"""`pynori etl capture`: creates a CDC sink from the source's own columns and keys. Also `pynori etl forget-slot`."""
 
 from __future__ import annotations
 
@@ -10,12 +10,22 @@ import msgspec
 
 from pynori.cli import exit_codes
 from pynori.cli.place import ending_on_errors
-from pynori.cli.server import node_with, server_at, with_tls
+from pynori.cli.server import URL, node_with, server_at, with_tls
 from pynori.cli.terminal import end, say, show
-from pynori.client.http import database_path
+from pynori.client.http import database_path, with_query
 from pynori.runtime.net.address import parse_database_address, with_scheme
 
 Json = dict[str, Any]
+
+
+@click.command("forget-slot")
+@URL
+@click.argument("slot")
+def forget_slot(url: str, slot: str) -> None:
+    """Stop trying to drop the replication SLOT of a removed CDC sink, whose source is gone for good."""
+    with server_at(url) as client:
+        client.request("DELETE", with_query("/admin/cdc-slots", name=slot))
+    say(f"the slot is forgotten. If its server returns, run there: SELECT pg_drop_replication_slot('{slot}')")
 
 
 @click.command("capture")

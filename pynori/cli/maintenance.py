@@ -12,36 +12,42 @@ import msgspec
 from pynori.cli import exit_codes
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say, show, show_bytes
-from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
-from pynori.cluster.model import change_vectors
+from pynori.client.http import HttpClient, database_path, with_query
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import threads
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
-HAND_OVER_WAIT_MS = 30_000
+STALL_MS = 45_000  # a copy whose source or target is down for so long is not waited for
 LOOK_MS = 250
 WAIT = click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the copies are complete.")
 NODE = click.option("--node", metavar="TAG", help="Only this node. By default, every node that holds the database.")
 JSON_FILE = click.File("rb")
+_STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")  # of an instance that is not fed
 
 
 @click.command()
 @URL
 @click.argument("tag")
 @click.argument("address")
-@click.option("--force", is_flag=True, help="Give up the databases and shards that cannot be recovered without it.")
+@click.option("--force", is_flag=True, help="Go on even if databases or writes to shards are lost with the node.")
 @WAIT
 def replace(url: str, tag: str, address: str, force: bool, wait: bool) -> None:
     """Replace the lost node TAG with the empty node at ADDRESS, for all its databases and shards.
 
-    The new node gets the same tag. If the command is interrupted, run it again.
+    If the command is interrupted, run it again. The exit code is 8 if a database cannot be copied now.
     """
     with server_at(url, CALL_WAIT_MS) as client:
         path = with_query("/admin/cluster/node/replace", nodeTag=tag, url=address, force=str(force).lower())
-        _show_moves(client.call("POST", path)["Moves"])
+        found = client.call("POST", path)
+        _show_moves(found["Moves"])
+        if found["EmptyShards"]:
+            show(f"shards that start empty: {' '.join(map(str, found['EmptyShards']))}")
+        new, blocked = found["NodeTag"], found["Blocked"]
+        say(f"node {new} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
         if wait:
-            _until(lambda: tag not in client.get_json("/cluster/topology")["Topology"]["Promotables"])
-            _wait_for_databases(client)
-    say(f"node {tag} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
+            _until(lambda: new not in client.get_json("/cluster/topology")["Topology"]["Promotables"])
+            blocked |= _wait_for_copies(client, lambda name: name not in blocked)
+    _end_if_blocked(blocked)
 
 
 @click.command()
@@ -56,13 +62,16 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
     """
     with server_at(url, CALL_WAIT_MS) as client:
         path = with_query("/admin/cluster/spread", without=without, **{"dry-run": str(dry_run).lower()})
-        _show_moves(moves := client.call("POST", path)["Moves"])
+        found = client.call("POST", path)
+        _show_moves(moves := found["Moves"])
+        blocked = found["Blocked"]
         if wait and not dry_run:
-            _wait_for_databases(client)
+            blocked |= _wait_for_copies(client, lambda name: name not in blocked)
             left = [name for name, nodes in _groups(client).items() if without in nodes["Status"]]
-            if left:
-                end(exit_codes.PARTLY_DONE, f"node {without} keeps {', '.join(left)}: no other node can take them")
-    say(f"{len(moves)} moves" + (" are needed" if dry_run else " are done" if wait else " have begun"))
+            blocked = dict.fromkeys(left, f"no other node can take it from node {without}") | blocked
+    _end_if_blocked(blocked)
+    count = "1 move" if len(moves) == 1 else f"{len(moves)} moves"
+    say(f"{count} {'needed' if dry_run else 'done' if wait else 'begun'}")
 
 
 @click.command()
@@ -224,23 +233,10 @@ class _Tried(msgspec.Struct, rename="pascal"):
 def repair(url: str, name: str, node: str, force: bool) -> None:
     """Replace the damaged files of database NAME on NODE with a new copy from another member."""
     (address,) = _instances(url, name, node).values()
-    with server_at(url) as client:
-        siblings = [each for each in _groups(client)[name.lower()]["Members"] if each["NodeTag"] != node]
-    if not siblings:
-        end(exit_codes.FAILED, f"{name} has no other member. Restore a backup, or run pynori salvage.")
-    with server_at(address) as damaged, server_at(siblings[0]["NodeUrl"]) as sound:
-        _vector(sound, name)
-        try:
-            own = _vector(damaged, name)
-        except RequestFailed:
-            own = {}  # it does not open
-        has_all = _until(lambda: force or change_vectors.covers(_vector(sound, name), own), HAND_OVER_WAIT_MS)
-        if not has_all:
-            end(exit_codes.FAILED, f"node {node} has writes that {sound.url} lacks. To give them up, add --force.")
-    with server_at(url, CALL_WAIT_MS) as client:
-        client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True, "FromNodes": [node]})
-        client.call("PUT", with_query("/admin/databases/node", name=name, node=node, mentor=siblings[0]["NodeTag"]))
-        _until(lambda: any(each["NodeTag"] == node for each in _groups(client)[name.lower()]["Members"]))
+    with server_at(address, CALL_WAIT_MS) as client:
+        found = client.call("POST", with_query("/admin/databases/repair", name=name, force=str(force).lower()))
+        say(f"the files were deleted, and node {found['From']} sends a new copy")
+        _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
     say(f"node {node} has a new copy of {name}")
 
 
@@ -264,9 +260,8 @@ def _show_moves(moves: list[dict[str, Any]]) -> None:
 
 
 def _groups(client: HttpClient) -> dict[str, Any]:
-    """The nodes of each database that is enabled, by lower-case name."""
-    found = client.get_json("/databases")["Databases"]
-    return {each["Name"].lower(): each["NodesTopology"] for each in found if not each["Disabled"]}
+    """The nodes of each database, by its name."""
+    return {each["Name"]: each["NodesTopology"] for each in client.get_json("/databases")["Databases"]}
 
 
 def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
@@ -279,33 +274,38 @@ def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
     return urls if only is None else {only: urls[only]}
 
 
-def _vector(client: HttpClient, name: str) -> change_vectors.Counts:
-    return change_vectors.read(client.get_json(database_path(name, "/stats"))["DatabaseChangeVector"] or "")
-
-
-def _wait_for_databases(client: HttpClient) -> None:
-    """Until none has an instance that is new or leaving. What they wait for is told when it changes."""
-    told: set[str] = set()
-
-    def is_settled() -> bool:
-        waiting = {
-            f"{name} on node {tag}: {status['LastError'] or 'it is being copied'}"
-            for name, nodes in _groups(client).items()
-            for tag, status in nodes["Status"].items()
-            if status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"])
-        }
-        for line in sorted(waiting - told):
-            say(line)
-        told.update(waiting)
-        return not waiting
-
+def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> dict[str, str]:
+    """Until no database has an instance that is new or leaving. Returns those that have stalled, with the reason."""
     if client.get_json("/admin/cluster/observer/decisions")["Suspended"]:
         say("the supervisor is suspended, so this waits until you run: pynori cluster resume")
-    _until(is_settled)
-
-
-def _until(holds: Callable[[], bool], wait_ms: float = float("inf")) -> bool:
-    while not (is_so := holds()) and wait_ms > 0:
+    told: set[str] = set()
+    clock = SystemClock()
+    moved_ms = clock.monotonic_ms()
+    while True:
+        waiting = [
+            (name, f"node {tag}: {status['LastError'] or 'it is being copied'}", status["LastStatus"] in _STALLED)
+            for name, nodes in _groups(client).items()
+            for tag, status in nodes["Status"].items()
+            if is_awaited(name)
+            and (status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"]))
+        ]
+        news = {f"{name} on {text}" for name, text, _ in waiting} - told
+        for line in sorted(news):
+            say(line)
+        told |= news
+        if news or not all(is_stalled for _, _, is_stalled in waiting):
+            moved_ms = clock.monotonic_ms()
+        elif not waiting or clock.monotonic_ms() - moved_ms > STALL_MS:
+            return {name: text for name, text, _ in waiting}
         threads.sleep(LOOK_MS)
-        wait_ms -= LOOK_MS
-    return is_so
+
+
+def _end_if_blocked(blocked: dict[str, str]) -> None:
+    if blocked:
+        lines = [f"{name} is not done: {reason}" for name, reason in blocked.items()]
+        end(exit_codes.PARTLY_DONE, "\n".join([*lines, "Remove the cause, and run the command again."]))
+
+
+def _until(holds: Callable[[], bool]) -> None:
+    while not holds():
+        threads.sleep(LOOK_MS)

@@ -22,10 +22,9 @@ HEAD = """\
 Subcommands that connect to a server read its URL from `--url` or `PYNORI_URL`.
 """
 TLS_NAMES = ("certificate", "certificate_key", "certificate_password", "authority")
-OPTIONS_HEAD = ("| option | meaning |", "| --- | --- |")
 COMMON_ROWS = (
-    f"| `--url TEXT` | The URL of the server, or of any node of the cluster. Default: `{SERVER}`. |",
-    "| `--json` | Print one JSON document. |",
+    f"- `--url TEXT`: The URL of the server, or of any node of the cluster. Default: `{SERVER}`.",
+    "- `--json`: Print one JSON document.",
 )
 
 
@@ -36,7 +35,7 @@ def page() -> str:
     lines += ["", "## Exit codes", "", "| code | meaning |", "| --- | --- |"]
     lines += [f"| {code} | {meaning} |" for code, meaning in exit_codes.MEANINGS.items()]
     commands = _children(cli)
-    lines += ["", "## Common options", "", *OPTIONS_HEAD, *COMMON_ROWS, "", "### TLS options", "", *OPTIONS_HEAD]
+    lines += ["", "## Common options", "", *COMMON_ROWS, "", "### TLS options", ""]
     lines += [_row(each) for each in commands["query"].params if isinstance(each, click.Option) and _is_tls(each)]
     for name, command in commands.items():
         lines += _section(f"pynori {name}", command, "##")
@@ -57,14 +56,19 @@ def _section(path: str, command: click.Command, level: str) -> Iterator[str]:
     common = [f"`{each.opts[0]}`" for each in options if _row(each) in COMMON_ROWS]
     common += ["the TLS options"] if any(map(_is_tls, options)) else []
     also = f" ([common options](#common-options): {', '.join(common)})" if common else ""
-    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{also}")
-    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+    first, *paragraphs = inspect.cleandoc(command.help or "").split("\n\n")
+    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{also}. {_joined(first)}")
+    for paragraph in paragraphs:
         is_verbatim = paragraph.startswith("\b\n")
-        yield from ("", "```text", paragraph[2:], "```") if is_verbatim else ("", paragraph)
+        yield from ("", "```text", paragraph[2:], "```") if is_verbatim else ("", _joined(paragraph))
     if rows := [_row(each) for each in options if not _is_tls(each) and _row(each) not in COMMON_ROWS]:
-        yield from ("", *OPTIONS_HEAD, *rows)
+        yield from ("", *rows)
     for name, child in _children(command).items():
         yield from _section(f"{path} {name}", child, "###")
+
+
+def _joined(text: str) -> str:
+    return " ".join(text.split())
 
 
 def _is_tls(option: click.Option) -> bool:
@@ -75,13 +79,12 @@ def _row(option: click.Option) -> str:
     """Built from the attributes, because the text of click's own help differs between its versions."""
     choices = "|".join(map(str, getattr(option.type, "choices", ())))
     value = "" if option.is_flag else f" {option.metavar or choices or _value_name(option)}"
-    meaning = " ".join((option.help or "").split())
+    meaning = _joined(option.help or "")
     if option.show_default:
         meaning += f" Default: `{option.default}`."
     if option.required:
         meaning += " Required."
-    cells = (f"`{', '.join(option.opts + option.secondary_opts)}{value}`", meaning)
-    return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
+    return f"- `{', '.join(option.opts + option.secondary_opts)}{value}`: {meaning}".rstrip(": ")
 
 
 def _value_name(option: click.Option) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,8 +18,6 @@ from pynori.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from pynori.cluster.state.reforming import Reformation
-
-SHOWN_MAX = 20  # numbers of shards in one line
 
 
 @click.command("reform")
@@ -40,8 +39,13 @@ def command(directory: Path, others: tuple[Path, ...], yes: bool) -> None:
     from pynori.server.process.data_directory import DataDirectory
 
     for each in (directory, *others):
+        if not os.access(each, os.R_OK | os.X_OK):
+            end(exit_codes.FAILED, f"{each} cannot be read. Run this as the server's user.")
         if not (each / "System").is_dir():
             end(exit_codes.NOT_FOUND, f"{each} is not the data directory of a server")
+    if (owner := directory.joinpath("System").stat().st_uid) != os.geteuid():
+        why = "because the server could not open files that another one writes"
+        end(exit_codes.FAILED, f"run this as the user who owns {directory}, {why}: sudo -u '#{owner}' pynori ...")
     with using(directory):
         held = DataDirectory.acquire(directory)
         try:
@@ -114,5 +118,4 @@ def _report(plan: Reformation, lost: list[int]) -> None:
     if plan.started:
         show(f"shards that are kept: {len(plan.started) - len(lost)} of {len(plan.started)}")
     if lost:
-        more = f" and {len(lost) - SHOWN_MAX} more" if len(lost) > SHOWN_MAX else ""
-        show(f"shards that start empty: {', '.join(map(str, lost[:SHOWN_MAX]))}{more}")
+        show(f"shards that start empty: {' '.join(map(str, lost))}")

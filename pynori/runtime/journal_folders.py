@@ -19,7 +19,7 @@ _PATTERN: Final = "journal.*"
 
 def journal_folder(folder: Path) -> Path:
     """Where the journals of the environment in `folder` are."""
-    return (folder / JOURNALS).readlink() if (folder / JOURNALS).is_symlink() else folder
+    return folder / (folder / JOURNALS).readlink() if (folder / JOURNALS).is_symlink() else folder
 
 
 def move_journals(folder: Path, root: Path | None, owner: Path | None = None) -> None:

@@ -133,6 +133,7 @@ class Server:
         self.nodes.admit = self.databases.keys.admit
         self.databases.tenants.defaults = default_limits(settings)
         self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
+        self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
         self.cluster = ClusterService(state, clock, settings.compare_exchange_expiry_seconds)
         self.channels = {
             "raft": self.cluster.accept,
@@ -168,7 +169,7 @@ class Server:
             DatabaseService(self.databases, self.state, None if self.kv is None else self.kv.leader_changes),
             SubscriptionService(self.databases, self.state),
             EtlService(self.databases, self.state),
-            CdcSlots(self.state, self.databases.etl_folders),
+            self.cdc_slots,
             self.scrubber,
             self.backups,
             self.supervision,

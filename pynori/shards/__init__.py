@@ -3,6 +3,6 @@
 From the bottom up: `types`, `messages`; `node` (what all parts share), `replicas` (files), `routing` (calls without a
 leader), `roles`, `snapshots`, `doubts`, `elections`, `moves`, `deadlines`; `commands`, `machine`, `watches`, `scans`,
 `exports`, `keys`; `control` (the engine's slow path), `host`; and what a host is given: `disk` or `memory_disk`, and
-`links`. `reforming` changes the files of a stopped node.
+`links`. `reforming` changes the files while no host has them.
 The steady path is `pynori_core.shards`. FORMAT.md has the bytes.
 """

@@ -1,4 +1,4 @@
-"""Makes a stopped node the only voter of shards whose other replicas are lost for good. See FORMAT.md.
+"""Makes a node without a running host the only voter of shards whose other replicas are lost for good. See FORMAT.md.
 
 The log stays, and the node commits all of it at its next start. Membership changes that it has not applied become empty
 entries. The term jumps, so that no version is given again which the lost replicas may have given. All functions block.
@@ -6,7 +6,7 @@ entries. The term jumps, so that no version is given again which the lost replic
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 
 import msgspec
@@ -54,15 +54,32 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
     """A shard without a state here becomes an empty one. All of it is durable when this returns."""
     for shard in shards:
         record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
-        if record.voters:
-            _cancel_changes(disk, shard)
-        else:
-            _clear(disk, shard)
-        record.term, record.vote = record.term + limits.REFORM_TERM_GAP, 0
-        record.voters, record.learners = [node_id], []
-        disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(record))
+        _make_only_voter(disk, node_id, shard, record, record.term + limits.REFORM_TERM_GAP)
     disk.batch.delete(NODE_STORE, DOUBT_KEY)
     _write(disk, sync=True)
+
+
+def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, tuple[int, list[int]]]) -> None:
+    """Before a host opens. revived: the least term and the replicas of each shard that the cluster has founded again.
+
+    A replica of the old group goes on alone if it is the only one of the new group, and is deleted otherwise.
+    """
+    for shard, (term, replicas) in revived.items():
+        record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
+        if record.term < term and replicas == [node_id]:
+            _make_only_voter(disk, node_id, shard, record, term)
+        elif record.term < term and record.voters:
+            _clear(disk, shard)
+    _write(disk, sync=True)
+
+
+def _make_only_voter(disk: LsmDisk, node_id: int, shard: int, record: Record, term: int) -> None:
+    if record.voters:
+        _cancel_changes(disk, shard)
+    else:
+        _clear(disk, shard)
+    record.term, record.vote, record.voters, record.learners = term, 0, [node_id], []
+    disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(record))
 
 
 def _cancel_changes(disk: LsmDisk, shard: int) -> None:

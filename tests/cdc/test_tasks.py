@@ -1,6 +1,7 @@
 """A CDC sink as a task: the official client, its slot, outages, a takeover, and a restored copy."""
 
 import json
+import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ from ravendb.documents.operations.ongoing_tasks import GetOngoingTaskInfoOperati
 from pynori import limits
 from pynori.cdc.state import State
 from pynori.cli.etl import command
+from pynori.cli.main import cli
 from tests.cdc.sinks import Target, root
 from tests.sql.servers import PostgreSql
 from tests.waiting import wait_until
@@ -158,6 +160,21 @@ def test_outage_of_the_source(server, monkeypatch):
     target.becomes(lambda: "cannot be dropped" in json.dumps(target.ask("GET", "/health"), default=str), True)
     source.start()
     wait_until(lambda: not target.slots())
+
+    with server.database() as name:  # now the source is gone for good
+        target = Target(server.url, name, source.new_database())
+        target.sql(ROWS)
+        target.define(root("t", "id n"))
+        target.becomes(lambda: numbers(target), {1: 1.5, 2: 2})
+        source.stop()
+
+    def advice():
+        return re.findall(r"pynori (etl forget-slot \w+)", json.dumps(target.ask("GET", "/health"), default=str))
+
+    wait_until(advice)
+    words = [*advice()[0].split(), "--url", server.url]
+    assert CliRunner().invoke(cli, words).exit_code == 0 and not advice()
+    assert "there is none" in CliRunner().invoke(cli, words).output
     source.remove()
 
 

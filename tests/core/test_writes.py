@@ -119,6 +119,16 @@ def test_made_ids(engine: Engine) -> None:
     assert len(guid) == 36 and engine.get(guid) is not None
 
 
+def test_a_made_id_passes_a_long_run_of_taken_ones(engine: Engine) -> None:
+    """As in a new copy on a node of the same tag, whose etags are lower than those of the ids that it gets."""
+    count, batch = 30_000, Batch()
+    for number in range(count, 2 * count):
+        batch.put(f"users/{number:019}-A", b"{}")
+    engine.writer.execute(batch)
+    made = engine.put("users/")
+    assert made.id == f"users/{made.etag:019}-A" and 2 * count <= made.etag < 3 * count
+
+
 @pytest.mark.parametrize("id", ["users|", "a\0b", "a\nb", "a\x7fb", "a\x85b", "\ud800", "é" * 257, "x" * 490 + "/"])
 def test_what_is_no_id_is_refused(engine: Engine, id: str) -> None:
     """Control characters, surrogates, identities that nobody resolved, and overlong ids never reach the writer."""

@@ -216,6 +216,8 @@ def test_a_cluster_reports_once_what_all_its_nodes_see(tmp_path):
         await until(lambda: alerts(first, "clock", "?node=A"))
         (alert,) = await alerts(first, "clock", "?node=A")
         assert "node C" in alert["Text"] and alert["Nodes"] == ["A"]
+        await until(lambda: alerts(first, "clock", "?node=B"))
+        assert [each["Nodes"] for each in await alerts(first, "clock") if each["Key"] == "clock/C"] == [["A", "B"]]
         third.server.clock.error = timedelta()
 
         async def is_right():
@@ -230,6 +232,12 @@ def test_a_cluster_reports_once_what_all_its_nodes_see(tmp_path):
 
         await until(is_seen_by_both)
         alert = await raised(second, "node", "node C does not respond")
+        await until(lambda: any(each.key == "link/C" for each in first.server.monitor.problems_of_node()))
+
+        async def is_only_alert():
+            return not await alerts(first, "link")
+
+        await until(is_only_alert)
         nodes = (await ask(first, "GET", "/alerts"))["Nodes"]
         assert [bool(each["Error"]) for each in nodes] == [False, False, True]
         await ask(first, "POST", f"/admin/alerts/dismiss?id={alert['Id']}", status=204)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
+from pynori.http.handlers import debug_package
 from pynori.runtime import log, machine
 from pynori.runtime.clock import ManualClock
 from pynori.runtime.ring import Ring
@@ -108,3 +109,22 @@ def test_a_cursor_misses_only_what_the_ring_has_dropped():
         ([2, 3, 4], 0), ([2, 3, 4], 2), ([3, 4], 0), ([], 0), ([2, 3, 4], 0),
     ]  # fmt: skip
     assert {each["Cursor"] for each in pages} == {5}
+
+
+@pytest.mark.parametrize(
+    ("source", "text", "kept"),
+    [
+        ("expiration", "document 'O'Neil: s3cr3t' is left unchanged: s3cr3t", "document '[removed]' is left unchanged"),
+        ("cluster", "the node's transactions cannot be applied: 'users/s3cr3t' is too large", "the node's"),
+        ("backup", "it failed: PUT https://u:s3cr3t@host/shop?sig=s3cr3t gave 403", "https://host/shop?[removed] gave"),
+    ],
+)
+def test_the_package_takes_ids_and_signatures_out_of_messages(source, text, kept):
+    cleaned = debug_package._log_line({"src": source, "db": "shop", "msg": text})["msg"]
+    assert "s3cr3t" not in cleaned and kept in cleaned
+
+
+@pytest.mark.parametrize("code", ["/s3cr3t/.test(u.A)", "u.A.replace(/'/, 's3cr3t')", "`s3cr3t ${u.A}` // s3cr3t"])
+def test_the_package_takes_the_literals_of_javascript_out_of_queries(code):
+    (entry,) = debug_package._slow_queries({"Entries": [{"Query": f"from Users u select {{ A: {code} }}"}]})["Entries"]
+    assert "s3cr3t" not in entry["Query"] and entry["Query"].startswith("from Users u select")

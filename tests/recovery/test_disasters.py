@@ -1,10 +1,16 @@
 """Each procedure of docs/disasters.md, followed as it is written, recovers a real cluster."""
 
 import contextlib
+import os
+import re
 import socket
 from datetime import UTC, datetime
 from pathlib import Path
 
+from click.testing import CliRunner
+
+from pynori.cli.main import cli
+from pynori.kv.values import shard_of
 from tests.e2e.test_manual import page, perform
 from tests.kv_service.nodes import KeyValueStage
 from tests.recovery.pages import follow
@@ -120,6 +126,46 @@ def test_shards_are_taken_from_a_second_survivor() -> None:
     finally:
         stage.end()
     assert not stage.failures
+
+
+def test_shards_go_on_after_their_majority_is_replaced_by_force(tmp_path: Path) -> None:
+    """Of five nodes with two replicas of each shard, two are lost. A snapshot brings back what only they had."""
+    stage = Unseeded("stranded", quiet=True, founders=1)
+    stage.words[0] = ("--replication-factor", "2")
+    try:
+        stage.start(1, 2, 3, 4, 5)
+        stage.join(1, 2, 3, 4, 5)
+        assert stage.form()
+        stage.put_all([1], KEYS)
+        stage.command(1, "shard", "snapshot", stage.backups)
+        stage.command(1, "shard", "transfer", "0", "node4", "node5")
+        stage.command(1, "shard", "transfer", "1", "node4", "node2")
+        wait_until(lambda: not stage.shards(1)["ShardsToMove"], WAIT_S)
+        lost = {each["Id"] for each in stage.shards(1)["Shards"] if set(each["Replicas"]) == {"node4", "node5"}}
+        stage.kill(4, 5)
+        stage.start(6, 7)
+        wait_until(lambda: stage.cluster(1)["Leader"] in ("A", "B", "C"), WAIT_S)
+        assert "majority of" in stage.command(1, "cluster", "replace", "D", stage.url(6), code=1)
+        for tag, node in (("D", 6), ("E", 7)):
+            said = stage.command(1, "cluster", "replace", tag, stage.url(node), "--force")
+        wait_until(lambda: len(stage.shards(1)["Nodes"]) == 5 and not stage.shards(1)["ShardsToMove"], WAIT_S)
+        assert stage.get_all([1, 6], KEYS) == {key: each for key, each in KEYS.items() if shard_of(key, 8) not in lost}
+        (named,) = re.findall(r"shards that start empty: (.*)", said)
+        replaced = {"keys": ("/var/backups/keys", stage.backups), "shards": ("3 17 40", named)}
+        follow(stage, tmp_path, "disasters", "Restore lost shards", **replaced)
+        stage.kill(2, 6)
+        stage.start(2, 6)
+        assert stage.get_all([2, 7], KEYS) == KEYS
+    finally:
+        stage.end()
+    assert not stage.failures
+
+
+def test_only_the_owner_of_the_files_re_forms_a_node(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "System").mkdir()
+    monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    result = CliRunner().invoke(cli, ["cluster", "reform", str(tmp_path), "--yes"])
+    assert result.exit_code == 1 and "sudo -u" in result.output and os.listdir(tmp_path) == ["System"]
 
 
 def test_damage_is_repaired_and_a_deletion_is_undone(tmp_path: Path) -> None:

@@ -1,13 +1,18 @@
 """Each command of docs/maintenance.md has its effect on a real cluster, and stands in the audit log."""
 
+import asyncio
 import json
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from pynori import limits
 from pynori.cluster.model import database_topology as groups
-from pynori.runtime.scheduling.background import Background
+from pynori.indexes.worker import IndexThreads
+from pynori.runtime.scheduling import turns
+from pynori.runtime.scheduling.background import BY_DATABASE_ID, PRIORITIES, Background
 from pynori.server.databases.relocation import plan_spread
 from tests.recovery.pages import follow
 from tests.recovery.test_disasters import KEYS, WAIT_S, Unseeded
@@ -151,6 +156,38 @@ def test_background_work_pays_for_its_bytes() -> None:
     assert background.charge() == 2_000
     background.bytes_per_s = 2_000
     assert background.charge() == 1_000
+
+
+def test_priority_orders_index_batches_and_the_turns_of_long_work(monkeypatch) -> None:
+    for name, priority in PRIORITIES.items():
+        monkeypatch.setitem(BY_DATABASE_ID, name, Background())
+        BY_DATABASE_ID[name].priority = priority
+    monkeypatch.setattr(limits, "INDEX_THREADS", 1)
+    for name in ("QUERY_TURN_MS", "QUERY_NEIGHBOUR_MS"):
+        monkeypatch.setattr(turns, name, 3_600_000)
+
+    async def steps() -> None:
+        threads, order = IndexThreads(), []
+        batches = [("Low", "Normal"), ("Low", "High"), ("Normal", "Normal"), ("High", "Low")]  # database, index
+        await asyncio.gather(*(threads.run(partial(order.append, each), each[1], None, each[0]) for each in batches))
+        threads.close()
+        assert order == [batches[0], *reversed(batches[1:])]
+
+        shared = turns.Turns(2)
+        shared.note("neighbour")
+        taken = {name: [asyncio.create_task(shared.take(name)) for _ in range(4)] for name in PRIORITIES}
+        await asyncio.sleep(0)
+        assert {name: sum(e.done() for e in some) for name, some in taken.items()} == {"High": 4, "Normal": 2, "Low": 1}
+
+    asyncio.run(steps())
+
+
+def test_a_plan_keeps_databases_in_their_zones() -> None:
+    zones = {"A": "x", "B": "y", "C": "z", "D": "x", "E": "y"}
+    topologies = {f"db{each}": groups.new(list("ABC"), ("", ""), False) for each in range(6)}
+    for emptied in ("", "B"):
+        moves = plan_spread(topologies, [tag for tag in zones if tag != emptied], emptied, zones)
+        assert len(moves) >= 6 and all(zones[each.source] == zones[each.target] for each in moves)
 
 
 @pytest.mark.parametrize(("count", "factor", "nodes"), [(10, 1, "ABCD"), (7, 2, "ABCDE"), (40, 3, "ABCDEFG")])

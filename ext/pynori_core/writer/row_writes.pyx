@@ -24,7 +24,7 @@ from pynori_core.trees cimport (
 )
 
 cdef enum:
-    MAKE_ID_TRIES_MAX = 10000          # made ids that somebody took by hand before another number is not looked for
+    MAKE_ID_TRIES_MAX = 20000          # with steps that grow, they pass over ten billion ids that are taken
 
 
 cdef int broken(Writer* writer, const char* what) noexcept nogil:
@@ -264,14 +264,18 @@ cdef void subject_agreed(const Command* command, Subject* subject) noexcept nogi
 
 
 cdef int subject_make_id(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
-    """Put the next etag and the node's tag behind an id that ends in "/"."""
+    """Put the next etag and the node's tag behind an id that ends in "/".
+
+    A new instance has lower etags than the one that it replaces, so it may meet a long run of ids with its tag.
+    """
+    cdef uint64_t tries
     cdef size_t size
     cdef uint64_t number
     cdef uint64_t spelling
     cdef int digit
     cdef int code
     memcpy(writer.id, command.id, command.header.id_size)
-    for _ in range(MAKE_ID_TRIES_MAX):
+    for tries in range(MAKE_ID_TRIES_MAX):
         size = command.header.id_size
         number = subject.etag
         for digit in range(ID_NUMBER_DIGITS):
@@ -292,7 +296,7 @@ cdef int subject_make_id(Writer* writer, const Command* command, Subject* subjec
                 subject.fresh.spelling = spelling
                 subject.fresh.flags = COVER_SPELLING
             return OK
-        subject.etag += 1
+        subject.etag += 1 + tries * tries // 256
     return E_INVALID
 
 

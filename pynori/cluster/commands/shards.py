@@ -21,6 +21,7 @@ from pynori.cluster.model.shard_table import (
     PLAN,
     SCHEDULES,
     Value,
+    is_stranded,
     members,
     planned,
     shard_key,
@@ -79,6 +80,21 @@ def _founded(founders: list[int], nodes: dict[int, Value], index: int) -> Value:
         "founders": founders, "replicas": founders, "holders": founders, "goal": None,
         "step": 0, "leader": founders[0], "term": 0, "etag": index,
     }  # fmt: skip
+
+
+def revive(view: View, fields: Fields, index: int) -> None:
+    """Found stranded shards again, on their last holder or else empty on another node. fields: shards.
+
+    Replicas with a term below `least_term` are of the old group; `shards/reforming.py` converts or deletes them.
+    """
+    plan, nodes = view.get("cluster", PLAN), _members(view)
+    for shard in fields["shards"]:
+        known = view.get("cluster", shard_key(shard))
+        able = [each for each in (*known["holders"], *planned(plan, shard)) if each in nodes]
+        if is_stranded(known, nodes) and able:
+            term = max(known["term"], known.get("least_term", 0)) + limits.REFORM_TERM_GAP
+            changed = {"step": known["step"] + 1, "term": term, "least_term": term}
+            view.put("cluster", shard_key(shard), _founded(able[:1], nodes, index) | changed)
 
 
 def put_plan(view: View, fields: Fields, index: int) -> None:

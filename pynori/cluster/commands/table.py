@@ -115,6 +115,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("shards.put_schedule", 1, shards.put_schedule),
         Command("shards.put_status", 1, shards.put_status),
         Command("shards.register", 1, shards.register),
+        Command("shards.revive", 1, shards.revive),
         Command("shards.set_states", 1, shards.set_states),
         Command("shards.start", 1, shards.start),
         Command("subscription.acknowledge", 1, subscriptions.acknowledge),

@@ -116,9 +116,9 @@ def with_field(topology: Mapping[str, Any], name: str, value: Collection[str]) -
     return {**topology, name: value} if value else {field: each for field, each in topology.items() if field != name}
 
 
-def move(topology: Mapping[str, Any], source: str, target: str) -> Topology:
+def move(topology: Mapping[str, Any], source: str, target: str, asked_mentor: str | None = None) -> Topology:
     """A new instance on `target`. When it is a Member, the supervisor retires the one on `source`."""
-    return with_field(add(topology, target, grows=False), "Moves", {**moves(topology), source: target})
+    return with_field(add(topology, target, asked_mentor, grows=False), "Moves", {**moves(topology), source: target})
 
 
 def drain(topology: Mapping[str, Any], tag: str) -> Topology:

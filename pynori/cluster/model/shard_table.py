@@ -68,6 +68,12 @@ def eligible(nodes: Mapping[int, Value], factor: int) -> dict[int, str]:
     return {node_id: nodes[node_id]["zone"] for node_id in staying if node_id not in replaced}
 
 
+def is_stranded(entry: Value, nodes: Mapping[int, Value]) -> bool:
+    """Whether holders of a shard were removed from the cluster by force, and at most one is left."""
+    left = sum(each in nodes for each in entry["holders"])
+    return left <= 1 and left < len(entry["holders"])
+
+
 def held_by(table: Mapping[str, Any], node_id: int) -> int:
     """The number of started shards of which a node has or gets a replica."""
     return sum(key.startswith(SHARD) and node_id in value["holders"] for key, value in table.items())

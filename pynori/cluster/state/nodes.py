@@ -84,7 +84,7 @@ class Nodes:
         if tag in topology.nodes(known):
             raise InvalidArgument(f"node '{tag}' is already in the cluster")
         await state.driver.read_barrier()  # without a majority, the other node must not be told that it has joined
-        if not self._node(state.node_tag)["url"]:
+        if self._node(state.node_tag)["url"] != state.url:
             await self._tell_address()
         if shard_table.NODES in state.tables["cluster"]:
             await self._require_shard_commands(url)

@@ -26,7 +26,11 @@ REMOVED = "[removed]"
 # Sources of log lines and kinds of alerts whose causes are about the network and the disk.
 _HARMLESS = frozenset(("backup", "cluster", "disk", "link", "quota", "raft", "rehab", "serve", "supervisor"))
 _QUOTED = re.compile(r"""'(?:[^'\\]|\\.)*(?:'|\\?$)|"(?:[^"\\]|\\.)*(?:"|\\?$)|`[^`]*(?:`|$)""", re.DOTALL)
-_LITERAL = re.compile(rf"{_QUOTED.pattern}|//[^\n]*|/\*.*?(?:\*/|$)|(?<![\w$])\d[\w.]*", re.DOTALL)
+# After any other slash the rest goes too, because a regular expression of JavaScript may hold quotes.
+_LITERAL = re.compile(rf"{_QUOTED.pattern}|//[^\n]*|/\*.*?(?:\*/|$)|/.*|(?<![\w$])\d[\w.]*", re.DOTALL)
+# In a message, an id is not escaped. So this takes all from the first quote to the last one, and leaves apostrophes.
+_NAMED = re.compile(r"""(?<!\w)['"`](?:.*['"`](?!\w)|.*)""", re.DOTALL)
+_URL_QUERY = re.compile(r"(://[^\s?]*)\?[^\s'\"]*")  # it may be a signature
 _FRAME = re.compile(r'^  File "[^"]+\.(?:py|pyx)", line \d+, in [\w<>.]+$', re.MULTILINE)
 
 
@@ -60,14 +64,20 @@ def _cluster(server: Server) -> Report:
 
 
 def _without_cause(text: str) -> str:
-    before, colon, _ = text.partition(": ")
-    return _QUOTED.sub(f"'{REMOVED}'", before) + (f": {REMOVED}" if colon else "")
+    before, colon, _ = _with_cause(text, True).partition(": ")
+    return before + (f": {REMOVED}" if colon else "")
+
+
+def _with_cause(text: str, is_of_database: bool) -> str:
+    text = _URL_QUERY.sub(rf"\1?{REMOVED}", without_users(text))
+    return _NAMED.sub(f"'{REMOVED}'", text) if is_of_database else text
 
 
 def _alerts(report: Report) -> Report:
     for each in report["Alerts"]:
-        is_harmless = each["Database"] in (None, "*") or each["Kind"] in _HARMLESS
-        each["Text"] = without_users(each["Text"]) if is_harmless else _without_cause(each["Text"])
+        is_of_database = each["Database"] not in (None, "*")
+        is_harmless = not is_of_database or each["Kind"] in _HARMLESS
+        each["Text"] = _with_cause(each["Text"], is_of_database) if is_harmless else _without_cause(each["Text"])
     return report
 
 
@@ -82,7 +92,7 @@ def _log_line(line: Report) -> Report:
         if name in ("ts", "level", "src", "node", "db", "err.code") or not isinstance(value, str | list | dict)
     }
     is_harmless = line["src"] in _HARMLESS and "err" not in line
-    kept["msg"] = without_users(line["msg"] if is_harmless else _without_cause(line["msg"]))
+    kept["msg"] = _with_cause(line["msg"], "db" in line) if is_harmless else _without_cause(line["msg"])
     if "err" in line:
         kept |= {
             "err": line["err"].partition(":")[0],

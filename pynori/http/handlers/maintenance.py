@@ -16,6 +16,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import record_of
 from pynori.runtime.journal_folders import journal_folder, move_journals
 from pynori.server.databases import relocation
+from pynori.server.databases.databases import Databases
 from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task
 
 
@@ -23,22 +24,47 @@ async def replace_node(request: Request) -> Response:
     """Replace the lost node `nodeTag` with the empty one at `url`, for all its databases and shards."""
     server, tag, url = request.server, request.required("nodetag"), request.required("url")
     request.note(force=request.flag("force"))
-    moves = await relocation.replace_node(server.state, server.nodes, server.databases, tag, url, request.flag("force"))
-    return _moves(request, moves)
+    new, plan = await relocation.replace_node(
+        server.state, server.nodes, server.databases, tag, url, request.flag("force")
+    )
+    return json_response({"NodeTag": new, "EmptyShards": plan.empty_shards, **_shape(request, plan)})
 
 
 async def spread(request: Request) -> Response:
     """Make the copies that databases lack, and balance them over the nodes. `without` names a node to be emptied."""
     server = request.server
     request.note(without=request.text("without"))
-    moves = await relocation.spread(server.state, server.databases, request.text("without"), request.flag("dry-run"))
-    return _moves(request, moves)
+    plan = await relocation.spread(server.state, server.databases, request.text("without"), request.flag("dry-run"))
+    return json_response(_shape(request, plan))
 
 
-def _moves(request: Request, moves: list[relocation.Move]) -> Response:
-    request.note(moves=[list(each) for each in moves])
-    shapes = [{"Database": each.database, "From": each.source or None, "To": each.target} for each in moves]
-    return json_response({"Moves": shapes})
+def _shape(request: Request, plan: relocation.Plan) -> dict[str, Any]:
+    request.note(moves=[list(each) for each in plan.moves])
+    moves = [{"Database": each.database, "From": each.source or None, "To": each.target} for each in plan.moves]
+    return {"Moves": moves, "Blocked": plan.blocked}
+
+
+async def repair(request: Request) -> Response:
+    """Replace this node's files of the database `name` with a copy from another member. `force` gives up writes."""
+    from pynori.server.databases.repair import repair
+    from pynori.server.monitor.reports import Question
+
+    server, name = request.server, request.required("name")
+    request.note(force=request.flag("force"))
+
+    async def vector_at(tag: str) -> str | None:
+        found = await server.relay.ask_all(Question("sound-copy", name), [tag])
+        return found[0].get("ChangeVector") if found else None
+
+    work = repair(server.state, server.databases, name, vector_at, request.flag("force"))
+    source = await server.databases.uninterrupted(f"repair of {name}", work)
+    return json_response({"NodeTag": server.node_tag, "From": source})
+
+
+async def forget_slot(request: Request) -> Response:
+    """Stop trying to drop the replication slot `name` of a removed CDC sink, whose source is gone for good."""
+    await request.server.cdc_slots.forget(request.required("name"))
+    return Response(204)
 
 
 async def drain(request: Request) -> Response:
@@ -110,8 +136,14 @@ async def put_journals(request: Request) -> Response:
     data = request.server.data_directory
     if root is not None and data is not None and root.resolve().is_relative_to(data.databases.resolve()):
         raise InvalidArgument(f"'folder' must be outside of {data.databases}, got '{given[:200]}'")
-    async with databases.turn(request.database_name):
-        found = databases.find(request.database_name)
+    name = request.database_name
+    folder = await databases.uninterrupted(f"move of the journals of {name}", _move_journals(databases, name, root))
+    return json_response({"NodeTag": request.server.node_tag, "Path": str(folder)})
+
+
+async def _move_journals(databases: Databases, name: str, root: Path | None) -> Path:
+    async with databases.turn(name):
+        found = databases.find(name)
         if (directory := found.database.directory) is None:
             raise OperationFailed("the database is in memory, so it has no journals on a disk")
         databases.withdraw(found.name)
@@ -122,4 +154,4 @@ async def put_journals(request: Request) -> Response:
             raise OperationFailed(f"the journals cannot be moved: {error}") from error
         finally:
             await databases.open(found.name)
-    return json_response({"NodeTag": request.server.node_tag, "Path": str(journal_folder(directory))})
+    return journal_folder(directory)

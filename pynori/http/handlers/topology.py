@@ -13,6 +13,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
+from pynori.server.databases.relocation import check_moved_off
 
 BUILD = {
     "BuildVersion": 72000,
@@ -76,6 +77,8 @@ async def add_node(request: Request) -> Response:
 async def remove_node(request: Request) -> Response:
     """Remove a node from the cluster, after its shards unless `force` is set. After 202, repeat with `wait`."""
     nodes, tag = request.server.nodes, request.required("nodetag")
+    if not request.flag("force") and not request.flag("wait"):
+        check_moved_off(request.server.state, tag)
     left = await (nodes.wait_for_removal(tag) if request.flag("wait") else nodes.remove(tag, not request.flag("force")))
     return json_response({"ShardsLeft": left}, 202) if left else Response(204)
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from pynori_core.base import EngineError
 
@@ -48,6 +48,8 @@ from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
 from pynori.server.process import open_files
 
+T = TypeVar("T")
+
 
 @dataclass(frozen=True, slots=True)
 class CreatedDatabase:
@@ -70,7 +72,7 @@ class Databases(OpenDatabases):
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
         self.loading = Loading(self, self._instances, clock)
-        self._compactions = Tasks()
+        self._work = Tasks()  # on files; a stopping server waits for it
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
 
@@ -231,7 +233,7 @@ class Databases(OpenDatabases):
             loads = [each["Topology"] for each in map(state.records.get, state.records.names()) if each is not None]
             chosen = node or database_topology.place(1, [], free, state.away(), loads)[0]
             if source:
-                return database_topology.move(known, source, chosen)
+                return database_topology.move(known, source, chosen, asked_mentor)
             return database_topology.add(known, chosen, asked_mentor)
 
         before = state.records.instances(name)
@@ -265,11 +267,21 @@ class Databases(OpenDatabases):
             if self.look_up(name.lower())[1] is not None and self._instances.is_wanted(name):
                 await self._instances.open(name)
 
+    async def uninterrupted(self, name: str, work: Coroutine[Any, Any, T]) -> T:
+        """Do work on files to its end, even if the client that has asked for it disconnects."""
+        task = asyncio.create_task(work)
+
+        async def outlast() -> None:
+            await asyncio.gather(task, return_exceptions=True)
+
+        self._work.start(name, outlast())
+        return await asyncio.shield(task)
+
     def start_compaction(self, name: str, operation: Operation) -> None:
         """Compact a database in the background. Raises at once when it cannot be compacted."""
         if name.lower() not in self.unloaded:
             check_compactable(self.find(name))
-        self._compactions.start(f"compaction of {name}", self._compact(name, operation))
+        self._work.start(f"compaction of {name}", self._compact(name, operation))
 
     async def _compact(self, name: str, operation: Operation) -> None:
         try:
@@ -388,5 +400,5 @@ class Databases(OpenDatabases):
         await self._instances.close()
         await self.keys.close()
         await self.loading.close()
-        await self._compactions.finish()
+        await self._work.finish()
         await super().close_all()

@@ -90,7 +90,7 @@ class DatabaseKeys:
         await asyncio.to_thread(self.ring().put, name, key)
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node asks about a key, or brings one."""
+        """Another node asks about a key, brings one, or has it sent to others."""
         channel = Channel(lambda kind, payload: None, lambda reason: None)
 
         async def answer() -> None:
@@ -104,6 +104,8 @@ class DatabaseKeys:
         try:
             if "key" in hello:
                 await self.put(name, Key(hello["key"]), hello.get("overwrite") is True)
+            elif "send_to" in hello and (key := self.ring().get(name)) is not None:
+                await self.distribute(name, key, [str(tag) for tag in hello["send_to"]])
             return {"check": check_value(self.ring().get(name))}
         except PynoriError as error:
             return {"error": error.message}
@@ -137,17 +139,19 @@ class DatabaseKeys:
         return {**record, "Topology": {**asked, "Members": members}}
 
     async def supply(self, name: str, tags: Sequence[str], survey: Survey) -> None:
-        """Send this node's key to those of the nodes that lack one. Raises: InvalidArgument, Unavailable."""
+        """Have this node, or else one of these, send the key to those without. Raises: InvalidArgument, Unavailable."""
         if silent := [tag for tag in tags if tag not in survey]:
             raise Unavailable(f"node {silent[0]} does not respond, so it cannot get the key of database '{name}'")
         key, lacking = self.ring().get(name), [tag for tag in tags if not survey[tag]]
         holders = {tag for tag in [*tags, *([self._state.node_tag] if lacking else [])] if survey[tag]}
         if len({survey[tag] for tag in holders}) > 1:
             raise WrongKey(f"the nodes {', '.join(sorted(holders))} have different keys for database '{name}'")
-        if lacking:
-            if key is None:
-                raise no_key(name, lacking[0])
+        if lacking and key is not None:
             await self.distribute(name, key, lacking)
+        elif lacking and holders:
+            await self._ask(min(holders), {"database": name, "send_to": lacking})
+        elif lacking:
+            raise no_key(name, lacking[0])
 
     async def survey(self, name: str) -> Survey:
         """Ask all nodes. Raises: InvalidArgument when one has no master key."""

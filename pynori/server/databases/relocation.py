@@ -6,11 +6,13 @@ was interrupted is finished by calling it again.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from pynori import limits
 from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.database_topology import Topology
@@ -27,32 +29,49 @@ class Move(NamedTuple):
     target: str
 
 
-def plan_spread(topologies: Mapping[str, Topology], targets: Sequence[str], emptied: str = "") -> list[Move]:
+class Plan(NamedTuple):
+    moves: list[Move]
+    blocked: dict[str, str]  # by database, why its copies make no progress
+    empty_shards: Sequence[int] = ()  # no replica of them is left
+
+
+def plan_spread(
+    topologies: Mapping[str, Topology], targets: Sequence[str], emptied: str = "",
+    zones: Mapping[str, str] | None = None,
+) -> list[Move]:  # fmt: skip
     """Moves that give each database its replication factor, and then each of the `targets` as many as the others.
 
     emptied: a node, not among the targets, that gives up every instance which another one can take.
+    zones: by tag. A new instance goes to a zone without one, and no move for the balance takes a zone from a database.
     """
     held = {name: set(groups.instances(each)) - set(groups.moves(each)) for name, each in topologies.items()}
     load = Counter(tag for tags in held.values() for tag in tags)
     moves: list[Move] = []
 
-    def move(name: str, source: str, gain_min: float) -> bool:
-        taken = {*groups.instances(topologies[name]), *held[name]}
-        target = min((tag for tag in targets if tag not in taken), key=load.__getitem__, default="")
-        if not target or load[source] - load[target] < gain_min:
+    def zone_count(tags: set[str]) -> int:
+        return len({(zones or {}).get(tag) or (tag,) for tag in tags})
+
+    def move(name: str, source: str, is_needed: bool) -> bool:
+        taken, staying = {*groups.instances(topologies[name]), *held[name]}, held[name] - {source}
+        free = [tag for tag in targets if tag not in taken]
+        if not is_needed:
+            lighter = (tag for tag in free if load[source] - load[tag] >= 2)
+            free = [tag for tag in lighter if zone_count(staying | {tag}) >= zone_count(held[name])]
+        if not free:
             return False
+        target = min(free, key=lambda tag: (-zone_count(staying | {tag}), load[tag]))
         moves.append(Move(name, source, target))
-        held[name] = held[name] - {source} | {target}
+        held[name] = staying | {target}
         load.update({source: -1, target: 1})
         return True
 
     for name, each in topologies.items():
-        while len(held[name]) < each["ReplicationFactor"] and move(name, "", -float("inf")):
+        while len(held[name]) < each["ReplicationFactor"] and move(name, "", True):
             pass
         if emptied in held[name]:
-            move(name, emptied, -float("inf"))
+            move(name, emptied, True)
     while any(
-        move(name, source, 2)
+        move(name, source, False)
         for source in sorted(targets, key=load.__getitem__, reverse=True)
         for name, each in topologies.items()
         if source in held[name] and source in each["Members"]
@@ -61,24 +80,30 @@ def plan_spread(topologies: Mapping[str, Topology], targets: Sequence[str], empt
     return moves
 
 
-async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry_run: bool) -> list[Move]:
+async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry_run: bool) -> Plan:
     """Begin the moves of `plan_spread` to the nodes that respond and are not drained."""
     _require_level(state, "moving databases")
+    await state.driver.read_barrier()
     if emptied:
         _node(state, emptied)
     unfit = {*state.away(), emptied, *topology.drained(state.topology)}
-    moves = plan_spread(
-        _topologies(state), [tag for tag in topology.nodes(state.topology) if tag not in unfit], emptied
-    )
+    targets = [tag for tag in topology.nodes(state.topology) if tag not in unfit]
+    zones = {node["tag"]: node["zone"] for node in shard_table.members(state.tables["cluster"]).values()}
+    planned = plan_spread(_topologies(state), targets, emptied, zones)
+    blocked = _blocked(state, planned)
+    moves = [each for each in planned if each.database not in blocked]
     for move in () if is_dry_run else moves:
-        await databases.add_instance(move.database, move.target, None, move.source)
-    return moves
+        await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
+    return Plan(moves, blocked)
 
 
 async def replace_node(
     state: ClusterState, nodes: Nodes, databases: Databases, tag: str, url: str, force: bool
-) -> list[Move]:
-    """Remove a lost node, add the one at `url` under its tag, and give that the copies which databases lack."""
+) -> tuple[str, Plan]:
+    """Remove a lost node, add the one at `url`, and give that the copies which databases lack.
+
+    Returns the tag of the new node: that of the old one, unless it has joined by itself through its seed nodes.
+    """
     await state.driver.read_barrier()
     url, old = url.rstrip("/"), topology.nodes(state.topology).get(tag)
     if old is None and not any(each["tag"] == tag for each in topology.removed(state.topology)):
@@ -86,39 +111,95 @@ async def replace_node(
     is_up = old is not None and tag not in state.away()
     if old is not None and is_up and old["url"] != url:
         raise OperationFailed(f"node {tag} responds, so it is not lost. Stop it, or move its databases and remove it.")
+    empty_shards = []
     if not is_up:
-        if url in {each for other, each in topology.urls(state.topology).items() if other != tag}:
-            raise InvalidArgument(f"a node with the address {url} is already in the cluster")
-        await ask_node(url, SEED_OPERATION, {}, state.tls)  # nothing changes unless the new node responds
+        other = _tag_at(state, url)
+        if old is not None and other != tag and any(other in groups.instances(e) for e in _topologies(state).values()):
+            raise InvalidArgument(f"the node at {url} is node {other} of the cluster, and has databases")
+        # Nothing changes unless the new node responds, and has a master key if it needs one.
+        is_seeking = (await ask_node(url, SEED_OPERATION, {}, state.tls)).get("is_seeking")
+        await databases.keys.admit(url)
         if old is not None:
-            await _remove_lost(state, nodes, tag, force)
-        await nodes.add(url, tag, is_watcher=old is not None and old["role"] == topology.WATCHER)
+            empty_shards = await _remove_lost(state, nodes, tag, force)
+        for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS if is_seeking else 0):
+            if not _tag_at(state, url):
+                await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+        if not _tag_at(state, url):
+            await nodes.add(url, tag, is_watcher=old is not None and old["role"] == topology.WATCHER)
+    new = _tag_at(state, url)
     moves = [
-        Move(name, "", tag)
+        Move(name, "", new)
         for name, each in _topologies(state).items()
-        if tag not in groups.instances(each) and len(groups.instances(each)) < each["ReplicationFactor"]
+        if new not in groups.instances(each) and len(groups.instances(each)) < each["ReplicationFactor"]
     ]
     for move in moves:
-        await databases.add_instance(move.database, tag, None)
-    return moves
+        await databases.add_instance(move.database, new, _mentor(state, move.database))
+    return new, Plan(moves, _blocked(state, moves), empty_shards)
 
 
-async def _remove_lost(state: ClusterState, nodes: Nodes, tag: str, force: bool) -> None:
+async def _remove_lost(state: ClusterState, nodes: Nodes, tag: str, force: bool) -> list[int]:
+    """Returns the shards that only this node had."""
     held = {name: each for name in state.records.names() if tag in (each := state.records.instances(name))}
-    alone = [name for name, each in held.items() if len(each) == 1]
-    node_id = _node(state, tag)["id"]
-    stuck = sum(
-        key.startswith(shard_table.SHARD) and node_id in value["replicas"] and len(value["replicas"]) < 3
-        for key, value in state.tables["cluster"].items()
-    )
-    if (alone or stuck) and not force:
-        losses = [f"the only copy of {', '.join(alone)}"] * bool(alone) + [f"the majority of {stuck} shards"] * bool(
-            stuck
-        )
-        raise OperationFailed(f"node {tag} holds {' and '.join(losses)}. To give them up, add --force.")
-    for name in sorted(held.keys() - set(alone)):
+    alone = [name for name in held if _is_only_copy(state.records.shared(name)["Topology"], tag)]
+    node_id, away = _node(state, tag)["id"], state.away()
+    staying = {node["id"] for each, node in topology.nodes(state.topology).items() if each != tag}
+    shards = {
+        int(key.removeprefix(shard_table.SHARD)): each
+        for key, each in state.tables["cluster"].items()
+        if key.startswith(shard_table.SHARD) and node_id in each["replicas"]
+    }
+    stuck = sum(len(staying.intersection(e["replicas"])) <= len(e["replicas"]) // 2 for e in shards.values())
+    losses = [f"has the only complete copy of {', '.join(alone)}"] if alone else []
+    losses += [f"is needed for the majority of {stuck} shards"] if stuck else []
+    if losses and not force:
+        others = ", ".join(each for each in away if each != tag)
+        advice = f"Start node {others} if you can. " if others else ""
+        raise OperationFailed(f"node {tag} {', and '.join(losses)}. {advice}To accept the loss, add --force.")
+    for name in sorted(name for name, each in held.items() if len(each) > 1):
         await state.records.change_topology(name, partial(groups.remove, tag=tag, shrinks=False))
     await nodes.remove(tag, drain=False)
+    return sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["holders"]))
+
+
+def check_moved_off(state: ClusterState, tag: str) -> None:
+    """Before a node is removed. Raises: OperationFailed while it is the only source of a move."""
+    names = [
+        name for name, each in _topologies(state).items() if tag in groups.moves(each) and _is_only_copy(each, tag)
+    ]
+    if names:
+        raise OperationFailed(
+            f"node {tag} has the only complete copy of {', '.join(names)}, which is still being moved. "
+            f"Wait with: pynori cluster spread --without {tag}"
+        )
+
+
+def _is_only_copy(known: Topology, tag: str) -> bool:
+    return [*known["Members"], *known["Rehabs"]] == [tag]
+
+
+def _tag_at(state: ClusterState, url: str) -> str:
+    return next((tag for tag, each in topology.urls(state.topology).items() if each == url), "")
+
+
+def _mentor(state: ClusterState, name: str) -> str | None:
+    """A member that responds, if the usual choice could fall on one that does not."""
+    members, away = state.records.shared(name)["Topology"]["Members"], set(state.away())
+    return next((tag for tag in members if tag not in away), None) if away.intersection(members) else None
+
+
+def _blocked(state: ClusterState, moves: list[Move]) -> dict[str, str]:
+    """Of the databases that have one of these moves, or an earlier one."""
+    moved, away, found = {each.database for each in moves}, set(state.away()), {}
+    for name, each in _topologies(state).items():
+        if name not in moved and not each["Promotables"]:
+            continue
+        if state.records.is_disabled(name):
+            found[name] = "it is disabled"
+        elif groups.paused(each):
+            found[name] = "its replication is paused"
+        elif away.issuperset((*each["Members"], *each["Rehabs"])):
+            found[name] = "no node that has it responds"
+    return found
 
 
 async def drain(state: ClusterState, tag: str, is_drained: bool) -> list[str]:
@@ -149,7 +230,8 @@ def _topologies(state: ClusterState) -> dict[str, Topology]:
 
 def _node(state: ClusterState, tag: str) -> topology.Node:
     if (node := topology.nodes(state.topology).get(tag)) is None:
-        raise InvalidArgument(f"there is no node '{tag[:40]}' in the cluster")
+        known = ", ".join(topology.nodes(state.topology))
+        raise InvalidArgument(f"there is no node '{tag[:40]}' in the cluster of the asked node, which has {known}")
     return node
 
 

@@ -11,7 +11,7 @@ import asyncio
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import shard_table
-from pynori.cluster.model.shard_table import ALIVE, FAILED, LOST, SUSPECT, Value
+from pynori.cluster.model.shard_table import ALIVE, FAILED, LOST, SUSPECT, Value, is_stranded
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import Nodes
 from pynori.config import Settings
@@ -50,6 +50,7 @@ class Coordinator:
         await self._tell_states(term)
         if self._table.layout is not None:
             await self._plan(self._table.layout["factor"])
+            await self._revive()
             if not self._state.decisions.are_suspended:
                 await self._move(term)
         await self._remove_drained()
@@ -87,6 +88,13 @@ class Coordinator:
         plan = shard_table.plan_value(zones, placed)
         await self._state.driver.propose("shards.put_plan", {"plan": plan, "etag": before["etag"]})
         log.info("shards", f"the shards are placed on {len(zones)} nodes; {len(table.misplaced())} have to move")
+
+    async def _revive(self) -> None:
+        table = self._table
+        if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
+            empty = [each for each in stranded if table.nodes.keys().isdisjoint(table.started[each]["holders"])]
+            await self._state.driver.propose("shards.revive", {"shards": stranded})
+            log.warn("shards", f"{len(stranded)} shards have lost their majority, and go on; these are empty: {empty}")
 
     async def _move(self, term: int) -> None:
         each_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000

@@ -32,6 +32,7 @@ from pynori.server.kv.views import Views
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
 from pynori.shards.links import Links
+from pynori.shards.reforming import end_old_groups
 from pynori.shards.types import HostOptions, Placement
 
 _OLD_COPY = "old-copy"
@@ -57,10 +58,16 @@ class Surroundings:
 
 
 class Hosting:
-    """Open with `open`. It ends when the node gets another id, or the first use fixes another number of shards."""
+    """Open with `open`. It ends with another node id or number of shards, and when a shard is founded again."""
 
     def __init__(
-        self, around: Surroundings, node_id: int, shard_count: int, folder: Path | None, disk: LsmDisk
+        self,
+        around: Surroundings,
+        node_id: int,
+        shard_count: int,
+        folder: Path | None,
+        disk: LsmDisk,
+        revival_count: int,
     ) -> None:
         state, settings = around.state, around.settings
         self.node_id = node_id
@@ -68,6 +75,7 @@ class Hosting:
         self.folder = folder
         self.disk = disk
         self._around = around
+        self._revival_count = revival_count
         self._founders: list[tuple[int, ...]] = [()] * self.shard_count
         self._replicas: list[tuple[int, ...]] = [()] * self.shard_count
         self._read(() if self.is_outdated else around.table.started)
@@ -94,7 +102,11 @@ class Hosting:
         was_used = around.table.layout is not None
         disk, origin = await asyncio.get_running_loop().run_in_executor(None, _open_files, around, folder, is_member)
         try:
-            hosting = cls(around, node_id, count, folder, disk)
+            table, revival_count = around.table, around.table.revival_count
+            revived = {n: (e["least_term"], e["replicas"]) for n, e in table.started.items() if "least_term" in e}
+            if revived:
+                await asyncio.get_running_loop().run_in_executor(None, end_old_groups, disk, node_id, revived)
+            hosting = cls(around, node_id, count, folder, disk, revival_count)
         except BaseException:
             await disk.close()
             raise
@@ -106,6 +118,12 @@ class Hosting:
 
     @property
     def is_outdated(self) -> bool:
+        # Shards in memory would be gone with their host.
+        is_revived = self._revival_count != self._around.table.revival_count and self.folder is not None
+        return is_revived or self._has_other_identity
+
+    @property
+    def _has_other_identity(self) -> bool:
         return self.node_id != self._around.state.driver.node_id or self.shard_count != self._around.shard_count
 
     async def close(self) -> None:
@@ -113,7 +131,7 @@ class Hosting:
         self.host.close()
         await self.links.close()
         await self.disk.close()
-        if self.folder is not None and self.is_outdated and not self._was_used:
+        if self.folder is not None and self._has_other_identity and not self._was_used:
             await asyncio.to_thread(shutil.rmtree, self.folder, ignore_errors=True)
 
     # ------------------------------------------------------------ from the cluster's state

@@ -23,6 +23,7 @@ class ShardTable:
         self.plan: Value | None = None
         self.started: dict[int, Value] = {}
         self.moving: set[int] = set()  # the shards that have a goal
+        self.revival_count = 0  # grows when a shard is founded again
         self._misplaced: set[int] = set()
         self._unchecked: set[int] = set()  # shards that may have joined or left those
         self.epoch = 0  # the raft index of the last change
@@ -35,8 +36,10 @@ class ShardTable:
         keys = [key for table, key in changed if table == "cluster"]
         shards = [int(key.removeprefix(SHARD)) for key in keys if key.startswith(SHARD)]
         is_general = any(key in _OF_ALL_SHARDS for key in keys)
+        revival_count = self.revival_count
         for shard in shards:
             self._read(shard)
+        is_general |= self.revival_count != revival_count
         if is_general:
             self.nodes = shard_table.members(self._table)
             self.layout, self.plan = self._table.get(LAYOUT), self._table.get(PLAN)
@@ -52,6 +55,7 @@ class ShardTable:
         if entry is None:
             self.started.pop(shard, None)
             return
+        self.revival_count += entry.get("least_term") != self.started.get(shard, {}).get("least_term")
         self.started[shard] = entry
         self.epoch = max(self.epoch, entry["etag"])
         if entry["goal"] is not None:

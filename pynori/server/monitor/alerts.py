@@ -30,8 +30,8 @@ FORMAT = 1
 RANKS = {Severity.CRITICAL: 0, Severity.ERROR: 1, Severity.HINT: 2}
 # Several nodes see the same problem of these kinds, and give it the same id.
 _OF_THE_CLUSTER = frozenset(
-    ("backup", "conflicts", "huge-documents", "node", "rehab", "shards-leaving", "shards-replicas", "shards-zones",
-     "snapshots")
+    ("backup", "conflicts", "huge-documents", "index", "index-setting", "majority", "merge-script", "node", "record",
+     "rehab", "replication-paused", "shards-leaving", "shards-replicas", "shards-upgrade", "shards-zones", "snapshots")
 )  # fmt: skip
 # Every node of a cluster has these for a moment after its start.
 _OF_A_START = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))
@@ -192,8 +192,14 @@ class Alerts:
             self._has_failed = False
 
 
+def without_effects(problems: Iterable[Problem], down: Iterable[str]) -> list[Problem]:
+    """A node that is down is one alert, and not two more for each of its databases. down: tags."""
+    effects = {f"{kind}/{tag}" for tag in down for kind in ("link", "rehab")}
+    return [each for each in problems if each.key not in effects]
+
+
 def id_of(alert: Alert, server_id: str) -> str:
-    owner = "" if alert.kind in _OF_THE_CLUSTER else server_id
+    owner = "" if alert.kind in _OF_THE_CLUSTER or alert.key.startswith("clock/") else server_id
     return sha256("\0".join((owner, *alert.place)).encode(errors="replace")).hexdigest()[:10]
 
 

@@ -217,6 +217,15 @@ def _instance(monitor: Monitor, question: Question) -> Report:
     return instance_report(monitor, question.database or "")
 
 
+def _sound_copy(monitor: Monitor, question: Question) -> Report:
+    """What a repair may copy from: the change vector of an instance that is open and not known to be damaged."""
+    key = (question.database or "").lower()
+    opened, _ = monitor.databases.look_up(key)
+    damaged = [each.database or "" for each in monitor.problems_of_node() if each.kind == "damaged-pages"]
+    is_damaged = key in map(str.lower, damaged)
+    return {"ChangeVector": None if opened is None or is_damaged else opened.database.change_vector}
+
+
 def _threads(monitor: Monitor, question: Question) -> Report:
     return {"Threads": thread_report.own_threads()}
 
@@ -233,7 +242,7 @@ REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
     "alerts": _alerts, "dismiss": _dismiss, "history": _history, "slow-queries": _slow_queries, "requests": _requests,
     "logs": _logs, "settings": _settings, "raft": _raft, "storage": _storage, "indexes": _indexes, "threads": _threads,
     "metrics": _metrics, "readiness": _readiness, "instance": _instance, "queries": _queries,
-    "cancel-query": _cancel_query,
+    "cancel-query": _cancel_query, "sound-copy": _sound_copy,
 }  # fmt: skip
 
 

@@ -14,6 +14,7 @@ from pynori_core.documents import format_database_id
 from pynori_core.writer import take_huge_documents
 
 from pynori import limits
+from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.config.options import Option
@@ -25,7 +26,7 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
-from pynori.server.monitor.alerts import Alerts
+from pynori.server.monitor.alerts import Alerts, without_effects
 from pynori.server.monitor.history import History
 from pynori.server.monitor.lag import LagWatch
 from pynori.server.monitor.machine import MachineWatch
@@ -62,7 +63,7 @@ class Monitor(Service):
         # When Prometheus and load balancers have asked lately.
         self.scrapes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
         self.probes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
-        self._problems = problems
+        self.problems_of_node = problems
         self._tasks = Tasks()
         self._saving: asyncio.Task[None] | None = None
         self._loop = asyncio.get_running_loop()
@@ -105,7 +106,9 @@ class Monitor(Service):
                     self.alerts.note(
                         Problem("huge-documents", text, _HUGE_ADVICE, severity=Severity.HINT).of(each.name)
                     )
-        self.alerts.follow(self._problems() if problems is None else problems, self.databases.unloaded.__contains__)
+        down = (tag for tag, sight in self.state.gossip.sights().items() if sight.state is not Liveness.ALIVE)
+        found = without_effects(self.problems_of_node() if problems is None else problems, down)
+        self.alerts.follow(found, self.databases.unloaded.__contains__)
 
     async def save(self) -> None:
         """Write the alerts, and wait a little for that. A disk that hangs must not hold back the alerts about it."""
@@ -122,7 +125,7 @@ class Monitor(Service):
             self._loop.call_soon_threadsafe(call)
 
     def families(self) -> Iterator[Metric]:
-        problems = self._problems()
+        problems = self.problems_of_node()
         self.look(problems)
         labels = ["kind", "severity", "database"]
         for name, sentence, found in (

@@ -86,13 +86,13 @@ class ClusterService(Service):
             found.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))
         if self._has_lost_its_state():
             text = "a cluster counts this node as a member, but its data directory is empty"
-            advice = "Mount the node's disk, or remove the node from the cluster and add it again."
+            advice = "Mount the node's disk. If that is lost, run `pynori cluster replace` through another node."
             found.append(Problem("lost-state", text, advice, severity=Severity.CRITICAL))
         if self.is_drained:
             advice = f"When its maintenance is over, run: pynori cluster undrain {self._state.node_tag}"
             found.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
         failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
-        advice = "Start it, repair the network, or remove it from the cluster."
+        advice = "Start it, or repair the network. If it is lost for good, run `pynori cluster replace`."
         found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
         return found + self._clock_problems(failed)
 

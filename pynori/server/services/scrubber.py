@@ -29,7 +29,7 @@ from pynori.server.databases.open_database import OpenDatabase
 
 PAGE_SIZE_BYTES = 8_192
 PAGE = re.compile(r"\bpage (\d+)")
-REPAIR = "Replace this instance from another one, restore a backup, or run pynori salvage."
+REPAIR = "Copy it from another member with pynori database repair, restore a backup, or run pynori salvage."
 
 
 @dataclass(slots=True)

@@ -16,7 +16,7 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.records import group_id
 from pynori.cluster.state import ClusterState
-from pynori.errors import PynoriError
+from pynori.errors import InvalidArgument, PynoriError
 from pynori.etl.folders import Folders
 from pynori.runtime import log
 from pynori.runtime.problems import Problem
@@ -55,7 +55,7 @@ class CdcSlots(Service):
                     await self._wake.wait()
 
     def problems(self) -> list[Problem]:
-        return list(self._problems.values())
+        return [each for key, each in self._problems.items() if key in registered_slots(self._state)]
 
     def _changed(self, changed: Changed) -> None:
         if registered_slots(self._state) and any(table in ("records", "cluster") for table, _ in changed):
@@ -70,6 +70,16 @@ class CdcSlots(Service):
         record = self._state.records.shared(entry["Database"])
         return any(slot_key(group_id(record), status_id(task)) == key for task in record.get("CdcSinks") or ())
 
+    async def forget(self, slot: str) -> None:
+        """Give up dropping the slots of this name, and remove their connection strings. Raises: InvalidArgument."""
+        await self._state.driver.read_barrier()
+        abandoned = self._abandoned()
+        if not (keys := [key for key, entry in abandoned.items() if entry["Slot"] == slot]):
+            known = ", ".join(entry["Slot"] for entry in abandoned.values()) or "there is none"
+            raise InvalidArgument(f"the slot must be that of a removed CDC sink ({known}), got '{slot[:100]}'")
+        for key in keys:
+            await self._state.driver.propose("cdc_slot.put", {"key": key, "entry": None})
+
     async def _drop(self, key: str, entry: Entry, *, is_retry: bool) -> None:
         living = [each for other, each in registered_slots(self._state).items() if self._has_task(other, each)]
         try:
@@ -79,7 +89,7 @@ class CdcSlots(Service):
             if not is_retry:  # its task may have yet to disconnect
                 return
             text = f"the slot '{entry['Slot']}' of a removed CDC sink cannot be dropped, and holds WAL: {error}"
-            advice = f"The server keeps trying. To drop it by hand: SELECT pg_drop_replication_slot('{entry['Slot']}')."
+            advice = f"The server keeps trying. If the source is gone for good: pynori etl forget-slot {entry['Slot']}"
             if key not in self._problems:
                 log.warn("cdc", text, db=entry["Database"])
             self._problems[key] = Problem(f"cdc-slot/{entry['Slot']}", text, advice)
