@@ -251,6 +251,7 @@ QUERY_NEIGHBOUR_MS: Final = 2_000  # for so long after a use of another database
 QUERY_TURN_MS: Final = 250  # then the next one begins beside it
 QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one of its pieces to the next
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
+LOOP_EXTENSIONS_MAX: Final = 256  # counters, time series entries or revisions in a response; a thread takes more
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more
 COLD_READS_MS: Final = 1_000  # the period over which the waits of a database's loads for the disk are added up
 COLD_WAITS_MS_MIN: Final = 5  # in one period, from which threads fetch the pages of loads

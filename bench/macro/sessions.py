@@ -94,6 +94,7 @@ READS: dict[str, Workload] = {
     "load": lambda s, p: s.load(key(p[0])),
     "load, five ids": lambda s, p: s.load([key(each) for each in p]),
     "load with an include": lambda s, p: s.include("near").load(key(p[0]), dict),
+    "load with a counter": lambda s, p: s.load(key(p[0]), dict, lambda more: more.include_counter("visits")),
     "load, page of 25 by prefix": lambda s, p: s.load_starting_with(key(p[0])[:10], dict, page_size=25),
     "load, two lazily": load_lazily,
     "exists": lambda s, p: s.advanced.exists(key(p[0])),

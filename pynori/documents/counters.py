@@ -96,7 +96,7 @@ def counter_value(snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
 
 def counters_of(snapshot: DocumentSnapshot, id: str) -> list[Counter]:
     """All counters of a document, in the order of their lower-cased names."""
-    return [Counter.of(item) for item in snapshot.extensions(Kind.COUNTER, id)]
+    return [Counter(item.body) for item in snapshot.extensions(Kind.COUNTER, id)]
 
 
 def counter_details(

@@ -125,6 +125,8 @@ def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = N
         Kind.REVISION, id, first=first, descending=True, start=start, count=count, bodies=False
     ):
         yield from heads
+        if len(heads) < count:
+            return
         first, start, count = heads[-1].name, 1, min(4 * count, limits.REVISIONS_STEP)
 
 
@@ -169,23 +171,25 @@ def pairs_since(snapshot: DocumentSnapshot, etag: int, count: int) -> list[tuple
 
 
 def included_revisions(
-    snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None
-) -> dict[str, Any]:
+    snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None,
+    size_bytes_max: int | None = None,
+) -> dict[str, Any]:  # fmt: skip
     """The member of an answer with revisions by change vector, and those that `ids` had at the moment `before`."""
     included: list[dict[str, Any]] = []
     size_bytes = 0
 
-    def add(revision: StreamItem, json: bytes, **more: str) -> None:
+    def add(head: StreamItem, **more: str) -> None:
         nonlocal size_bytes
-        size_bytes += len(json)
-        if size_bytes > limits.INCLUDED_REVISIONS_SIZE_BYTES_MAX:
+        if size_bytes + head.body_size > (size_bytes_max or limits.INCLUDED_REVISIONS_SIZE_BYTES_MAX):
             raise LimitExceeded("the included revisions exceed INCLUDED_REVISIONS_SIZE_BYTES_MAX")
-        names = {"Id": revision.id, "ChangeVector": revision.change_vector}
+        json = json_of(snapshot, head)
+        size_bytes += len(json)
+        names = {"Id": head.id, "ChangeVector": head.change_vector}
         included.append({**names, **more, "Revision": msgspec.Raw(json)})
 
     if before is not None:
         for head in filter(None, (next(history(snapshot, id, before=before), None) for id in ids)):
-            add(head, json_of(snapshot, head), Before=format_ticks(before))
-    for revision in filter(None, map(snapshot.revision, dict.fromkeys(change_vectors))):
-        add(revision, revision.json)
+            add(head, Before=format_ticks(before))
+    for head in filter(None, (snapshot.revision(each, True) for each in dict.fromkeys(change_vectors))):
+        add(head)
     return {"RevisionIncludes": included}

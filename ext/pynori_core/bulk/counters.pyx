@@ -4,8 +4,9 @@ from libc.stdint cimport INT64_MAX, INT64_MIN
 
 from pynori_core.base cimport E_NOT_FOUND
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_COUNTER, CounterRow, DocumentStore, Snapshot, counter_decode, extension_find,
-    identifier_key, snapshot_begin, snapshot_end, snapshot_exception, store_enter_or_raise, store_leave,
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_COUNTER, CounterRow, DocumentStore, ExtensionWalk, Snapshot, counter_decode,
+    extension_find, extension_next, extension_walk, identifier_key, snapshot_begin, snapshot_end, snapshot_exception,
+    store_enter_or_raise, store_leave,
 )
 
 cdef extern from *:
@@ -16,7 +17,7 @@ cdef enum:
 
 
 def write_counters(DocumentStore store not None, str id not None, list names not None):
-    """The response with the named counters of a document, null for each that is missing."""
+    """The response with the named counters of a document, null for each that is missing; without names, all."""
     cdef bytes id_text = id.encode()
     cdef bytes name
     cdef Snapshot snapshot
@@ -32,6 +33,8 @@ def write_counters(DocumentStore store not None, str id not None, list names not
             if index:
                 output_byte(&output, c',')
             code = code or counter_find(&snapshot, Span(id_text, len(id_text)), Span(name, len(name)), &output)
+        if code == OK and not names:
+            code = counters_list(&snapshot, Span(id_text, len(id_text)), &output)
         if code != OK:
             raise snapshot_exception(&snapshot, code)
         word_write(&output, "]}")
@@ -56,6 +59,25 @@ cdef int counter_find(Snapshot* snapshot, Span id, Span name, Output* output) no
     else:
         word_write(output, "null")
     return OK if code == E_NOT_FOUND else code
+
+
+cdef int counters_list(Snapshot* snapshot, Span id, Output* output) noexcept nogil:
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef size_t start = output.size
+    cdef ExtensionWalk walk
+    cdef CounterRow row
+    cdef int code
+    if id.size > ID_SIZE_MAX or memchr(id.data, 0, id.size) != NULL:
+        return OK
+    extension_walk(&walk, &snapshot.tables, ITEM_COUNTER, key, identifier_key(id.data, id.size, key), key, 0)
+    while True:
+        code = extension_next(&walk)
+        if code != OK:
+            return OK if code == E_NOT_FOUND else code
+        if counter_decode(walk.item.body, walk.item.body_size, &row):
+            if output.size > start:
+                output_byte(output, c',')
+            counter_write(output, id, Span(row.name, row.name_size), &row)
 
 
 cdef void counter_write(Output* output, Span id, Span name, const CounterRow* row) noexcept nogil:

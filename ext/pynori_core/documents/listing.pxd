@@ -30,6 +30,7 @@ cdef struct Walk:
     uint8_t prefix[776]
     Pattern matches
     Pattern exclude
+    uint64_t misses_left               # ids that may still be no answer; then the walk ends with E_TOO_LARGE
     # by etag
     RowScan scan
     bint empty

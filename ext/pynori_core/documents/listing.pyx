@@ -74,6 +74,7 @@ cdef void walk_init(Walk* walk, Snapshot* snapshot, uint64_t start, uint64_t cou
     walk.beyond = False
     walk.matches.size = 0
     walk.exclude.size = 0
+    walk.misses_left = <uint64_t>-1
 
 
 cdef int walk_prefix(Walk* walk, Snapshot* snapshot, const uint8_t* prefix, size_t prefix_size,
@@ -218,21 +219,21 @@ cdef int step_prefix(Walk* walk) noexcept nogil:
             return code
         memcpy(&entry, value.data, sizeof(IndexEntry))
         ask_ahead(walk)
-        if (<Cover*>entry.cover).kind != ITEM_DOCUMENT:
-            if not kind_known((<Cover*>entry.cover).kind):
-                return entry_refuse(&walk.snapshot.txn, &entry)
-            continue
-        if not prefix_wanted(walk):
-            continue
-        # A skipped one is not read.
-        return OK if walk.skip else snapshot_row(walk.snapshot, &entry, &walk.item)
+        if (<Cover*>entry.cover).kind == ITEM_DOCUMENT and prefix_wanted(walk):
+            # A skipped one is not read.
+            return OK if walk.skip else snapshot_row(walk.snapshot, &entry, &walk.item)
+        if not kind_known((<Cover*>entry.cover).kind):
+            return entry_refuse(&walk.snapshot.txn, &entry)
+        if walk.misses_left == 0:
+            return E_TOO_LARGE
+        walk.misses_left -= 1
 
 
 cdef inline void ask_ahead(Walk* walk) noexcept nogil:
     """Rows lie in the order of their changes: one that is asked for some steps ahead is there when its turn comes."""
     cdef Value value
     cdef const IndexEntry* entry
-    if walk.skip == 0 and cursor_value_ahead(&walk.cursor, STEPS_AHEAD, &value) == OK:
+    if walk.skip == 0 and walk.matches.size == 0 and cursor_value_ahead(&walk.cursor, STEPS_AHEAD, &value) == OK:
         entry = <const IndexEntry*>value.data
         table_row_ask(&walk.snapshot.tables.items, entry.page, cover_offset(<const Cover*>entry.cover))
 

@@ -19,7 +19,7 @@ from pynori_core.encoding cimport json_write_string
 cdef enum:
     PAGE_SIZE_DEFAULT = 2147483647
     WRITE_NOGIL_BYTES = 524288         # the JSON of a larger document is made without the GIL
-    BOUNDED_IDS_MAX = 8192             # that a reader with a size of its own looks up for includes
+    BOUNDED_IDS_MAX = 8192             # that a bounded reader looks up for includes, or passes over in a listing
 
 
 cdef Text text_of(str text) except *:
@@ -52,8 +52,8 @@ cdef class DocumentReader:
     """Reads of one database.
 
     translate: what `get` hands errors of the engine to, to raise what it returns instead; None: they leave as they are.
-    size_bytes_max: a load or a listing that needs a larger buffer raises TooLarge, as does a load that includes more
-    than BOUNDED_IDS_MAX ids; 0: OUTPUT_BYTES_MAX.
+    size_bytes_max: a load or a listing that needs a larger buffer raises TooLarge, as does one that includes or passes
+    over more than BOUNDED_IDS_MAX ids; 0: OUTPUT_BYTES_MAX.
     """
 
     def __cinit__(self, DocumentStore store not None, object translate=None, size_t size_bytes_max=0):
@@ -326,6 +326,8 @@ cdef bytes list_all(DocumentStream stream, DocumentReader reader, bint metadata_
     cdef ItemForm form = FORM_METADATA if metadata_only else FORM_FULL
     cdef Output* output
     cdef int code
+    if reader.size_bytes_max:
+        stream.walk.misses_left = BOUNDED_IDS_MAX
     try:
         output = reader_take_output(reader)
         try:

@@ -1,10 +1,11 @@
 """Read time series for Python: the loops over single entries. pynori/documents/series has the rest."""
 
-from libc.math cimport INFINITY, NAN, isnan
+from libc.math cimport INFINITY, NAN, isinf, isnan
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, strlen
 
 from pynori_core.base cimport E_NOT_FOUND, OK
+from pynori_core.encoding cimport json_write_double
 
 
 cdef bint series_view(DocumentSnapshot snapshot, Snapshot* view, Series* series, str id, str name) except -1:
@@ -86,6 +87,65 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
         series_close(&reader)
         snapshot.leave()
     return times, columns, tags
+
+
+def write_series(DocumentSnapshot snapshot not None, str id not None, str name not None, int64_t low, int64_t high,
+                 uint32_t count_max, bint is_rollup):
+    """The first count_max entries of a range as the items of a JSON array: (their bytes, count, last time)."""
+    cdef Snapshot view
+    cdef Series series
+    cdef SeriesReader reader
+    cdef Output output
+    cdef uint32_t count = 0
+    cdef int64_t last = 0
+    cdef int code
+    if not series_view(snapshot, &view, &series, id, name):
+        return b"", 0, 0
+    output_init(&output, 0)
+    code = series_open(&reader, &series, low, high, NULL)
+    try:
+        while code == OK and count < count_max:
+            code = series_step(&reader)
+            if code == OK and reader.entry.width:
+                entry_write(&output, &reader.entry, is_rollup)
+                count, last = count + 1, reader.entry.time
+        if output.failure != OK or (code != OK and code != E_NOT_FOUND):
+            raise snapshot_exception(&view, output.failure or code)
+        return PyBytes_FromStringAndSize(<const char*>output.data, output.size - (count > 0)), count, last
+    finally:
+        output_release(&output)
+        series_close(&reader)
+        snapshot.leave()
+
+
+cdef void entry_write(Output* output, const SeriesEntry* entry, bint is_rollup) noexcept nogil:
+    """As `ShownEntry` of pynori/documents/series/reads.py, and a comma."""
+    cdef char time_text[TIMESTAMP_TEXT_SIZE]
+    cdef const char* word
+    cdef uint32_t index
+    cdef bint is_first = True
+    timestamp_format(<uint64_t>entry.time * (TICKS_PER_SECOND // 1000), time_text)
+    output_append(output, b'{"Timestamp":"', 14)
+    output_append(output, time_text, TIMESTAMP_TEXT_SIZE)
+    output_append(output, b'","Tag":', 8)
+    if entry.tag == NULL:
+        output_append(output, b"null", 4)
+    else:
+        json_write_string(output, entry.tag, entry.tag_size)
+    output_append(output, b',"Values":[', 11)
+    for index in range(entry.width):
+        if isnan(entry.values[index]):
+            continue
+        if not is_first:
+            output_byte(output, c',')
+        is_first = False
+        if isinf(entry.values[index]):
+            word = b'"Infinity"' if entry.values[index] > 0 else b'"-Infinity"'
+            output_append(output, word, strlen(word))
+        else:
+            json_write_double(output, entry.values[index])
+    word = b'],"IsRollup":true},' if is_rollup else b'],"IsRollup":false},'
+    output_append(output, word, strlen(word))
 
 
 def fold_doubles(bytes column not None):

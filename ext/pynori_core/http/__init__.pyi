@@ -44,6 +44,7 @@ class Response:
     fields: bytes
     content_type: bytes
     close: bool
+    is_encodable: bool
     def __init__(
         self, status: int = 200, body: bytes = b"", fields: bytes = b"", content_type: bytes = ..., close: bool = False
     ) -> None: ...

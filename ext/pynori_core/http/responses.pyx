@@ -22,6 +22,10 @@ cdef class Response:
     cdef public bytes fields
     cdef public bytes content_type
     cdef public bint close             # close the connection after this response, and say so
+    cdef public bint is_encodable      # the body may be compressed; not where a range counts its bytes
+
+    def __cinit__(self):
+        self.is_encodable = True
 
     def __init__(self, int status=200, bytes body not None=b"", bytes fields not None=b"",
                  bytes content_type not None=JSON_TYPE, bint close=False):

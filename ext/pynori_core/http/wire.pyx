@@ -321,7 +321,7 @@ cdef double wire_respond(Wire wire, RequestBase request, Response response) exce
     lines = wire_freshness(wire, request)
     if lines:
         fields += lines
-    if len(body) >= wire.shared.compressed_size_bytes_min:
+    if len(body) >= wire.shared.compressed_size_bytes_min and response.is_encodable:
         body, lines = wire.compressed(request, body)
         fields += lines
     if close or (request.stream is not None and not request.stream.ended):

@@ -50,11 +50,13 @@ class Include:
         return Range.between(time if isinstance(self.part, int) else self.part.shift(time, -1))
 
 
-def included_series(snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Include]]) -> dict[str, Any]:
+def included_series(
+    snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Include]], entries_max: int | None = None
+) -> dict[str, Any]:
     """The member of an answer for includes, each with the id of its document. Raises LimitExceeded."""
     documents: dict[str, dict[str, list[msgspec.Raw]]] = {}
     spellings: dict[tuple[str, str], str] = {}
-    left = SERIES_RESULTS_MAX
+    left = entries_max or SERIES_RESULTS_MAX
     for id, include in wanted:
         by_name = documents.setdefault(id, {})
         for series in series_of(snapshot, id) if include.name == ALL_SERIES else [Series(snapshot, id, include.name)]:
@@ -65,7 +67,7 @@ def included_series(snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Incl
             if left < 0:
                 limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
                 raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes exceed {limit}")
-            entries = b",".join(msgspec.json.encode(each.shown())[1:-1] for each in series.tagged(part.low, part.high))
+            entries = b",".join(series.written(part.low, part.high))
             shown = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
             name = spellings.setdefault((id, lower(series.name)), series.name)
             by_name.setdefault(name, []).append(msgspec.Raw(shown))

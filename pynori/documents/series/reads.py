@@ -17,6 +17,7 @@ from pynori_core.documents import (
     format_ticks,
     measure_series,
     read_series,
+    write_series,
 )
 
 from pynori.documents.kinds import Kind
@@ -37,6 +38,9 @@ class Extent(NamedTuple):
     entries: int
     first: int
     last: int
+
+
+_NO_ENTRIES: Final = Extent(0, 0, 0)
 
 
 class ShownEntry(msgspec.Struct, rename="pascal", omit_defaults=True, gc=False):
@@ -121,8 +125,23 @@ class Series:
                 chunk.tags = [taken if value < 0 else added for value in chunk.columns[0]]
             yield chunk
 
+    def written(self, low: int = 0, high: int = TIME_MAX) -> Iterator[bytes]:
+        """The JSON of the entries that `tagged` gives: a chunk of an array's items at a time."""
+        if is_incremental(self.name):
+            yield from (msgspec.json.encode(each.shown())[1:-1] for each in self.tagged(low, high))
+            return
+        count, is_rollup = SERIES_CHUNK_ENTRIES, ROLLUP_SEPARATOR in self.name
+        while count == SERIES_CHUNK_ENTRIES and low <= high:
+            jobs.check()
+            items, count, last = write_series(self.snapshot, self.id, self.name, low, high, count, is_rollup)
+            if count:
+                yield items
+            low = last + 1
+
     def extent(self, low: int = 0, high: int = TIME_MAX, count: int = ALL) -> Extent:
         """Of the first `count` entries of a range."""
+        if low > high:
+            return _NO_ENTRIES
         return Extent(*measure_series(self.snapshot, self.id, self.name, low, high, count))
 
     def first(self, low: int = 0, high: int = TIME_MAX) -> int | None:

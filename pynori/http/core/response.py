@@ -115,6 +115,8 @@ def field(name: str, value: str) -> bytes:
 
 def field_value(text: str) -> str:
     """Characters that could end the line or that no header may carry are percent-encoded."""
+    if text.isascii() and text.isprintable():
+        return text
     return "".join(c if " " <= c <= "~" else "".join(f"%{b:02X}" for b in c.encode("utf-8")) for c in text)
 
 

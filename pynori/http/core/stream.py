@@ -83,6 +83,17 @@ async def read_ahead(stream: StreamResponse, size_bytes: int) -> Response | Stre
     return Response(stream.status, b"".join(held), stream.fields, stream.content_type)
 
 
+def at_once(pieces: Iterator[bytes]) -> Response | StreamResponse:
+    """As `read_ahead` for one chunk, which needs no task."""
+    held, size = [], 0
+    for piece in pieces:
+        held.append(piece)
+        size += len(piece)
+        if size > STREAM_CHUNK_SIZE_BYTES:
+            return StreamResponse(_Begun(deque(held), as_async(pieces), pieces))
+    return Response(200, b"".join(held))
+
+
 class _Begun(AsyncIterator[bytes]):
     """Pieces that were read ahead, then the rest. Unlike a generator, it closes its producer even if it never ran."""
 

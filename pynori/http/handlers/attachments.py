@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, closing
+from functools import partial
 from typing import Literal
 from urllib.parse import quote
 
 import msgspec
+from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.attachments import (
     Attachment,
@@ -18,9 +21,10 @@ from pynori.documents.attachments import (
     find_in_revision,
     put_attachment,
 )
-from pynori.documents.contents import Content, Contents
+from pynori.documents.contents import Content, Contents, read_content
+from pynori.documents.database import Database
 from pynori.documents.uploads import Uploads, check_size
-from pynori.errors import Corrupt, InvalidArgument, LimitExceeded
+from pynori.errors import Corrupt, InvalidArgument, LimitExceeded, with_our_errors
 from pynori.http.core.conditions import expected_version, needs_version
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
@@ -35,13 +39,14 @@ from pynori.http.core.response import (
     field_value,
     json_response,
 )
-from pynori.limits import DOCUMENTS_PER_REQUEST_MAX
+from pynori.limits import DOCUMENTS_PER_REQUEST_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.server.base.bodies import not_supported
 
 RANGE = re.compile(rb"bytes=\s*(\d{0,19})-(\d{0,19})\s*", re.IGNORECASE)
 # Whatever a user has stored, a browser saves it, and runs nothing of it under this server's name.
 FIXED_FIELDS = b"Accept-Ranges: bytes\r\nX-Content-Type-Options: nosniff\r\nContent-Security-Policy: sandbox\r\n"
 Span = tuple[Content, int, int]  # with the offsets of its start and its end
+Finder = Callable[[DocumentSnapshot, str, str], Attachment | None]  # by the id and the name
 
 
 class Source(msgspec.Struct, rename="pascal"):
@@ -98,23 +103,19 @@ def expected(request: Request) -> str | None:
     return expected_version(request, "" if found is None else found.change_vector)
 
 
-async def get(request: Request) -> Answer:
+def get(request: Request) -> Reply:
     """Return the content of an attachment, or a range of it."""
-    with closing(request.open_database().database.snapshot()) as snapshot:
-        found = find_attachment(snapshot, request.required("id"), request.required("name"))
-    return await download(request, found)
+    return download(request, find_attachment)
 
 
-async def post(request: Request) -> Answer:
+def post(request: Request) -> Reply:
     """Return the content that an attachment has in a revision."""
     source = request.decoded(Source)
     if source.type == "Document":
-        return await get(request)
+        return get(request)
     if not source.change_vector:
         raise InvalidArgument("the body must name the revision in 'ChangeVector'")
-    with closing(request.open_database().database.snapshot()) as snapshot:
-        found = find_in_revision(snapshot, request.required("id"), request.required("name"), source.change_vector)
-    return await download(request, found)
+    return download(request, partial(find_in_revision, change_vector=source.change_vector))
 
 
 async def get_many(request: Request) -> Answer:
@@ -148,27 +149,58 @@ def described(id: str, attachment: Attachment) -> dict[str, object]:
     return {**attachment.detail(), "DocumentId": id, "RemoteParameters": None}
 
 
-async def download(request: Request, attachment: Attachment | None) -> Answer:
+def download(request: Request, find: Finder) -> Reply:
+    database = request.open_database().database
+    found = None if database.cold_reads.are_likely else small_download(request, database, find)
+    return found or slow_download(request, database, find)
+
+
+@with_our_errors
+def small_download(request: Request, database: Database, find: Finder) -> Response | None:
+    """None: the content is large. Any thread may call it."""
+    with closing(database.snapshot()) as snapshot:
+        attachment = find(snapshot, request.required("id"), request.required("name"))
+        response, span = planned(request, attachment)
+        if span is not None:
+            content, start, end = span
+            if content.size_bytes > STREAM_CHUNK_SIZE_BYTES:
+                return None
+            response.body, response.is_encodable = read_content(snapshot, content)[start:end], False
+    return response
+
+
+async def slow_download(request: Request, database: Database, find: Finder) -> Answer:
+    if database.cold_reads.are_likely and (small := await asyncio.to_thread(small_download, request, database, find)):
+        return small
+    with closing(database.snapshot()) as snapshot:
+        head, span = planned(request, find(snapshot, request.required("id"), request.required("name")))
+    if span is None:
+        return head
+    answer = await stream(database.contents, b"", [span])
+    answer.status, answer.fields, answer.content_type = head.status, head.fields, head.content_type
+    return answer
+
+
+def planned(request: Request, attachment: Attachment | None) -> tuple[Response, Span | None]:
+    """The response without its body, and the bytes that belong there."""
     if attachment is None:
-        return Response(404)
+        return Response(404), None
     fields = etag_field(attachment.change_vector)
     if request.has_cached(attachment.change_vector):
-        return Response(304, fields=fields)
+        return Response(304, fields=fields), None
     content = attachment.content
     wanted = wanted_range(request, attachment)
     start, end = wanted or (0, content.size_bytes)
     if wanted is not None:
         if start >= end:
-            return Response(416, fields=fields + field("Content-Range", f"bytes */{content.size_bytes}"))
+            return Response(416, fields=fields + field("Content-Range", f"bytes */{content.size_bytes}")), None
         fields += field("Content-Range", f"bytes {start}-{end - 1}/{content.size_bytes}")
     file_name = quote(attachment.name.rpartition("/")[2], safe="")
     fields += field("Content-Disposition", f"attachment; filename=\"{file_name}\"; filename*=UTF-8''{file_name}")
     fields += field("Attachment-Hash", content.hash) + field("Attachment-Size", str(content.size_bytes))
-    answer = await stream(request.open_database().database.contents, b"", [(content, start, end)])
-    answer.status, answer.fields = 200 if wanted is None else 206, fields + FIXED_FIELDS
     # Clients read an empty field for an attachment without a type. To a listener, b"" stands for no field.
-    answer.content_type = field_value(attachment.content_type).encode("ascii") or b" "
-    return answer
+    content_type = field_value(attachment.content_type).encode("ascii") or b" "
+    return Response(200 if wanted is None else 206, b"", fields + FIXED_FIELDS, content_type), (content, start, end)
 
 
 def wanted_range(request: Request, attachment: Attachment) -> tuple[int, int] | None:

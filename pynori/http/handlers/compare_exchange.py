@@ -11,20 +11,29 @@ import msgspec
 from pynori.cluster.model.compare_exchange import ExchangeOutcome, StoredValue
 from pynori.cluster.state import ClusterState
 from pynori.http.core.request import Request
-from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
+from pynori.http.core.response import Reply, Response, StreamResponse, encode_json, json_response
+from pynori.http.core.stream import at_once
 from pynori.server.base.bodies import value_of
 
 COMPARE_EXCHANGE_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
 LISTED_VALUES_STEP = 512  # read and written at once
 
 
-async def get(request: Request) -> Response | StreamResponse:
+def get(request: Request) -> Reply:
     """Return compare-exchange values by key, or those whose keys begin with `startsWith`.
 
     The answer holds every change that the cluster had agreed on when the request came.
     """
     request.open_database()
+    return values(request) if request.server.state.driver.is_alone else agreed_values(request)
+
+
+async def agreed_values(request: Request) -> Response | StreamResponse:
     await request.server.state.driver.read_barrier()
+    return values(request)
+
+
+def values(request: Request) -> Response | StreamResponse:
     state, name = request.server.state, request.database_name
     keys = request.texts("key")
     if keys:
@@ -35,7 +44,7 @@ async def get(request: Request) -> Response | StreamResponse:
     prefix = request.text("startswith") if "startswith" in request.query else ""
     start = request.number("start", 0)
     size = request.number("pagesize", COMPARE_EXCHANGE_PAGE_SIZE)
-    return StreamResponse(listed(partial(state.compare_exchange.scan, name, prefix), start, size))
+    return at_once(listed(partial(state.compare_exchange.scan, name, prefix), start, size))
 
 
 def listed(read: Callable[[int, int, str], list[StoredValue]], skip: int, size: int) -> Iterator[bytes]:

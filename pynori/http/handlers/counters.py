@@ -13,7 +13,7 @@ from pynori_core.base import EngineError
 from pynori_core.bulk import write_counters
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.counters import check_included, counter_details, included_counters
+from pynori.documents.counters import ALL_COUNTERS, check_included, counter_details, included_counters
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Kind
 from pynori.documents.view import key
@@ -21,7 +21,7 @@ from pynori.errors import LimitExceeded, from_engine, with_our_errors
 from pynori.http.batch.counter_commands import DocumentOperations
 from pynori.http.core.request import Request
 from pynori.http.core.response import Deferred, Reply, Response, json_response
-from pynori.limits import BATCH_COMMANDS_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import BATCH_COMMANDS_MAX, LOOP_EXTENSIONS_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.scheduling import gil
 
 
@@ -32,18 +32,23 @@ class CounterBatch(msgspec.Struct, rename="pascal"):
     reply_with_all_nodes_values: bool | None = None
 
 
-def get(request: Request) -> Response:
+def get(request: Request) -> Reply:
     """Return the named counters of a document, or all."""
     database, id, names = request.open_database().database, request.required("docid"), request.texts("counter")
-    with_shares = request.flag("full")
-    if names and not with_shares:
-        try:
+    with_shares = "full" in request.query and request.flag("full")
+    if database.cold_reads.are_likely:
+        return asyncio.to_thread(listed, database, id, names, with_shares)
+    return listed(database, id, names, with_shares)
+
+
+def listed(database: Database, id: str, names: list[str], with_shares: bool) -> Response:
+    try:
+        if not with_shares:
             return Response(200, write_counters(database.store, id, names))
-        except EngineError as error:
-            raise from_engine(error) from error
-    with closing(database.snapshot()) as snapshot:
-        details = counter_details(snapshot, id, names, with_shares)
-    return json_response({"Counters": details})
+        with closing(database.snapshot()) as snapshot:
+            return json_response({"Counters": counter_details(snapshot, id, names, True)})
+    except EngineError as error:
+        raise from_engine(error) from error
 
 
 def post(request: Request) -> Reply:
@@ -95,6 +100,12 @@ def check_listings(database: Database, documents: Sequence[DocumentOperations]) 
                 check_included(count)
 
 
-def included(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> dict[str, Any]:
+def included(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
     """The counters that a load includes."""
-    return {"CounterIncludes": included_counters(snapshot, dict.fromkeys(ids, request.texts("counter")))}
+    names, share = request.texts("counter"), LOOP_EXTENSIONS_MAX // max(len(ids), 1)
+    if on_loop and (
+        any(snapshot.extensions(Kind.COUNTER, id, start=share, count=1) for id in ids)
+        if ALL_COUNTERS in names else len(names) > share
+    ):  # fmt: skip
+        raise LimitExceeded("the included counters exceed LOOP_EXTENSIONS_MAX")
+    return {"CounterIncludes": included_counters(snapshot, dict.fromkeys(ids, names))}

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 from pynori_core.base import EngineError, TooLarge, xxh3_64_of
-from pynori_core.documents import DocumentSnapshot
+from pynori_core.documents import DocumentSnapshot, LoadedDocuments
 from pynori_core.encoding import Document, Items, parse_json
 
 from pynori.documents.database import CommandResult, Database
@@ -56,7 +56,8 @@ from pynori.limits import (
 NOT_FOUND_ETAG = "404 Response"  # what clients remember as the etag of a document that was not there
 FindValue = Callable[[str], dict[str, Any] | None]
 # Gives members of the answer for the ids of the documents that were found. It runs once, however many keys lead to it.
-LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str]], dict[str, Any]]
+# With True it runs on the event loop, and raises LimitExceeded rather than take long.
+LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str], bool], dict[str, Any]]
 
 LOAD_INCLUDES: dict[str, LoadInclude] = {
     "revisions": revisions.load_includes,
@@ -105,7 +106,7 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
     if not loaded.found and len(ids) == 1:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
     if includes_extensions(request):
-        return load_large(request, database, ids)  # documents and what they carry come from one snapshot
+        return with_extensions(request, database, ids, loaded) or load_large(request, database, ids)
     if "cmpxchg" in query:
         if len(loaded.body) > LOOP_BODY_SIZE_BYTES_MAX:
             return load_large(request, database, ids)
@@ -113,6 +114,21 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
     return tagged_response(request, loaded.body, loaded.etag)
+
+
+@with_our_errors
+def with_extensions(request: Request, database: Database, ids: list[str], loaded: LoadedDocuments) -> Response | None:
+    """The response to a small load with the extensions that it includes. None: a thread has to make it."""
+    if len(loaded.body) > STREAM_CHUNK_SIZE_BYTES or "cmpxchg" in request.query or database.cold_reads.are_likely:
+        return None
+    with closing(database.snapshot()) as snapshot:
+        if snapshot.outline(ids, request.texts("include"))[0] != loaded.etag:
+            return None  # documents and their extensions come from one snapshot
+        try:
+            members = extension_members(request, snapshot, ids, on_loop=True)
+        except LimitExceeded:
+            return None
+    return tagged_response(request, b"%b%b}" % (loaded.body[:-1], members), f"{loaded.etag}-{xxh3_64_of(members):x}")
 
 
 async def after(fetch: asyncio.Future[None], read: Callable[[], Reply]) -> Answer:
@@ -150,13 +166,13 @@ def includes_extensions(request: Request) -> bool:
     return not INCLUDE_KEYS.isdisjoint(request.query)
 
 
-@with_our_errors
-def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> bytes:
+def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool = False) -> bytes:
     """The members that the request asks for, each behind a comma."""
-    found = list(dict.fromkeys(head.id for head in map(snapshot.head, ids) if head is not None))
+    found = list({head.id: None for head in map(snapshot.head, ids) if head is not None})
     members: dict[str, Any] = {}
-    for include in dict.fromkeys(each for key, each in LOAD_INCLUDES.items() if key in request.query):
-        members |= include(request, snapshot, found)
+    query = request.query
+    for include in {each: None for key, each in LOAD_INCLUDES.items() if key in query}:
+        members |= include(request, snapshot, found, on_loop)
     return b"," + encode_json(members)[1:-1] if members else b""
 
 
@@ -237,7 +253,7 @@ def list_documents(request: Request, database: Database) -> Reply:
         lambda snapshot: snapshot.by_prefix(
             prefix, matches=matches, exclude=exclude, start_after=start_after, start=start, count=page_size
         ),
-        metadata_only, start > LOOP_ITEMS_MAX or bool(matches or exclude),
+        metadata_only, start > LOOP_ITEMS_MAX,
     )  # fmt: skip
 
 

@@ -22,9 +22,9 @@ from pynori.documents.revisions import (
 )
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Response, StreamResponse, json_response
+from pynori.http.core.response import Answer, Reply, Response, StreamResponse, json_response
 from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
-from pynori.limits import STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, LOOP_EXTENSIONS_MAX, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries.json_text import fields_of
 from pynori.queries.results.includes import ids_at
 from pynori.queries.threads import gather
@@ -35,13 +35,13 @@ from pynori.runtime.scheduling import gil
 Finder = Callable[[DocumentSnapshot], tuple[Iterable[StreamItem | None], int | None]]
 
 
-async def get(request: Request) -> Answer:
+def get(request: Request) -> Reply:
     """Return the revisions of a document, newest first, or the one at a point in time, or some by change vector."""
     if vectors := request.texts("changevector"):
         with closing(request.open_database().database.snapshot()) as snapshot:
             if len(vectors) == 1 and with_our_errors(snapshot.revision)(vectors[0], True) is None:
                 return Response(404)
-        return await answer(request, lambda snapshot: ((snapshot.revision(each, True) for each in vectors), None))
+        return answer(request, lambda snapshot: ((snapshot.revision(each, True) for each in vectors), None))
     id, (start, page_size) = request.required("id"), page_of(request)
     # The Python client sends the moment as a part of the key.
     glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
@@ -53,7 +53,7 @@ async def get(request: Request) -> Answer:
             return heads, len(heads)
         return islice(history(snapshot, id, start), page_size), snapshot.extension_count(Kind.REVISION, id)
 
-    return await answer(request, find)
+    return answer(request, find) if start <= LOOP_ITEMS_MAX else streamed(request, find)
 
 
 @with_our_errors
@@ -81,28 +81,43 @@ async def flagged(request: Request, flag: Flag, is_wanted: Callable[[DocumentSna
         heads = (head for head in newest_first(snapshot, flag) if is_wanted(snapshot, head))
         return list(islice(islice(heads, start, None), page_size)), None
 
-    return await answer(request, find)
+    return await streamed(request, find)
 
 
 def page_of(request: Request) -> tuple[int, int]:
     return request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
 
 
-async def answer(request: Request, find: Finder) -> Answer:
-    """A thread reads the revisions from one snapshot while they are sent."""
-    database, metadata_only = request.open_database().database, request.flag("metadataonly")
+@with_our_errors
+def answer(request: Request, find: Finder) -> Reply:
+    """A few small revisions are read at once. find: takes little time for each head."""
+    database = request.open_database().database
+    if not database.cold_reads.are_likely:
+        with closing(database.snapshot()) as snapshot:
+            heads, total = find(snapshot)
+            first = list(islice(heads, LOOP_EXTENSIONS_MAX))
+            size_bytes = sum([each.body_size for each in first if each is not None])
+            if len(first) < LOOP_EXTENSIONS_MAX and size_bytes <= LOOP_BODY_SIZE_BYTES_MAX:
+                return Response(200, b"".join(texts(request, snapshot, lambda _: (first, total))))
+    return streamed(request, find)
 
-    def texts(snapshot: DocumentSnapshot) -> Iterator[bytes]:
-        heads, total = find(snapshot)
-        yield b'{"Results":['
-        for place, head in enumerate(heads):
-            yield b"," if place else b""
-            yield b"null" if head is None else json_of(snapshot, head, metadata_only)
-        yield b"]}" if total is None else b'],"TotalResults":%d}' % total
+
+def texts(request: Request, snapshot: DocumentSnapshot, find: Finder) -> Iterator[bytes]:
+    metadata_only, (heads, total) = request.flag("metadataonly"), find(snapshot)
+    yield b'{"Results":['
+    for place, head in enumerate(heads):
+        yield b"," if place else b""
+        yield b"null" if head is None else json_of(snapshot, head, metadata_only)
+    yield b"]}" if total is None else b'],"TotalResults":%d}' % total
+
+
+async def streamed(request: Request, find: Finder) -> Answer:
+    """A thread reads the revisions from one snapshot while they are sent."""
+    database = request.open_database().database
 
     async def pieces() -> AsyncIterator[bytes]:
         with closing(database.snapshot()) as snapshot:
-            rest, has_ended = texts(snapshot), False
+            rest, has_ended = texts(request, snapshot, find), False
             while not has_ended:
                 joined, has_ended = await asyncio.to_thread(with_our_errors(gather), rest)
                 for piece in gil.in_slices(joined):
@@ -111,10 +126,11 @@ async def answer(request: Request, find: Finder) -> Answer:
     return await read_ahead(StreamResponse(pieces()), STREAM_CHUNK_SIZE_BYTES)
 
 
-def load_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> dict[str, Any]:
+def load_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
     """The revisions whose change vectors stand at the paths `revisions`, and those of the moment `revisionsBefore`."""
     paths = [split_path(path) for path in request.texts("revisions") if path]
     documents = (fields_of(found.json) for found in map(snapshot.get, ids if paths else ()) if found is not None)
     vectors = (vector for fields in documents for path in paths for vector in ids_at(fields, path))
     before = request.text("revisionsbefore")
-    return included_revisions(snapshot, vectors, ids, moment_ticks(before, "'revisionsBefore'") if before else None)
+    ticks = moment_ticks(before, "'revisionsBefore'") if before else None
+    return included_revisions(snapshot, vectors, ids, ticks, STREAM_CHUNK_SIZE_BYTES if on_loop else None)

@@ -18,8 +18,8 @@ from pynori.documents.wire import MSGPACK
 from pynori.errors import from_engine, with_our_errors
 from pynori.http.batch.series_commands import SeriesOperation
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Response, StreamResponse, encode_json, etag_field
-from pynori.http.core.stream import read_ahead
+from pynori.http.core.response import Answer, Reply, Response, StreamResponse, encode_json, tagged_response
+from pynori.http.core.stream import at_once, made_in_thread, read_ahead
 from pynori.http.handlers.series_ranges import Pager, entry_pieces, parallel
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, WHOLE_ANSWER_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
@@ -35,19 +35,19 @@ async def post(request: Request) -> Response:
     return Response(204)
 
 
-async def get(request: Request) -> Answer:
+def get(request: Request) -> Reply:
     """Return a range of a time series, as JSON or, with `format=arrays`, as arrays in MessagePack."""
     id, name = request.required("docid"), request.required("name")
     part, pager = Range.parse(request.text("from"), request.text("to")), Pager(request)
     if request.text("format") == "arrays":
-        return await asyncio.to_thread(arrays, request.open_database().database, id, name, part)
+        return asyncio.to_thread(arrays, request.open_database().database, id, name, part)
 
     def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         series = Series(snapshot, id, name)
         if exists(series):
             yield from pager.take(series, part)
 
-    return await answer(request, pieces)
+    return answer(request, pieces)
 
 
 @with_our_errors
@@ -59,7 +59,7 @@ def arrays(database: Database, id: str, name: str, part: Range) -> Response:
     return Response(200, msgspec.msgpack.encode(found), content_type=MSGPACK.encode())
 
 
-async def ranges(request: Request) -> Answer:
+def ranges(request: Request) -> Reply:
     """Return several ranges of the time series of a document."""
     id, pager = request.required("docid"), Pager(request)
     request.required("name")
@@ -81,10 +81,10 @@ async def ranges(request: Request) -> Answer:
             yield b"]"
         yield b"}}"
 
-    return await answer(request, pieces)
+    return answer(request, pieces)
 
 
-async def stream(request: Request) -> Answer:
+def stream(request: Request) -> Reply:
     """Return a range of a time series as a stream."""
     id, name = request.required("docid"), request.required("name")
     part = Range.parse(request.text("from"), request.text("to"))
@@ -93,14 +93,16 @@ async def stream(request: Request) -> Answer:
     def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         series = Series(snapshot, id, name)
         yield b'{"Results":['
-        if exists(series):
+        if exists(series) and offset_ms is None:
+            yield from entry_pieces(series.written(part.low, part.high))
+        elif exists(series):
             yield from entry_pieces(chunk.shown(offset_ms) for chunk in series.tagged(part.low, part.high))
         yield b"]}"
 
-    return await answer(request, pieces)
+    return answer(request, pieces)
 
 
-async def statistics(request: Request) -> Answer:
+def statistics(request: Request) -> Reply:
     """Return the number of entries, and the first and last timestamp, of each time series of a document."""
     id = request.required("docid")
 
@@ -114,7 +116,7 @@ async def statistics(request: Request) -> Answer:
         ]
         yield encode_json({"DocumentId": id, "TimeSeries": shown})
 
-    return await answer(request, pieces)
+    return answer(request, pieces)
 
 
 def exists(series: Series) -> bool:
@@ -122,7 +124,7 @@ def exists(series: Series) -> bool:
     return series.snapshot.head(series.id, conflict_raises=True) is not None and series.first() is not None
 
 
-async def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator[bytes]]) -> Answer:
+def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator[bytes]]) -> Reply:
     """What `pieces` makes of one snapshot; 404 when that is nothing."""
     database = request.open_database().database
 
@@ -133,11 +135,14 @@ async def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator
         except EngineError as error:
             raise from_engine(error) from error
 
-    made = await read_ahead(StreamResponse(read()), WHOLE_ANSWER_SIZE_BYTES_MAX)
-    if isinstance(made, StreamResponse):
-        return made
-    if not made.body:
-        return Response(404)
-    etag = f"{xxh3_64_of(made.body):016x}"
-    is_known = request.has_cached(etag)
-    return Response(304 if is_known else 200, b"" if is_known else made.body, etag_field(etag))
+    made = StreamResponse(made_in_thread(read())) if database.cold_reads.are_likely else at_once(read())
+    return tagged(request, made.body) if isinstance(made, Response) else long_answer(request, made)
+
+
+async def long_answer(request: Request, begun: StreamResponse) -> Answer:
+    made = await read_ahead(begun, WHOLE_ANSWER_SIZE_BYTES_MAX)
+    return tagged(request, made.body) if isinstance(made, Response) else made
+
+
+def tagged(request: Request, body: bytes) -> Response:
+    return tagged_response(request, body, f"{xxh3_64_of(body):016x}") if body else Response(404)

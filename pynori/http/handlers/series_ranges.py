@@ -15,31 +15,35 @@ from pynori.documents.series.times import Range, time_text
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import encode_json
-from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
+from pynori.limits import LOOP_EXTENSIONS_MAX, QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.text.filters import lower
 
 
 def parallel(request: Request, *keys: str) -> list[tuple[str, ...]]:
     """The values of query keys that are repeated together. Raises InvalidArgument."""
     count = len(request.texts(keys[0]))
+    if not count:
+        return []
     columns = [request.texts(key) or [""] * count for key in keys]
-    if count and any(len(each) != count for each in columns):
+    if any(len(each) != count for each in columns):
         raise InvalidArgument(f"the parameters {', '.join(repr(key) for key in keys)} must be of equal length")
     return list(zip(*columns, strict=False))
 
 
-def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> dict[str, Any]:
+def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
     includes = [
         *(Include(name, Range.parse(low, high)) for name, low, high in parallel(request, "timeseries", "from", "to")),
         *(Include.last(*each) for each in parallel(request, "timeseriestime", "timevalue", "timeunit")),
         *(Include.last(*each) for each in parallel(request, "timeseriescount", "countvalue")),
     ]
-    return included_series(snapshot, ((id, each) for id in ids for each in includes))
+    wanted = ((id, each) for id in ids for each in includes)
+    return included_series(snapshot, wanted, LOOP_EXTENSIONS_MAX if on_loop else None)
 
 
-def entry_pieces(chunks: Iterator[list[ShownEntry]]) -> Iterator[bytes]:
+def entry_pieces(chunks: Iterator[list[ShownEntry]] | Iterator[bytes]) -> Iterator[bytes]:
     """The items of an array."""
-    return ((b"," if place else b"") + encode_json(each)[1:-1] for place, each in enumerate(chunks))
+    for place, each in enumerate(chunks):
+        yield (b"," if place else b"") + (each if isinstance(each, bytes) else encode_json(each)[1:-1])
 
 
 class Pager:
@@ -57,14 +61,15 @@ class Pager:
         """Count a range at once; its JSON is made piece by piece."""
         low, high = part.low, part.high
         head: dict[str, Any] = part.ends()
-        if series.first(0, low - 1) is None and series.first(high + 1) is None:
-            head["TotalResults"] = series.extent().entries
+        whole = None if series.extent(0, low - 1, 1).entries or series.first(high + 1) is not None else series.extent()
+        if whole is not None:
+            head["TotalResults"] = whole.entries
         # The ends tell a client which range its cache has completely.
         if self._skip and (skipped := series.extent(low, high, self._skip)).entries:
             self._skip -= skipped.entries
-            low = skipped.last + 1
+            low, whole = skipped.last + 1, None
             head["From"] = time_text(series.first(low, high) or low)
-        taken = series.extent(low, high, self.left)
+        taken = whole if whole is not None and whole.entries <= self.left else series.extent(low, high, self.left)
         self.left -= taken.entries
         last = taken.last if taken.entries else low - 1
         if not self.left and series.first(last + 1, high) is not None:
@@ -80,7 +85,8 @@ class Pager:
             return _with_shares(series, chunk) if self._with_shares and is_incremental(series.name) else chunk.shown()
 
         yield encode_json(head)[:-1] + b',"Entries":['
-        yield from entry_pieces(map(shown, series.tagged(low, high)))
+        is_plain = not (self._with_tags or self._with_shares)
+        yield from entry_pieces(series.written(low, high) if is_plain else map(shown, series.tagged(low, high)))
         yield b'],"Includes":{' if ids else b"]"
         for place, found in enumerate(filter(None, map(series.snapshot.get, ids))):
             yield b"%b%b:%b" % (b"," if place else b"", encode_json(found.id), found.json)
