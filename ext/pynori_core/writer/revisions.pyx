@@ -280,15 +280,18 @@ cdef int revisions_end_with(Writer* writer, Owner* owner, const Item* document) 
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef uint8_t name[REVISION_NAME_SIZE]
     cdef ExtensionWalk walk
-    cdef int code
+    cdef int code, step
     revision_name(document.header.last_modified, vector, item_vector(&writer.tables, document, vector), name)
-    owner_walk(writer, owner, ITEM_REVISION, &walk)
-    walk.backwards = True
-    code = extension_next(&walk)
-    if code != OK or key_order(walk.item.name, walk.item.name_size, name, REVISION_NAME_SIZE) == 0:
-        return code
+    for step in range(2):              # the name mostly tells, and the row is not read
+        owner_walk(writer, owner, ITEM_REVISION, &walk)
+        walk.backwards, walk.keys_only = True, step == 0
+        code = extension_next(&walk)
+        if code != OK or key_order(walk.item.name, walk.item.name_size, name, REVISION_NAME_SIZE) == 0:
+            return code
     if (walk.item.header.flags ^ document.header.flags) & (ITEM_DELETE_REVISION | ITEM_CONFLICTED | ITEM_FLAGS_LISTS):
         return E_NOT_FOUND
+    if key_order(walk.item.body, walk.item.body_size, document.body, document.body_size) == 0:
+        return OK
     return revision_matches(writer, owner, &walk.item, document)
 
 
