@@ -129,6 +129,7 @@ class Patcher:
             result.document = made
         elif isinstance(script, PatchScript):
             outcome = await self._call(script, before, command.id, view, reads.load, request.job)
+            is_large = is_large or len(outcome.document) > LOOP_BODY_SIZE_BYTES_MAX
             result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
             result.writes = outcome.writes

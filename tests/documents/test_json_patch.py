@@ -27,6 +27,16 @@ def test_numbers_keep_their_digits() -> None:
     assert patched == b'{"price":1.50,"list":[-0,0.10,2.50],"moved":1e2,"copy":1.50}'
 
 
+def test_long_strings_are_moved_and_tested_like_short_ones() -> None:
+    long = "é\n" * 40_000
+    operations = [
+        {"op": "add", "path": "/b", "value": {"c": long}}, {"op": "test", "path": "/b/c", "value": long},
+        {"op": "copy", "from": "/b/c", "path": "/d"}, {"op": "move", "from": "/a", "path": "/b/e"},
+    ]  # fmt: skip
+    patched = JsonPatch.parse(json.dumps({"Operations": operations}).encode()).apply(json.dumps({"a": long}).encode())
+    assert json.loads(patched) == {"b": {"c": long, "e": long}, "d": long}
+
+
 def test_any_object_with_apply_is_a_patch() -> None:
     class Doubling:
         def apply(self, document: bytes) -> bytes:

@@ -95,12 +95,16 @@ cdef object value_object(const BlittableValue* value, object owner):
 
 
 cdef object spelt_object(const BlittableValue* value, object owner):
-    cdef Value number
-    if value.type not in (BLITTABLE_DECIMAL, BLITTABLE_NUMBER_TEXT):
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
+    cdef Value kept
+    if value.type == BLITTABLE_STRING:
+        blittable_string(value, &text, &size)
+    if size <= GIL_KEPT_BYTES and value.type not in (BLITTABLE_DECIMAL, BLITTABLE_NUMBER_TEXT):
         return value_object(value, owner)
-    number = Value.__new__(Value)
-    number.value, number.owner = value[0], owner
-    return number
+    kept = Value.__new__(Value)
+    kept.value, kept.owner = value[0], owner
+    return kept
 
 
 cdef object python_object(const BlittableValue* value, bint floats):
@@ -230,11 +234,16 @@ cdef void build_copy(Builder* builder, const BlittableValue* value) noexcept:
 
 
 cdef int64_t values_left(const BlittableValue* value, int64_t count) noexcept nogil:
-    """`count` less the values within this one; the walk ends when none is left."""
+    """`count` less the values within this one, a string for each 32 bytes; the walk ends when none is left."""
+    cdef const uint8_t* text = NULL
+    cdef size_t size = 0
     cdef BlittableTable table
     cdef BlittableValue child
     cdef uint32_t i
-    if value.type >= BLITTABLE_OBJECT and value.offset:
+    if value.type == BLITTABLE_STRING:
+        blittable_string(value, &text, &size)
+        count -= <int64_t>(size // (GIL_KEPT_BYTES // GIL_KEPT_VALUES))
+    elif value.type >= BLITTABLE_OBJECT and value.offset:
         blittable_open(value, &table)
         count -= table.count
         for i in range(table.count):
@@ -334,7 +343,7 @@ cdef class Value:
         return python_object(&self.value, floats)
 
     def opened(self):
-        """The members as a dict or a list. A number other than a plain integer stays a Value, with its digits."""
+        """The members as a dict or a list. Long strings, and numbers other than plain integers, stay a Value."""
         cdef BlittableTable table
         cdef BlittableValue child
         cdef uint32_t i

@@ -23,7 +23,7 @@ from pynori.errors import InvalidArgument, InvalidJson
 from pynori.http.batch.batch_command import RAW_NAMES, ScriptBody
 from pynori.http.core.conditions import needs_version, with_version
 from pynori.http.core.request import Request
-from pynori.http.core.response import Deferred, Reply, Response, encode_json
+from pynori.http.core.response import Reply, Response, encode_json
 from pynori.http.handlers.documents import stored_version
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
@@ -78,18 +78,21 @@ def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], i
         again = partial(run_patch, command_of=command_of, is_debug=is_debug)
         return with_version(request, again, partial(stored_version, database, request.required("id")))
 
+    async def respond(prepared: asyncio.Future[Results], is_large: bool) -> Response:
+        (result,) = await prepared
+        assert isinstance(result, PatchResult)
+        is_large = is_large or len(result.document or b"") > LOOP_BODY_SIZE_BYTES_MAX  # a short script can make it so
+        return await gil.run(is_large, partial(patch_answer, result, is_debug))
+
     async def large() -> Response:
-        command = await asyncio.to_thread(command_of, request)
-        return await asyncio.to_thread(patch_answer, await database.prepare([command]), is_debug)
+        return await respond(database.prepare([await asyncio.to_thread(command_of, request)]), True)
 
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or is_large_document(database, request.text("id")):
         return large()
-    return Deferred(database.prepare([command_of(request)]), lambda results: patch_answer(results, is_debug))
+    return respond(database.prepare([command_of(request)]), False)
 
 
-def patch_answer(results: Results, is_debug: bool) -> Response:
-    (result,) = results
-    assert isinstance(result, PatchResult)
+def patch_answer(result: PatchResult, is_debug: bool) -> Response:
     if result.status in (DOCUMENT_DOES_NOT_EXIST, SKIPPED):
         return Response(404 if result.status == DOCUMENT_DOES_NOT_EXIST else 304)
     members = {
