@@ -70,7 +70,8 @@ class ColdReads:
         if fetcher is None or (not includes and fetcher.are_resident(ids)):
             return None
         future: asyncio.Future[None] = self._loop.create_future()
-        fetcher.begin(ids, includes, future)
+        if fetcher.begin(ids, includes, future):
+            self._loop.call_soon(fetcher.start)  # with those of the other requests of this turn
         return future
 
     async def close(self) -> None:
@@ -79,4 +80,5 @@ class ColdReads:
         if fetcher is not None:
             await self._loop.run_in_executor(None, fetcher.close)
             self._loop.remove_reader(fetcher.descriptor)
-            fetcher.finish()
+            while fetcher.finish():
+                pass

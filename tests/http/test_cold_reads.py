@@ -57,7 +57,10 @@ def test_fetches_end_with_their_database(run, tmp_path: Path) -> None:
         database.cold_reads.note_wait(10)
         await database.cold_reads.fetch(["a/0"], [])
         assert database.cold_reads.fetch(["a/0"], []) is None
+        await asyncio.gather(*(database.cold_reads.fetch([f"a/{n}", "none"], ["next"]) for n in range(300)))
         fetches = [database.cold_reads.fetch([f"a/{n}"], ["next"]) for n in range(300)]
+        await asyncio.sleep(0)
+        fetches.append(database.cold_reads.fetch(["a/1"], ["next"]))  # which no thread has yet
         await database.close()
         assert all(each.done() for each in fetches)
         with pytest.raises(DatabaseClosed):

@@ -1,7 +1,9 @@
 """Brings the pages of documents into memory, in threads that never take the GIL: the disk gets many reads at once.
 
 A fetch keeps nothing, and reports no errors: the read that follows it on the event loop meets them.
-Threads are started while all others are busy, and end when they are idle.
+A thread takes several fetches, asks the disk for all their rows, and only then waits, which saves context switches.
+While the index of ids needs the disk too, it takes fewer, for those reads come one by one. Threads are started while
+all others are busy, and end when they are idle.
 """
 
 from cpython.ref cimport Py_DECREF, Py_INCREF
@@ -28,6 +30,10 @@ cdef extern from *:
         struct rusage usage;
         return getrusage(RUSAGE_THREAD, &usage) == 0 ? usage.ru_majflt + usage.ru_inblock : 0;
     }
+    static long pyn_sleeps(void) {
+        struct rusage usage;
+        return getrusage(RUSAGE_THREAD, &usage) == 0 ? usage.ru_nvcsw : 0;
+    }
     static int pyn_is_resident(const void *address) {
         unsigned char state = 0;
         uintptr_t start = (uintptr_t)address & ~((uintptr_t)getpagesize() - 1);
@@ -35,6 +41,7 @@ cdef extern from *:
     }
     """
     long disk_waits "pyn_disk_waits"() noexcept nogil      # grows when this thread reads from the disk
+    long sleeps "pyn_sleeps"() noexcept nogil              # how often this thread has waited
     bint is_resident "pyn_is_resident"(const void* address) noexcept nogil
     int eventfd(unsigned int count, int flags) noexcept nogil
     int eventfd_write(int descriptor, uint64_t count) noexcept nogil
@@ -45,6 +52,8 @@ cdef extern from *:
 
 cdef enum:
     FETCH_THREADS_MAX = 64             # of one database: the queue depth that it may give the disk
+    FETCH_GROUP_MAX = 8                # fetches that a thread takes at once
+    FINISHED_MAX = 16                  # in one turn of the event loop, so that other requests come between
     FETCH_IDLE_MS = 2000
     TOUCH_STEP_BYTES = 4096
     LOOKUP_BYTES = 512                 # counted for each id, found or not
@@ -55,14 +64,18 @@ cdef struct Fetch:
     void* future                       # a reference
     IncludeSet ids
     Output paths                       # of includes, each behind its size
-    uint64_t waited_ns                 # its duration, if it has needed the disk
+    uint32_t asked_count               # of the ids, whose rows the disk has been asked for
+
+cdef struct Fetches:                   # a queue
+    Fetch* first
+    Fetch* last
 
 cdef struct FetchThread:
     Thread thread
     Condition woken
     void* owner                        # Fetcher
     FetchThread* next_idle
-    Fetch* fetch                       # given to it while it was idle
+    Fetch* fetch                       # the first of its group
     bint is_running
     bint is_joinable
 
@@ -75,16 +88,17 @@ cdef class Fetcher:
     cdef readonly int descriptor
     cdef public double waited_ms       # the sum of the fetches that have needed the disk
     cdef Mutex lock                    # guards the rest
-    cdef Fetch* first                  # of those that wait for a thread
-    cdef Fetch* last
-    cdef Fetch* done
+    cdef Fetches waiting               # for a thread
+    cdef Fetches done
+    cdef uint64_t waited_ns            # not yet in waited_ms
+    cdef int group_size
     cdef FetchThread* idle             # the one that has worked last comes first
     cdef bint is_closing
     cdef FetchThread threads[FETCH_THREADS_MAX]
 
     def __cinit__(self, DocumentStore store not None):
         cdef int index
-        self.store = store
+        self.store, self.group_size = store, 1
         mutex_init(&self.lock)
         for index in range(FETCH_THREADS_MAX):
             condition_init(&self.threads[index].woken)
@@ -127,7 +141,11 @@ cdef class Fetcher:
             store_leave(self.store)
 
     def begin(self, list ids not None, list includes not None, future not None):
-        """Fetch these documents, and those that they name at the paths. The future then gets None."""
+        """Fetch these documents, and those that they name at the paths. The future then gets None.
+
+        Returns whether `start` is due.
+        """
+        cdef bint is_first
         cdef Fetch* fetch = <Fetch*>calloc(1, sizeof(Fetch))
         cdef bytes text
         cdef uint32_t size
@@ -151,33 +169,45 @@ cdef class Fetcher:
         Py_INCREF(future)
         fetch.future = <void*>future
         mutex_lock(&self.lock)
-        fetch_assign(self, fetch)
+        is_first = self.waiting.first == NULL
+        fetches_add(&self.waiting, fetch)
+        mutex_unlock(&self.lock)
+        return is_first
+
+    def start(self):
+        """Give the fetches that have begun to threads."""
+        mutex_lock(&self.lock)
+        while self.waiting.first != NULL and group_assign(self):
+            pass
         mutex_unlock(&self.lock)
 
     def finish(self):
-        """Resolve the futures of the fetches that have ended."""
+        """Resolve the futures of some fetches that have ended. Returns whether there were any."""
         cdef uint64_t count
         cdef list futures = []
         cdef Fetch* fetch
         cdef Fetch* next
-        eventfd_read(self.descriptor, &count)
         mutex_lock(&self.lock)
-        fetch, self.done = self.done, NULL
+        fetch = fetches_take(&self.done, FINISHED_MAX)
+        if self.done.first == NULL:
+            eventfd_read(self.descriptor, &count)
+        self.waited_ms += self.waited_ns / 1e6
+        self.waited_ns = 0
         mutex_unlock(&self.lock)
         while fetch != NULL:
-            self.waited_ms += fetch.waited_ns / 1e6
             futures.append(<object>fetch.future)
             Py_DECREF(<object>fetch.future)
             store_leave(self.store)
             next = fetch.next
             fetch_destroy(fetch)
             fetch = next
-        for future in reversed(futures):
+        for future in futures:
             if not future.done():
                 future.set_result(None)
+        return bool(futures)
 
     def close(self):
-        """End the threads, once they have done what waits. Blocks. `finish` is still due."""
+        """End the threads, and the fetches that wait for one. Blocks. `finish` is still due."""
         with nogil:
             threads_end(self)
 
@@ -186,6 +216,8 @@ cdef void threads_end(Fetcher fetcher) noexcept nogil:
     cdef int index
     mutex_lock(&fetcher.lock)
     fetcher.is_closing = True
+    while fetcher.waiting.first != NULL:
+        group_assign(fetcher)
     for index in range(FETCH_THREADS_MAX):
         condition_broadcast(&fetcher.threads[index].woken)
     mutex_unlock(&fetcher.lock)
@@ -201,39 +233,57 @@ cdef void fetch_destroy(Fetch* fetch) noexcept nogil:
     free(fetch)
 
 
-cdef void fetch_assign(Fetcher fetcher, Fetch* fetch) noexcept nogil:
-    """To an idle thread, a new one, or the queue. The lock is held."""
+cdef void fetches_add(Fetches* fetches, Fetch* fetch) noexcept nogil:
+    if fetches.first == NULL:
+        fetches.first = fetch
+    else:
+        fetches.last.next = fetch
+    fetches.last, fetch.next = fetch, NULL
+
+
+cdef Fetch* fetches_take(Fetches* fetches, int count_max) noexcept nogil:
+    """The first of a list; NULL: there is none."""
+    cdef Fetch* first = fetches.first
+    cdef Fetch* last = first
+    if first == NULL:
+        return NULL
+    while count_max > 1 and last.next != NULL:
+        last, count_max = last.next, count_max - 1
+    fetches.first, last.next = last.next, NULL
+    return first
+
+
+cdef bint group_assign(Fetcher fetcher) noexcept nogil:
+    """Some of the waiting fetches, to an idle thread or a new one. False: all are busy. The lock is held."""
     cdef FetchThread* thread = fetcher.idle
     cdef int index
-    if fetcher.is_closing:
-        fetch_end(fetcher, fetch)
-        return
-    if thread != NULL:
-        fetcher.idle, thread.fetch = thread.next_idle, fetch
+    if thread != NULL and not fetcher.is_closing:
+        fetcher.idle, thread.fetch = thread.next_idle, fetches_take(&fetcher.waiting, fetcher.group_size)
         condition_broadcast(&thread.woken)
-        return
+        return True
     for index in range(FETCH_THREADS_MAX):
         thread = &fetcher.threads[index]
-        if not thread.is_running:
-            if thread.is_joinable:
-                thread_join(&thread.thread)  # it has given up the lock for the last time
-            thread.fetch = fetch
-            thread.is_running = thread.is_joinable = thread_start(&thread.thread, fetch_main, thread) == 0
-            if not thread.is_running:
-                fetch_end(fetcher, fetch)    # the event loop reads it itself
-            return
-    if fetcher.first == NULL:
-        fetcher.first = fetch
-    else:
-        fetcher.last.next = fetch
-    fetcher.last = fetch
+        if fetcher.is_closing or not thread.is_running:
+            if fetcher.is_closing or not thread_begin(thread):
+                fetch_end(fetcher, fetches_take(&fetcher.waiting, 1))      # the event loop reads it itself
+            else:
+                thread.fetch = fetches_take(&fetcher.waiting, fetcher.group_size)
+            return True
+    return False
+
+
+cdef bint thread_begin(FetchThread* thread) noexcept nogil:
+    if thread.is_joinable:
+        thread_join(&thread.thread)    # it has given up the lock for the last time
+    thread.is_running = thread.is_joinable = thread_start(&thread.thread, fetch_main, thread) == 0
+    return thread.is_running
 
 
 cdef void fetch_end(Fetcher fetcher, Fetch* fetch) noexcept nogil:
     """The lock is held."""
-    fetch.next, fetcher.done = fetcher.done, fetch
-    if fetch.next == NULL:
+    if fetcher.done.first == NULL:
         eventfd_write(fetcher.descriptor, 1)
+    fetches_add(&fetcher.done, fetch)
 
 
 cdef void* fetch_main(void* argument) noexcept nogil:
@@ -242,25 +292,13 @@ cdef void* fetch_main(void* argument) noexcept nogil:
 
 
 cdef void fetch_serve(Fetcher fetcher, FetchThread* thread) noexcept nogil:
-    cdef long waits = disk_waits()
-    cdef long waits_before
-    cdef uint64_t began_ns
-    cdef Fetch* fetch
     cdef FetchThread** link
     slice_shorten()
     mutex_lock(&fetcher.lock)
     while thread.fetch != NULL:
-        fetch = thread.fetch
-        mutex_unlock(&fetcher.lock)
-        began_ns = monotonic_ns()
-        fetch_run(fetcher, fetch)
-        waits_before, waits = waits, disk_waits()
-        fetch.waited_ns = monotonic_ns() - began_ns if waits != waits_before else 0
-        mutex_lock(&fetcher.lock)
-        fetch_end(fetcher, fetch)
-        thread.fetch = fetcher.first
-        if fetcher.first != NULL:
-            fetcher.first = fetcher.first.next
+        group_run(fetcher, thread.fetch)
+        thread.fetch = fetches_take(&fetcher.waiting, fetcher.group_size)
+        if thread.fetch != NULL:
             continue
         thread.next_idle, fetcher.idle = fetcher.idle, thread
         while thread.fetch == NULL and not fetcher.is_closing:
@@ -274,21 +312,66 @@ cdef void fetch_serve(Fetcher fetcher, FetchThread* thread) noexcept nogil:
     mutex_unlock(&fetcher.lock)
 
 
+cdef void group_run(Fetcher fetcher, Fetch* first) noexcept nogil:
+    """Called and left with the lock held."""
+    cdef Fetch* fetch = first
+    cdef uint64_t began_ns
+    cdef long waits, slept
+    cdef long lookups = 0
+    mutex_unlock(&fetcher.lock)
+    began_ns, waits, slept = monotonic_ns(), disk_waits(), sleeps()
+    while fetch != NULL:
+        fetch_ask(fetcher, fetch)
+        lookups += fetch.asked_count
+        fetch = fetch.next
+    slept = sleeps() - slept
+    while True:
+        fetch, first = first, first.next
+        fetch_run(fetcher, fetch)
+        if first == NULL:
+            break
+        mutex_lock(&fetcher.lock)
+        fetch_end(fetcher, fetch)
+        mutex_unlock(&fetcher.lock)
+    waits = disk_waits() - waits
+    mutex_lock(&fetcher.lock)
+    fetcher.waited_ns += monotonic_ns() - began_ns if waits else 0
+    if 4 * slept > lookups:
+        fetcher.group_size = (fetcher.group_size + 1) // 2
+    elif fetcher.group_size < FETCH_GROUP_MAX:
+        fetcher.group_size += 1
+    fetch_end(fetcher, fetch)
+
+
+cdef void fetch_ask(Fetcher fetcher, Fetch* fetch) noexcept nogil:
+    """Have the disk read the rows of the ids so far, without waiting. A fault of the map would read many pages."""
+    cdef IncludeSet* ids = &fetch.ids
+    cdef Snapshot snapshot
+    cdef IndexEntry entry
+    if snapshot_begin(fetcher.store, &snapshot) != OK:
+        return
+    while fetch.asked_count < min(ids.count, <uint32_t>(TOUCHED_BYTES_MAX // PAGE_SIZE)):
+        if table_find(&snapshot.tables.items, INDEX_ID, ids.keys.data + ids.entries[fetch.asked_count].key_offset,
+                      ids.entries[fetch.asked_count].key_size, &entry) == OK and entry.page < snapshot.txn.map_pages:
+            txn_prefetch(&snapshot.txn, entry.page, 1)
+        error_clear(&snapshot.txn.error)
+        fetch.asked_count += 1
+    snapshot_end(&snapshot)
+
+
 cdef void fetch_run(Fetcher fetcher, Fetch* fetch) noexcept nogil:
     cdef IncludeSet* ids = &fetch.ids
     cdef size_t touched_bytes = 0
     cdef uint32_t index = 0
     cdef Snapshot snapshot
-    cdef IndexEntry entry
     cdef Item item
     cdef Span key
     if snapshot_begin(fetcher.store, &snapshot) != OK:
         return
     while index < ids.count and touched_bytes < TOUCHED_BYTES_MAX:
+        if index == fetch.asked_count:     # the first of those that are included
+            fetch_ask(fetcher, fetch)
         key = Span(ids.keys.data + ids.entries[index].key_offset, ids.entries[index].key_size)
-        if table_find(&snapshot.tables.items, INDEX_ID, key.data, key.size, &entry) == OK \
-                and entry.page < snapshot.txn.map_pages:
-            txn_prefetch(&snapshot.txn, entry.page, 1)  # a fault of the map would read many pages around it
         if snapshot_find(&snapshot, key.data, key.size, &item) == OK:
             touch(item.body, item.body_size)
             touched_bytes += item.body_size
