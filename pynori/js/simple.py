@@ -41,6 +41,7 @@ PRECEDENCE: Final = {operator: level for level, each in enumerate(_LEVELS) for o
 MATH: Final = ("round", "floor", "ceil", "abs")
 TEXT_METHODS: Final = ("toUpperCase", "toLowerCase")
 END: Final = ""
+BESIDE: Final = "@beside:"  # begins the properties of a document that hold the values of a projection's further names
 
 
 class NotSimple(ValueError):
@@ -51,11 +52,15 @@ class NotSimple(ValueError):
 def steps_of(program: Program) -> ScriptSteps | None:
     """The steps of a program; None when it is not simple."""
     is_etl = program.kind == "etl"
-    if not is_etl and (program.kind not in NAMING_KINDS or len(program.sources) != 1 or len(program.names) > 1):
+    if not is_etl and (program.kind not in NAMING_KINDS or len(program.sources) not in (1, 2)):
         return None
-    if len(program.sources[0]) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
+    if not is_etl and program.kind != "project" and (len(program.names) > 1 or len(program.sources) > 1):
+        return None
+    if sum(map(len, program.sources[: 1 if is_etl else 2])) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
         return None
     try:
+        if not is_etl and len(program.sources) == 2:
+            return _FunctionCompiler(program).compile()
         return (_EtlCompiler if is_etl else _Compiler)(program).compile()
     except (ValueError, RecursionError):  # also for too many steps, and for half a surrogate pair
         return None
@@ -80,8 +85,8 @@ class _Compiler:
         self._arguments = self._member(self._scope, "args")
         self._names = {"this": self._this}
         self._variables: set[int] = set()  # of the names, those that may be assigned to
-        for name in program.names:
-            self._names[self._new_name(name)] = self._this
+        for place, name in enumerate(program.names):
+            self._names[self._new_name(name)] = self._member(self._this, BESIDE + name) if place else self._this
 
     def compile(self) -> ScriptSteps:
         used = {token for _, token in self._tokens}
@@ -92,12 +97,15 @@ class _Compiler:
             start = self._step(
                 ";", start, self._step("=", self._scope, self._step("??", id, self._json("null")), text="id")
             )
-        self._end(self._step(";", start, self._expression() if self._is_projection else self._statements(END)))
+        self._end(self._step(";", start, self._body()))
         require(self._next == END)
         return ScriptSteps(self._steps, self._is_projection, isinstance(self, _EtlCompiler))
 
     def _begin(self) -> int:
         return self._step("undefined")
+
+    def _body(self) -> int:
+        return self._expression() if self._is_projection else self._statements(END)
 
     def _end(self, done: int) -> int:
         """The step that gives the result, after `done`."""
@@ -326,6 +334,26 @@ class _Compiler:
     def _name(self) -> str:
         require(_NAME.fullmatch(self._next))
         return self._take()
+
+
+class _FunctionCompiler(_Compiler):
+    """A projection as LINQ writes it: one call of a function that gets all names, declares variables and returns."""
+
+    def __init__(self, program: Program) -> None:
+        call, function = program.sources
+        name = call.partition("(")[0]
+        require(call == f"{name}({', '.join(program.names)})" and function.startswith(f"function {call}"))
+        super().__init__(replace(program, sources=(function.removeprefix(f"function {call}"),)))
+        self._new_name(name)
+        del self._names["this"]
+
+    def _body(self) -> int:
+        require(self._takes("{"))
+        done = self._step("undefined")
+        while self._next in ("var", "let", "const"):
+            done = self._step(";", done, self._ended(self._declaration()))
+        require(self._takes("return") and not self._begins_line)
+        return self._closed(self._step(";", done, self._ended(self._expression())), "}")
 
 
 class _EtlCompiler(_Compiler):

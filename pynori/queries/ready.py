@@ -2,7 +2,7 @@
 
 The shape of a query is its text without its literals. The answer equals that of service.py. Whatever is unusual, large
 or wrong gets no answer here, and takes that path. A shape that gets none again and again is tried less and less often.
-Quick shapes run on the event loop, and slow ones in threads without the GIL.
+Quick shapes run on the event loop, brief ones there or in workers, and slow ones in threads without the GIL.
 """
 
 from __future__ import annotations
@@ -10,13 +10,18 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.plans import Call, Known, ReadyRequests
 
+from pynori.errors import OperationCanceled
+from pynori.js.scripts import ScriptWouldBlock
 from pynori.limits import (
+    QUERY_BRIEF_MS,
+    QUERY_BRIEF_MS_MAX,
     QUERY_LOOP_MS_MAX,
     QUERY_READY_MS,
     QUERY_READY_REST_MAX,
@@ -24,6 +29,7 @@ from pynori.limits import (
     QUERY_SHORT_MS,
     QUERY_SHORT_TEXT_SIZE_MAX,
     QUERY_SHORT_TEXTS,
+    QUERY_WORKER_MS_MAX,
 )
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex
@@ -31,18 +37,19 @@ from pynori.queries.match.native import DECLINED, require
 from pynori.queries.ready_plan import ReadyPlan
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import etag_seed
-from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.clock import Clock, SystemClock, wire_time
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Hashable
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
     from pynori.queries.running import RunningQueries
     from pynori.queries.threads import QueryThreads
+    from pynori.runtime.scheduling.turns import Turns
 
 UNANSWERED: Final = (*DECLINED, EngineError)
 UNREADABLE: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
@@ -96,13 +103,16 @@ class ReadyQueries(ReadyRequests):
 
     unreadable = UNREADABLE
     unanswered = UNANSWERED
+    blocking = (ScriptWouldBlock,)
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock) -> None:
         decode = msgspec.json.Decoder(Body).decode
-        super().__init__(database.store, QUERY_SHORT_TEXT_SIZE_MAX, decode, encode, clock.monotonic_ms, indexes)
-        self.on_use: Callable[[str], None] = lambda id: None  # gets the id of the database now and then
+        now_ms = None if type(clock) is SystemClock else clock.monotonic_ms
+        super().__init__(database.store, QUERY_SHORT_TEXT_SIZE_MAX, decode, encode, now_ms, indexes)
+        self.turns: Turns | None = None  # of a server
         self.slow_ms = QUERY_READY_SLOW_MS if processors() > 1 else QUERY_SHORT_MS
         self.loop_ms_max = QUERY_LOOP_MS_MAX
+        self.brief_ms, self.brief_ms_max, self.worker_ms_max = QUERY_BRIEF_MS, QUERY_BRIEF_MS_MAX, QUERY_WORKER_MS_MAX
         self._database = database
         self._indexes = indexes
         self._clock = clock
@@ -117,13 +127,24 @@ class ReadyQueries(ReadyRequests):
         shape.rest = shape.rested = min(shape.rested * 2 + 1, QUERY_READY_REST_MAX)
         shape.until_ms = -math.inf
 
-    def renew(self, shape: Shape, asked: Body) -> bool:
+    def declined(self) -> OperationCanceled:
+        """What the future of a worker's run fails with where the general path has to answer."""
+        return OperationCanceled("the query has to begin again")
+
+    def may_share(self, shape: Shape) -> bool:
+        """Whether workers may run it now. They neither count memory nor take turns with other databases."""
+        if self._database.query_memory.size_bytes_max:
+            return False
+        return not (shape.is_slow and self.turns is not None and self.turns.is_shared)
+
+    def renew(self, shape: Shape, asked: Body, metadata_only: bool) -> bool:
         """Do what the general path does before it reads. False: that path has to answer, or to wait for the index."""
         database, commits = self._database, self.commits
         try:
             if shape.plan is None:
                 require(not asked.exact_numbers)  # plans take numbers as doubles
-                shape.plan = ReadyPlan(from_body(msgspec.to_builtins(asked)), self._clock.now())
+                request = replace(from_body(msgspec.to_builtins(asked)), metadata_only=metadata_only)
+                shape.plan = ReadyPlan(request, self._clock)
             if self._clock.monotonic_ms() >= shape.until_ms or shape.changes != self._indexes.changes:
                 self._choose_index(shape, shape.plan)
             index, request = shape.index, shape.plan.request
@@ -142,7 +163,7 @@ class ReadyQueries(ReadyRequests):
 
     def _choose_index(self, shape: Shape, plan: ReadyPlan) -> None:
         database = self._database
-        require(not (plan.has_facets and database.query_memory.size_bytes_max))
+        require(not (plan.may_be_large and database.query_memory.size_bytes_max))
         index = plan.index_among(self._indexes)
         if index is not None:
             index.check_usable()
@@ -156,10 +177,9 @@ class ReadyQueries(ReadyRequests):
         })[1:-2]  # fmt: skip
         shape.changes, shape.commits = self._indexes.changes, 0
         shape.until_ms = self._clock.monotonic_ms() + QUERY_READY_MS
-        self.on_use(database.id)
 
     async def answer_in(
-        self, threads: QueryThreads, running: RunningQueries, call: Call, body: bytes
+        self, threads: QueryThreads, running: RunningQueries, call: Call, body: bytes, metadata_only: bool
     ) -> tuple[bytes, int] | None:
         """As `answer`, for what `defer` has given for a body."""
         shape, waiter = call.known, asyncio.get_running_loop().create_future()
@@ -171,7 +191,7 @@ class ReadyQueries(ReadyRequests):
         shape.wake(threads.shares.size)
         try:
             await waiter
-            if was_slow and not shape.is_slow and (found := self.answer(body)) is not None:
+            if was_slow and not shape.is_slow and (found := self.answer(body, metadata_only)) is not None:
                 return found
             if (found := await self._run_in(threads, running, call, index, name)) is None:
                 self.rest(shape)

@@ -1,13 +1,14 @@
 """Turns the shape of a query into a `ReadyQuery` of the engine, with slots where its values go.
 
-Such a query reads a collection, one id, or what a native plan finds (match/native.py). Its results are documents with
-what they include, groups, plain fields of them, what a simple script makes of them, or facets.
+Such a query reads a collection, some ids, or what a native plan finds (match/native.py). The engine writes documents
+with what they include, groups, and plain fields of them. Python makes facets and the results of simple scripts
+(ready_results.py), and all other results (ready_rows.py).
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
-from datetime import datetime
 from typing import TYPE_CHECKING
 
 from pynori_core.plans import Plan, ReadyQuery
@@ -17,12 +18,12 @@ from pynori.queries.json_text import METADATA, encode, quoted
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import Compiler, NotNative, require, slot_of
 from pynori.queries.plan.grouping import grouped_path
-from pynori.queries.plan.planner import Access, plan, selects_by_terms, way
+from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of, omits_missing, stored_names
-from pynori.queries.service import parsed, unranked_score
+from pynori.queries.service import is_volatile, parsed, unranked_score
 from pynori.queries.values import Values
-from pynori.rql.ast import Comparison, Path, Query, is_id
+from pynori.rql.ast import Comparison, In, Path, Query, included, is_id
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
@@ -34,23 +35,29 @@ if TYPE_CHECKING:
     from pynori.indexes.indexes import Indexes
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.ready_results import FacetResults
+    from pynori.queries.ready_rows import RowResults
+    from pynori.runtime.clock import Clock
 
 PLAIN_NAME = re.compile(r"\w+(\[\])?")  # in the path of an include
+GENERAL_WORDS = re.compile(r"timeseries|\bargs\b", re.IGNORECASE)  # they need more than a shape knows
 
 
 class ReadyPlan:
     """What one request means whatever its parameters are. Everything raises one of DECLINED."""
 
-    def __init__(self, request: QueryRequest, now: datetime) -> None:
+    def __init__(self, request: QueryRequest, clock: Clock) -> None:
         self.request = request
-        self._plan = plan(parsed(request), request, Values(request.parameters, now))
+        self._clock = clock
+        self._plan = plan(parsed(request), request, Values(request.parameters, clock.now()))
         self._query = query = self._plan.query
         self._made: tuple[object, ReadyQuery] | None = None
         self.way = way(self._plan)
-        self.included_paths = _included_paths(query)
+        self.included_paths = [e.without(query.source.alias).text for e in query.includes if isinstance(e, Path)]
         self.has_facets = selects_by_terms(query)
-        require(not (query.declarations or query.loads or query.filter or query.filter_limit))
-        require(request.projection is ProjectionBehavior.DEFAULT and not (query.select and query.select.distinct))
+        self._is_distinct = query.select is not None and query.select.distinct
+        self.may_be_large = self.has_facets or self._is_distinct  # in memory, which plans do not count
+        require(not (query.filter or query.filter_limit))
+        require(not (included(query, "highlight") or included(query, "explanations")))
 
     def index_among(self, indexes: Indexes) -> Index | None:
         """The index that answers now; None: the query needs none."""
@@ -69,57 +76,87 @@ class ReadyPlan:
         if self._made is None or self._made[0] != state:
             page = slot_of(query.skip), slot_of(query.take)
             native = ReadyQuery(database.store, *page, b"" if score is None else encode(score), QUERY_PIECES_SIZE_BYTES)
-            facets = self._shape_results(native, index, score)
+            facets = self._shape_results(native, database, index)
             if index is None:
                 self._read_collection(native)
             elif index.store is not None:
                 once = query.select is None and not self.request.skip_duplicate_checking and not index.is_reduced
-                native.read_index(index.store, index.is_reduced, IndexPlans(query, index, once, facets))
+                native.read_index(index.store, index.is_reduced, once, IndexPlans(query, index, facets))
             else:
                 raise NotNative
             self._made = state, native
         return self._made[1]
 
-    def _shape_results(self, native: ReadyQuery, index: OpenIndex | None, score: float | None) -> FacetResults | None:
-        query, select = self._query, self._query.select
-        is_reduced = index is not None and index.is_reduced
-        if self.included_paths:
-            require(select is None and not is_reduced)
-            native.include_at(tuple(each.encode() for each in self.included_paths))
-        if select is None:
-            return None
-        if select.script is None and not self.has_facets:
-            native.select(_selected(query, index))
-            return None
-        from pynori.queries.ready_results import FacetResults, ScriptProjection
+    def _shape_results(self, native: ReadyQuery, database: Database, index: OpenIndex | None) -> FacetResults | None:
+        query = self._query
+        if self.has_facets:
+            from pynori.queries.ready_results import FacetResults
 
-        if select.script is not None:
-            require(not is_reduced)
-            native.project_by(ScriptProjection(query, select.script.text, score))
-            return None
-        require(not query.order_by)
-        native.aggregate_by(facets := FacetResults(query))
-        return facets
+            require(not (query.order_by or query.includes or query.loads or self._is_distinct))
+            require(not self.request.metadata_only)
+            facets = FacetResults(query)
+            native.aggregate_by(facets, tuple(encode(each.name) for each in facets.plain))
+            return facets
+        try:
+            self._shape_natively(native, index)
+        except NotNative:
+            native.finish_by(self._row_results(database, index), True)
+        else:
+            if query.select is not None:
+                with contextlib.suppress(NotNative):
+                    native.finish_by(self._row_results(database, index), False)
+        return None
+
+    def _row_results(self, database: Database, index: OpenIndex | None) -> RowResults:
+        from pynori.queries.ready_rows import RowResults
+
+        text = self.request.text
+        require(not (self._is_distinct or is_volatile(text) or GENERAL_WORDS.search(text)))
+        return RowResults(self._query, self.request, database, index, self._clock)
+
+    def _shape_natively(self, native: ReadyQuery, index: OpenIndex | None) -> None:
+        """Changes nothing if it raises."""
+        query, select, paths = self._query, self._query.select, self.included_paths
+        is_reduced = index is not None and index.is_reduced
+        require(not (query.declarations or query.loads or self.request.metadata_only))
+        require(select is None or self.request.projection is ProjectionBehavior.DEFAULT)
+        require(len(paths) == len(query.includes) and not (paths and (is_reduced or self._is_distinct)))
+        require(all(PLAIN_NAME.fullmatch(n) for each in query.includes if isinstance(each, Path) for n in each.names))
+        if select is not None and select.script is not None:
+            from pynori.queries.ready_results import ScriptProjection
+
+            require(not (is_reduced or paths or self._is_distinct))
+            native.project_by(ScriptProjection(query, select.script.text, unranked_score(query, index)))
+        elif select is not None:
+            fields = _selected(query, index)
+            require(all(_adds_no_ids(field, path, index) for field in fields for path in paths))
+            native.select(fields, self._is_distinct)
+        if paths:
+            native.include_at(tuple(each.encode() for each in paths))
 
     def _read_collection(self, native: ReadyQuery) -> None:
         where, collection = self._query.where, self._plan.collection
-        if collection is None or not (where is None or isinstance(where, Comparison)):
-            raise NotNative
-        native.read_collection(collection, None if where is None else slot_of(where.right))
+        if collection is not None:
+            require(collection)
+            native.read_collection(collection)
+        if isinstance(where, Comparison | In):
+            native.read_ids(tuple(map(slot_of, where.options if isinstance(where, In) else (where.right,))))
+        elif where is not None and (prefix := prefix_of_ids(where)) is not None:
+            native.read_prefix(slot_of(prefix))
+        else:
+            require(collection is not None)
 
 
 class IndexPlans:
-    """Gives the plan of a query for each commit of an index. once: a document counts once, by its first entry."""
+    """Gives the plan of a query for each commit of an index."""
 
-    def __init__(self, query: Query, index: OpenIndex, once: bool, facets: FacetResults | None) -> None:
+    def __init__(self, query: Query, index: OpenIndex, facets: FacetResults | None) -> None:
         self._query = query
         self._index = index
-        self._once = once
         self._facets = facets
         self._compiled: tuple[int, Compiler] | None = None  # with the number of fields, which only grows
 
     def __call__(self, snapshot: IndexSnapshot) -> Plan:
-        require(not self._once or snapshot.entry_count == snapshot.document_count)
         compiled, field_count = self._compiled, len(snapshot.fields())
         if compiled is None or compiled[0] != field_count:
             view = self._index.view(snapshot)
@@ -127,14 +164,15 @@ class IndexPlans:
             compiled = self._compiled = field_count, Compiler(self._query, names, view)
             if self._facets is not None:
                 self._facets.names, self._facets.compiler = names, compiled[1]
-        return compiled[1].plan(snapshot)
+        plan = compiled[1].plan(snapshot)
+        return plan if self._facets is None else plan.with_facets(self._facets.plain_fields())
 
 
-def _included_paths(query: Query) -> list[str]:
-    paths = [each.without(query.source.alias) for each in query.includes if isinstance(each, Path)]
-    require(len(paths) == len(query.includes))
-    require(all(PLAIN_NAME.fullmatch(name) for path in paths for name in path.names))
-    return [each.text for each in paths]
+def _adds_no_ids(field: Selected, path: str, index: OpenIndex | None) -> bool:
+    """An include also looks into the result, where its document has nothing at the path."""
+    title, _, own, _ = field
+    name = re.split(r"[.\[]", path)[0]
+    return (title,) != _members(name) or (own == (title,) and not (index is not None and index.stores(name)))
 
 
 def _selected(query: Query, index: OpenIndex | None) -> tuple[Selected, ...]:

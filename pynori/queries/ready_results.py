@@ -37,7 +37,7 @@ class ScriptProjection:
         self._run, self._score = steps.run, score
         self._parameters = re.findall(r"\$(\w+)", script)
 
-    def __call__(self, lines: bytes, scores: list[float] | None, parameters: bytes) -> bytes:
+    def __call__(self, lines: bytes, scores: list[float] | None, parameters: bytes) -> bytes | None:
         if self._parameters:  # a float may have lost digits
             given = decode(parameters)
             require(not any(isinstance(given[name], float | list | dict) for name in self._parameters))
@@ -46,7 +46,8 @@ class ScriptProjection:
         for index, (document, result) in enumerate(zip(lines.split(b"\n"), results, strict=True)):
             if document:
                 own, name, metadata = document.rpartition(METADATA_NAME)
-                require(result[:2] == b'{"' and name not in own and name not in result)
+                if result[:2] != b'{"' or name in own or name in result:
+                    return None
                 end = end if scores is None else metadata_end(scores[index])
                 made.append(b"%b,%b%b%b}" % (result[:-1], name, metadata[:-2], end))
         return b",".join(made)
@@ -64,6 +65,13 @@ class FacetResults:
         require(not any(isinstance(each, Call) and each.name in ("now", "today", "cmpxchg") for each in used))
         self._query = query
         self._fixed = None if any(isinstance(each, Parameter) for each in used) else self._facets({})
+        fixed = self._fixed or []
+        self.plain = fixed if all(each.path and each == Facet(each.name, each.path) for each in fixed) else []
+
+    def plain_fields(self) -> tuple[int, ...]:
+        """Those of the plain facets that the index has."""
+        fields = [self.names.find(each.path) for each in self.plain if each.path is not None]
+        return tuple(each.number for each in fields if each is not None)
 
     def _facets(self, parameters: dict[str, Any]) -> list[Facet]:
         return facets_of(self._query, Values(parameters, NEVER), _no_setup)

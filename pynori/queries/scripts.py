@@ -19,8 +19,10 @@ from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
+from pynori.limits import SCRIPT_SHORT_INPUT_SIZE_MAX
 from pynori.queries.json_text import encode
 from pynori.rql.ast import Query
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -154,12 +156,33 @@ class Expression:
         if not rows:
             return []
         has_kept = any(row.kept for row in rows)
+        if self._plain is None and not (further or has_kept or rows[0].is_group):
+            return self._completed(rows, self._with_loaded(rows))
         if self._plain is None or rows[0].is_group or (has_kept and self._takes_whole_document()):
             return self._scripts.run(self._program, self._arguments, rows, further)
         if has_kept:  # the script cannot tell them from the document's own
             words = frozenset(re.findall(r"\w+", " ".join(self._program.sources)))
             rows = [row.with_kept(words) for row in rows]
-        results = self._plain.run([row.json or b"{}" for row in rows])
+        return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
+
+    def _with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
+        """The results of a simple script over rows and their loaded documents; b"" where the engine is needed."""
+        from pynori.js.simple import BESIDE, steps_of
+
+        steps, mark, names = steps_of(self._program), BESIDE.encode(), self._program.names[1:]
+        results = [b""] * len(rows)
+        if steps is None or len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
+            return results
+        for place, row in enumerate(rows):
+            jobs.check()
+            if row.json and mark not in row.json and all(name in row.loaded for name in names):
+                beside = encode({BESIDE + name: row.loaded[name] for name in names})
+                result = steps.run(b"%b,%b" % (beside[:-1], row.json[1:]), self._arguments)
+                results[place] = b"" if b'"@' in result else result  # which may hold a whole document
+        return results
+
+    def _completed(self, rows: Sequence[Row], results: list[bytes]) -> list[bytes]:
+        """The engine makes the results that are missing."""
         if all(results):
             return results
         left = [row for row, result in zip(rows, results, strict=True) if not result]

@@ -50,7 +50,8 @@ if TYPE_CHECKING:
 _EACH_TIME: Final = regex(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
 _EACH_DAY: Final = regex(r"\btoday\s*\(", re.IGNORECASE)
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
-_options_of = attrgetter(*(each.name for each in fields(QueryRequest) if each.name not in _IN_EACH_ETAG))
+_IN_NO_ETAG: Final = ("time_series_names",)  # Node's client always asks for them, and shares prepared queries
+_options_of = attrgetter(*(each.name for each in fields(QueryRequest) if each.name not in _IN_EACH_ETAG + _IN_NO_ETAG))
 INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # they would come after all results
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
 
@@ -99,8 +100,7 @@ class Prepared:
     @property
     def is_volatile(self) -> bool:
         """Whether the result may change although no document does: with the time, or with compare-exchange values."""
-        text = self.request.text
-        return bool(_moment_in(text, self.values)) or "cmpxchg" in text.lower()
+        return is_volatile(self.request.text)
 
     @property
     def finds_groups(self) -> bool:
@@ -210,6 +210,11 @@ def etag_seed(
     """A number over everything that an answer depends on, but for the other arguments of `result_etag`."""
     seen = 0 if index is None else index.etag
     return etag_number(database.id, database.last_etag, seen, _options_of(request), moved, sorters, moment)
+
+
+def is_volatile(text: str) -> bool:
+    """As in Prepared."""
+    return bool(_EACH_TIME.search(text) or _EACH_DAY.search(text)) or "cmpxchg" in text.lower()
 
 
 def _moment_in(text: str, values: Values) -> str:

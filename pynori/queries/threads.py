@@ -11,10 +11,11 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cached_property, partial
 from typing import TypeVar
 
 from pynori_core.base import EngineError
+from pynori_core.plans import Workers
 
 from pynori.errors import OperationCanceled, from_engine
 from pynori.js.scripts import ScriptWouldBlock
@@ -27,8 +28,9 @@ from pynori.limits import (
     QUERY_TIME_MS_DEFAULT,
 )
 from pynori.runtime.clock import Clock
+from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
-from pynori.runtime.scheduling.query_threads import Pace, QueryShares
+from pynori.runtime.scheduling.query_threads import Pace, QueryShares, cpu_ms
 
 Result = TypeVar("Result")
 
@@ -47,6 +49,18 @@ class QueryThreads:
         self._executor = ThreadPoolExecutor(QUERY_THREADS_MAX, thread_name_prefix="pynori-query")
         self.shares = QueryShares()
         self._waiting: Counter[str] = Counter()  # for a share, by text
+
+    @cached_property
+    def workers(self) -> Workers | None:
+        """For brief prepared queries; None with one processor, or without a free descriptor."""
+        loop = self._loop = asyncio.get_running_loop()
+        try:
+            workers = Workers(processors(), loop.create_future) if processors() > 1 else None
+        except OSError:
+            return None
+        if workers is not None:
+            loop.add_reader(workers.descriptor, workers.finish)
+        return workers
 
     async def run(self, call: Callable[[], Result], job: Job | None = None) -> Result:
         """Run a blocking call in a thread, as a step of a job. Errors of the engine become ours."""
@@ -98,21 +112,22 @@ class QueryThreads:
         job = job or Job()
         self.shares.note(job.owner)
         text = job.owner + text
-        taken_ms = 0.0
+        taken_ms = used_ms = 0.0
+        is_in_thread = False
 
         def timed() -> Result:
-            nonlocal taken_ms
-            began_ms = clock.monotonic_ms()
+            nonlocal taken_ms, used_ms
+            began_ms, before_ms = clock.monotonic_ms(), cpu_ms() if is_in_thread else 0.0
             try:
                 return call()
             finally:
-                taken_ms = clock.monotonic_ms() - began_ms
+                taken_ms, used_ms = clock.monotonic_ms() - began_ms, cpu_ms() - before_ms if is_in_thread else 0.0
 
         give_back = None
         try:
             if text in self._waiting or not self.pace.is_short(text):
                 give_back = await self._wait_for_share(text, job)
-                if not self.pace.is_short(text):
+                if is_in_thread := not self.pace.is_short(text):
                     return await self._in_thread(timed, job, give_back)
             try:
                 return job.step(timed, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
@@ -129,7 +144,7 @@ class QueryThreads:
             taken_ms += penalty_ms
             return result
         finally:
-            self.pace.note(text, taken_ms)
+            self.pace.note(text, taken_ms, used_ms if is_in_thread else None)
 
     async def _wait_for_share(self, text: str, job: Job) -> Callable[[], None]:
         """Later queries of the text wait behind this one. If they passed it on the loop, they would starve it."""
@@ -143,6 +158,10 @@ class QueryThreads:
 
     def close(self) -> None:
         self._executor.shutdown(wait=False)
+        workers, self.workers = vars(self).get("workers"), None
+        if workers is not None:
+            self._loop.remove_reader(workers.descriptor)
+            workers.close()
 
 
 def _abandon(job: Job) -> None:

@@ -39,6 +39,11 @@ class Timings:
             span.total_ms += self._clock.monotonic_ms() - began_ms
             self._path.pop()
 
+    def add_earlier(self, name: str, time_ms: float) -> None:
+        """Count a span that has ended before the stopwatch began."""
+        self._root.parts.setdefault(name, _Span()).total_ms += time_ms
+        self._root.began_ms -= time_ms
+
     def as_json(self) -> dict[str, Any]:
         """`{DurationInMs, Timings: {name: {DurationInMs, Timings}}}`; the whole counts up to now."""
         self._root.total_ms = self._clock.monotonic_ms() - self._root.began_ms

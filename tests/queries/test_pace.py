@@ -1,6 +1,12 @@
 """Answers without a thread: who gets them, and who loses them."""
 
-from pynori.limits import QUERY_SHORT_MS, QUERY_SHORT_RUNS, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_SHORT_TEXTS
+from pynori.limits import (
+    QUERY_DOUBTED_RUNS,
+    QUERY_SHORT_MS,
+    QUERY_SHORT_RUNS,
+    QUERY_SHORT_TEXT_SIZE_MAX,
+    QUERY_SHORT_TEXTS,
+)
 from pynori.runtime.scheduling.query_threads import Pace
 
 
@@ -31,3 +37,17 @@ def test_what_is_remembered_is_bounded() -> None:
         pace.note(f"text {number}", 0)
     assert not pace.is_short("first")
     assert not pace.is_short("x" * (QUERY_SHORT_TEXT_SIZE_MAX + 1))
+
+
+def test_waiting_in_a_thread_counts_only_after_a_slow_run_on_the_loop() -> None:
+    pace = Pace()
+    for _ in range(QUERY_SHORT_RUNS):
+        pace.note("a", 20 * QUERY_SHORT_MS, QUERY_SHORT_MS / 2)
+    assert pace.is_short("a")
+    pace.note("a", 20 * QUERY_SHORT_MS)
+    for _ in range(QUERY_DOUBTED_RUNS):
+        pace.note("a", 20 * QUERY_SHORT_MS, QUERY_SHORT_MS / 2)
+        assert not pace.is_short("a")
+    for _ in range(5 * QUERY_SHORT_RUNS):
+        pace.note("a", 20 * QUERY_SHORT_MS, QUERY_SHORT_MS / 2)
+    assert pace.is_short("a")

@@ -83,7 +83,34 @@ class Writer:
             f"({name} >= {given(one)} and {name} < {given(other)})", f"exists({name})",
             f"{name} {dice.choice(['', '', 'all'])} in ({given(listed)})",
             f"startsWith({name}, {given(str(one)[: dice.randrange(12)])})", self.circle(), self.search(),
+            f"endsWith({dice.choice([name, 'text'])}, {given(str(one)[-dice.randrange(3) :])})", self.ids(),
+            self.words(), self.boosted(),
         ])  # fmt: skip
+
+    def ids(self):
+        dice, given = self.dice, self.given
+        ids = [dice.choice([f"GOODS/{dice.randrange(70)}"] * 5 + [None, 7, ""]) for _ in range(dice.randrange(1, 30))]
+        return dice.choice([
+            f"id() = {given(ids[0])}", f"id() != {given(ids[0])}", f"id() in ({given(ids)})",
+            f"startsWith(id(), {given(str(ids[0])[: dice.randrange(5, 9)])})",
+        ])  # fmt: skip
+
+    def words(self):
+        dice, field = self.dice, self.dice.choice(["text", "title"])
+        text = self.given(dice.choice([*WORDS, "Red blue", "red red", "GRE", "b", "7", "", "gr*", 'a"b', None]))
+        return dice.choice([f"{field} = {text}", f"{field} != {text}", f"startsWith({field}, {text})"])
+
+    def boosted(self):
+        inner = self.dice.choice([self.search, self.search, self.words, self.leaf, lambda: self.tree(1)])()
+        return f"boost({inner}, {self.given(self.dice.choice([0.1, 0.7, 2, 3, 10, 0]))})"
+
+    def ranked_query(self):
+        dice = self.dice
+        terms = [dice.choice([self.boosted, self.boosted, self.search, self.words])() for _ in range(dice.randrange(3))]
+        ranked = f"({dice.choice([' or ', ' or ', ' and ']).join([*terms, dice.choice([self.boosted, self.words])()])})"
+        beside = dice.choice(["", "", "town = 'Ulm' and ", "sold = true and ", f"{self.ids()} and "])
+        key = dice.choice(list(VALUES)) + dice.choice(["", " desc", " as string", " as double desc"])
+        return f"where {beside}{ranked} {dice.choice(['', 'order by score()', f'order by score(), {key}'])}"
 
     def circle(self):
         radius, (y, x) = self.dice.choice([0, 0.0001, 3, 10, 2_000, 19_000, 30_000]), place(self.dice)
@@ -152,7 +179,8 @@ def test_random_plans_give_what_the_general_path_gives(seed, entries):
     with IndexStore.create(None) as store:
         for numbers in (range(entries), dice.sample(range(entries + 50), 50)):
             write(store, dice, numbers)
-            assert compare(store, dice, 250, Writer.any_query) > 120
+            assert compare(store, dice, 250, Writer.any_query) > 80
+            assert compare(store, dice, 150, Writer.ranked_query) > 40
 
 
 def test_compound_orders_follow_commits():

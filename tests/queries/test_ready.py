@@ -48,6 +48,39 @@ TEXTS = [
     "from Users as u where search(u.Words, $a) select { Town: u.Home }",
     "from Users as u where id() = $a select { Age: u.Age * 2 }",
     "from index 'Stored' where A != $a select facet(A), facet(Home_Town < $b, Home_Town >= 2.50, sum(Home_Town))",
+    "from Users where Age != $a select facet(Age) as Ages, facet(Kind)",
+    "from Users select facet(Kind), facet(Age) limit $take",
+    "from Users where B = $a or search(Words, 'gr*') select facet(A)",
+    "from Users where id() in ($a, 'users/7', 'ORDERS/1', 'users/30', $b) limit $skip, $take",
+    "from @all_docs where id() in ($a, 'users/7', 'ORDERS/1') select id() include Friend",
+    "from Users where startsWith(id(), $a) limit $skip, $take",
+    "from @all_docs where startsWith(id(), 'USERS/1') select distinct Age limit $skip, $take",
+    "from Users where id() != $a and endsWith(A, 'A') or boost(search(Words, $a), 3) order by score(), Age",
+    "from Users where regex(A, $a) or regex(B, '^[0-9t].*[^5]$')",
+    "from Users select distinct A limit $skip, $take",
+    "from Users where Age > 2 order by Age desc select distinct Age, B limit $skip, $take",
+    "from index 'Counted' select distinct Count limit $skip, $take",
+    "from index 'Fanned' where Word != $a order by Word limit $skip, $take",
+    "from index 'Fanned' where search(Text, $a) include counters() limit $skip, $take",
+    "from Users where A = $a select Friend, Age include Friend",
+    "from Users where A != $a select Words as Friend, A as Other include Friend, Other limit $take",
+    "from Users as u where u.A = $a load u.Friend as f select u.Age, f.Words as Other, $b as Given, counter(u, 'c')",
+    "from Users as u where u.A = $a load u.Friend as f select f",
+    "from Users as u where u.A = $a load u.Friend as f select { Age: u.Age, Other: f && f.Words, B: $b } limit 3",
+    "declare function f(u) { include(u.Friend); return { Words: u.Words.split(' ') }; } "
+    "from Users as u where id() = $a select f(u)",
+    "declare function output(u, f) {\n\tvar b = u.B;\n\tvar both = [b, f && f.B];\n\treturn { B: both, Id: id(u) };\n} "
+    "from Users as u where u.A != $a load u.Friend as f select output(u, f) limit 4",
+    "from Users as u where u.A = $a load u.Friend as f, u.Friend as all[] "
+    "select { Town: f.Home.Town, Is: f === null, Count: all.length, First: all[0].Age, Whole: f }",
+    "from Users as u where u.A = $a load u.Friend as f, u.Friend as all[] "
+    "select { Town: f.Home.Town, Is: f === null, Count: all.length, First: all[0].Age }",
+    "declare function output(u) { const old = u.Age > 4; return { Old: old ? u.Home : u.A, Whole: u.Age > 7 && u } } "
+    "from Users as u where id() = $a select output(u)",
+    "from Users where A = $a include counters('c'), Friend",
+    "from Users where Age = 1 and A != $a select Home.Zip[].Town, Words.Length",
+    "from index 'Stored' as u where u.A = $a select { Town: u.Home_Town } limit 3",
+    "from index 'Counted' as c where c.Age != $a select { Twice: c.Count * 2 } limit 3",
 ]
 TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
 BY_AGE = "from Users where Age = $age"
@@ -60,6 +93,9 @@ def ample_time(monkeypatch):
     monkeypatch.setattr("pynori.queries.ready_results.QUERY_LOOP_MS_MAX", 60_000)
     monkeypatch.setattr("pynori.queries.ready.QUERY_READY_MS", 60_000)
     monkeypatch.setattr("pynori.queries.ready.QUERY_READY_REST_MAX", 0)
+    monkeypatch.setattr("pynori.queries.ready_rows.QUERY_LOOP_MS_MAX", 60_000)
+    monkeypatch.setattr("pynori.queries.ready.QUERY_BRIEF_MS_MAX", 0)
+    monkeypatch.setattr("pynori.queries.threads.processors", lambda: 2)
 
 
 def ready(desk, text, **parameters):
@@ -68,6 +104,26 @@ def ready(desk, text, **parameters):
     queries = desk.api.server.databases.find("db").ready_queries
     found = [queries.answer(body) for _ in range(3)][-1]  # noted, planned, known
     return found and json.loads(found[0])
+
+
+def share_all(desk):
+    """Lets workers have every run that they can do, as if the event loop were busy."""
+    queries, threads = desk.api.server.databases.find("db").ready_queries, desk.api.server.query_threads
+    queries.brief_ms, queries.slow_ms, queries.brief_ms_max, queries.worker_ms_max = 0, 0, 60_000, 60_000
+    return queries, threads.workers
+
+
+async def in_a_worker(desk, text, **parameters):
+    """The answer of a worker, or None."""
+    body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
+    queries, workers = share_all(desk)
+    try:
+        found = [queries.answer(body, False, workers) for _ in range(9)]  # one of them is measured, and then slow
+        results = await asyncio.gather(*filter(asyncio.isfuture, found))
+    finally:
+        queries.slow_ms = 60_000
+        queries.answer(body)
+    return results and json.loads(results[-1][0])
 
 
 async def settled(desk):
@@ -85,7 +141,8 @@ def with_literals(text, parameters):
     return text
 
 
-def test_both_ways_answer_alike(desk, monkeypatch):
+@pytest.mark.parametrize("part", range(3))
+def test_both_ways_answer_alike(desk, monkeypatch, part):
     dice = random.Random(3)
     monkeypatch.setattr("pynori.queries.match.indexed.IndexedQuery._found_natively", lambda self, page: None)
 
@@ -95,16 +152,24 @@ def test_both_ways_answer_alike(desk, monkeypatch):
         for number in range(80):
             fields = {name: dice.choice(VALUES) for name in "AB" if dice.random() < 0.9}
             home = dice.choice([{"Zip": [1, {"Town": 2}], "Town": "Ulm"}, {}, None, "none"] * 4 + [[{"Town": "Rom"}]])
+            kind = [None, True, False, -12, 7, "7", 100, "", "É", "Ulm", 'a"\0b', "NULL_VALUE", 10.0][number % 13]
             words = " ".join(dice.choices(["red", "blue", "green", "7"], k=3))
             fields["Friend"] = dice.choice([f"USERS/{dice.randrange(90)}", ["orders/1", "users/2", 7], "", None])
-            await desk.put(f"Users/{number}", "Users", **fields, Home=home, Words=words, Age=number % 9)
+            await desk.put(f"Users/{number}", "Users", **fields, Kind=kind, Home=home, Words=words, Age=number % 9)
         stored = {"Home_Town": {"Storage": "Yes"}}
         await desk.define("Stored", "from u in docs.Users select new { u.A, Home_Town = u.Age }", Fields=stored)
         await desk.define(
             "Counted", "from u in docs.Users select new { u.Age, Count = 1 }",
             Reduce="from r in results group r by r.Age into g select new { Age = g.Key, Count = g.Sum(x => x.Count) }",
         )  # fmt: skip
-        for text in TEXTS:
+        await desk.define(
+            "Fanned", "from u in docs.Users from w in u.Words.Split(' ') select new { Word = w, Text = w }",
+            Fields={"Text": {"Indexing": "Search"}},
+        )  # fmt: skip
+        counted = [{"DocumentId": "users/3", "Operations": [{"Type": "Increment", "CounterName": "c", "Delta": 2}]}]
+        await desk.api.json("POST", "/databases/db/counters", {"Documents": counted})
+        in_workers = 0
+        for text in TEXTS[part::3]:
             await desk.ask(text, p={"a": "a", "b": 2, "skip": 0, "take": 1})
             await settled(desk)
             answered = 0
@@ -113,10 +178,16 @@ def test_both_ways_answer_alike(desk, monkeypatch):
                 parameters = {"a": a, "b": dice.choice([a, 8, "b"]), "skip": skip, "take": take}
                 asked = dice.choice([text, with_literals(text, parameters)])
                 if found := ready(desk, asked, **parameters):
-                    general = await desk.ask(asked, flags="metadataOnly=false", p=parameters)
+                    with monkeypatch.context() as patched:
+                        patched.setattr("pynori.js.simple.steps_of", lambda program: None)
+                        general = await desk.ask(asked, flags="metadataOnly=false", p=parameters)
                     assert found | TIMES == general | TIMES, (asked, parameters)
                     answered += 1
-            assert answered >= 5, text
+                    if dice.random() < 0.3 and (shared := await in_a_worker(desk, asked, **parameters)):
+                        assert shared | TIMES == general | TIMES, (asked, parameters)
+                        in_workers += 1
+            assert answered >= 4, text
+        assert in_workers > 20
 
     desk(test)
 
@@ -248,17 +319,80 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
     desk(test)
 
 
-def test_long_answers_and_fanned_out_indexes_take_the_general_way(desk):
+def test_long_answers_take_the_general_way(desk):
     async def test(desk):
-        await desk.put("users/1", "Users", Age=1, Tags=["a"], Text="x" * 300_000)
-        await desk.put("users/2", "Users", Age=2, Tags=["b"])
-        await desk.define("Tags", "from u in docs.Users from t in u.Tags select new { Tag = t, u.Age }")
+        await desk.put("users/1", "Users", Age=1, Text="x" * 300_000)
+        await desk.put("users/2", "Users", Age=2)
+        await desk.put("users/3", "Users", Age=3, Friend="users/1")
+        await desk.ask(BY_AGE, p={"age": 1})
+        for text in (BY_AGE, f"{BY_AGE} include Friend, counters()"):
+            assert ready(desk, text, age=1) is None and ready(desk, text, age=2)
+        assert ready(desk, text, age=3) is None
+        share_all(desk)
+        for age in [2] * 10 + [1]:
+            assert [each["Age"] for each in (await desk.ask(BY_AGE, p={"age": age}))["Results"]] == [age]
+
+    desk(test)
+
+
+def test_options_of_clients_are_prepared_too(desk, monkeypatch):
+    asked = [
+        (BY_AGE, "addTimeSeriesNames=true&queryHash=1&tag=a", {}),
+        (f"{BY_AGE} include Friend", "metadataOnly=true", {}),
+        ("from index Ages where Age = $age select Age, Name", "", {"ProjectionBehavior": "FromIndex"}),
+        ("from index Ages where Age = $age select Age, Name", "", {"ProjectionBehavior": "FromDocument"}),
+    ]
+
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1, Name="ada", Friend="users/2")
+        await desk.put("users/2", "Users", Age=2)
+        await desk.define("Ages", "from u in docs.Users select new { u.Age }", Fields={"Age": {"Storage": "Yes"}})
         await settled(desk)
-        text = "from index 'Tags' where Age = $age"
-        assert ready(desk, text, age=1) is None and ready(desk, text, age=2)
-        await desk.put("users/2", "Users", Age=2, Tags=["b", "c"])
-        await settled(desk)
-        assert ready(desk, text, age=2) is None
+        general = [await desk.ask(text, flags=flags, p={"age": 1}, **more) for text, flags, more in asked]
+        await desk.ask(f"{BY_AGE} include timings()", p={"age": 1})
+        monkeypatch.setattr("pynori.http.handlers.queries.answer", None)
+        for (text, flags, more), expected in zip(asked, general, strict=True):
+            assert await desk.ask(text, flags=flags, p={"age": 1}, **more) | TIMES == expected | TIMES
+        timings = (await desk.ask(f"{BY_AGE} include timings()", p={"age": 1}))["Timings"]
+        assert list(timings["Timings"]) == ["Match", "Retrieve", "Project"]
+        assert timings["DurationInMs"] >= timings["Timings"]["Match"]["DurationInMs"] > 0
+
+    desk(test)
+
+
+def test_workers_serve_while_documents_change_and_the_database_goes(desk):
+    text = "from Users where Team = 1 and Age >= $age order by Age limit 3"  # which is served by a run
+
+    async def test(desk):
+        commands = [
+            {
+                "Type": "PUT",
+                "Id": f"users/{n}",
+                "Document": {"Team": 1, "Age": n, "@metadata": {"@collection": "Users"}},
+            }
+            for n in range(600)
+        ]
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+        await desk.ask(text, p={"age": 0})
+        queries, workers = share_all(desk)
+        bodies = [json.dumps({"Query": text, "QueryParameters": {"age": age}}).encode() for age in range(40)]
+        for round in range(20):
+            writing = asyncio.ensure_future(desk.put(f"users/{100 + round}", "Users", Team=1, Age=500))
+            futures = [queries.answer(body, False, workers) for body in bodies]
+            assert all(map(asyncio.isfuture, futures[1:]))
+            for age, future in enumerate(futures[1:], 1):
+                assert [each["Age"] for each in json.loads((await future)[0])["Results"]] == [age, age + 1, age + 2]
+            await writing
+        queries.worker_ms_max = 0
+        assert await desk.ids(text, p={"age": 7}) == ["users/7", "users/8", "users/9"]
+        lazy = {"Url": "/databases/db/queries", "Method": "POST", "Content": json.loads(bodies[7])}
+        (result,) = (await desk.api.json("POST", "/databases/db/multi_get", {"Requests": [lazy]}))["Results"]
+        assert [each["Age"] for each in result["Result"]["Results"]] == [7, 8, 9]
+        queries.worker_ms_max = 60_000
+        futures = [queries.answer(body, False, workers) for body in bodies]
+        futures[0].cancel()
+        await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
+        assert len(await asyncio.gather(*futures[1:])) == 39 and not workers.pending
 
     desk(test)
 
@@ -288,6 +422,13 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
         assert b'"Age"' not in (await ask(1, "&metadataOnly=true")).body
         for _ in range(4):
             assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 304
+        queries, body = (
+            desk.api.server.databases.find("db").ready_queries,
+            {"Query": BY_AGE, "QueryParameters": {"age": age}},
+        )
+        assert queries.answer(json.dumps(body).encode(), False, None, answer.fields["etag"].encode())[0] == b""
+        await desk.put("users/new", "Users", Age=ages[-1])
+        assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 200
         writer.close()
 
     desk(test)

@@ -53,10 +53,10 @@ class Response:
 class Deferred:
     future: asyncio.Future[Any]
     render: Callable[[Any], Response]
-    recover: Callable[[BaseException], Coroutine[Any, Any, Response]] | None
+    recover: Callable[[BaseException], Coroutine[Any, Any, Any]] | None
     def __init__(
         self, future: asyncio.Future[Any], render: Callable[[Any], Response],
-        recover: Callable[[BaseException], Coroutine[Any, Any, Response]] | None = None,
+        recover: Callable[[BaseException], Coroutine[Any, Any, Any]] | None = None,
     ) -> None: ...  # fmt: skip
 
 def etag_field(etag: str) -> bytes: ...

@@ -5,16 +5,15 @@ It needs the GIL. It raises LookupError, OverflowError, TypeError or ValueError 
 
 cimport cython
 from libc.math cimport INFINITY
-from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport E_NOT_FOUND, OK, arena_take, atomic_load64, atomic_or64, compare_bytes, store32
-from pynori_core.documents cimport Text, text_of
+from pynori_core.documents cimport Text
 from pynori_core.index cimport (
-    FIELD_SEVERAL, FIELD_TYPED, REACH_BOTH, REACH_ELSE, REACH_OWN, REACH_WRITTEN, TERM_SPAN, IndexSnapshot, IndexTrees,
-    Interval, Piece, QueryToken, Search, TermTest, bound_beginning, bound_equal, bound_range, bound_terms,
-    interval_equal, interval_prefix, kind_find, reach_count, search_read, test_begin,
+    FIELD_SEVERAL, FIELD_TEXT, REACH_BOTH, REACH_ELSE, REACH_OWN, TERM_SPAN, TEXT_SUFFIX, IndexSnapshot, IndexTrees,
+    Interval, TermTest, bound_beginning, bound_equal, bound_range, bound_terms, kind_find, lowered, reach_count,
+    test_begin,
 )
 
 cdef enum:
@@ -32,7 +31,7 @@ cdef class Binder:
     cdef IndexSnapshot snapshot
     cdef dict parameters
     cdef object written_as             # gives all values that a string or a boolean stands for
-    cdef bint is_refused               # within a `not`, where nothing counts for the score
+    cdef double factor                 # of the boosts around; 0: nothing counts for the score, as within a `not`
 
 
 cdef void* bound_take(Binder binder, size_t size) except NULL:
@@ -40,6 +39,10 @@ cdef void* bound_take(Binder binder, size_t size) except NULL:
     if memory == NULL:
         raise ValueError("many conditions")
     return memory
+
+
+cdef Text text_copy(Binder binder, bytes text) except *:
+    return Text(<const uint8_t*>memcpy(bound_take(binder, len(text) + 1), <const char*>text, len(text)), len(text))
 
 
 cdef Node* node_make(Binder binder, NodeKind kind) except NULL:
@@ -70,7 +73,7 @@ cdef inline Node* node_plain(Node* node) noexcept:
 
 cdef Node* node_bind(Binder binder, tuple condition) except NULL:
     cdef str kind = condition[0]
-    cdef bint was_refused = binder.is_refused
+    cdef double factor = binder.factor
     cdef Node* node
     cdef Node* child
     if kind == "equal":
@@ -83,12 +86,18 @@ cdef Node* node_bind(Binder binder, tuple condition) except NULL:
                 child_add(node, child)
         return node
     if kind == "not":
-        node, binder.is_refused = node_make(binder, NODE_NOT), True
+        node, binder.factor = node_make(binder, NODE_NOT), 0
         node.first = node_bind(binder, condition[1])
-        binder.is_refused = was_refused
+        binder.factor = factor
         return node
     if kind == "search":
         return search_bind(binder, condition)
+    if kind == "boost":
+        return boost_bind(binder, condition)
+    if kind == "ids":
+        return keys_bind(binder, NODE_IDS, keys_in(condition[1], binder.parameters))
+    if kind == "id prefix":
+        return keys_bind(binder, NODE_ID_PREFIX, (key_in(condition[1], binder.parameters),))
     if kind == "circle":
         return circle_bind(binder, condition)
     return terms_bind(binder, kind, condition[1], condition)
@@ -97,6 +106,7 @@ cdef Node* node_bind(Binder binder, tuple condition) except NULL:
 cdef Node* terms_bind(Binder binder, str kind, uint32_t field, tuple condition) except NULL:
     cdef uint32_t flags = binder.snapshot.field_flags(field)
     cdef Node* node
+    cdef Text suffix
     if kind == "in":
         return values_bind(binder, field, values_in(condition[2], binder.parameters))
     if kind == "all in":
@@ -110,6 +120,19 @@ cdef Node* terms_bind(Binder binder, str kind, uint32_t field, tuple condition) 
     elif kind == "prefix":
         node = test_make(binder, NODE_TERMS, field)
         bound_beginning(flags, prefix_in(condition[2], binder.parameters), node.test)
+    elif kind == "pattern":
+        node = node_make(binder, NODE_PATTERN)
+        node.field = field
+        automaton = <bytes?>condition[3](value_in(condition[2], binder.parameters))
+        if len(automaton) != sizeof(Automaton):
+            raise ValueError("no automaton")
+        node.automaton = text_copy(binder, automaton).data
+    elif kind == "suffix":
+        node = test_make(binder, NODE_TERMS, field)
+        bound_beginning(flags, "", node.test)
+        text = prefix_in(condition[2], binder.parameters)
+        suffix = text_copy(binder, lowered(text) if node.test.lower or flags & FIELD_TEXT else text.encode())
+        node.test.text_test, node.test.text, node.test.text_size = TEXT_SUFFIX, suffix.data, suffix.size
     else:
         node = test_make(binder, NODE_TERMS, field)
         bound_range(flags, end_in(condition[2], binder.parameters), end_in(condition[3], binder.parameters),
@@ -181,6 +204,15 @@ cdef Node* list_bind(Binder binder, uint32_t field, list terms) except NULL:
     return node
 
 
+cdef Node* keys_bind(Binder binder, NodeKind kind, tuple keys) except NULL:
+    cdef Node* node = node_make(binder, kind)
+    node.keys = <Text*>bound_take(binder, (len(keys) + 1) * sizeof(Text))
+    for key in keys:
+        node.keys[node.key_count] = text_copy(binder, key)
+        node.key_count += 1
+    return node
+
+
 cdef void spans_drop(Binder binder, TermTest* test) noexcept:
     """A number also means the duration of so many ticks. Few fields have any, and a snapshot looks once."""
     cdef uint64_t* spans = &binder.snapshot.spans
@@ -191,82 +223,6 @@ cdef void spans_drop(Binder binder, TermTest* test) noexcept:
                     << (2 * test.field))
     if not atomic_load64(spans) >> (2 * test.field) & 2:
         test.reach = REACH_OWN
-
-
-# ---- words
-
-cdef const Search* search_of(Binder binder, tuple condition) except NULL:
-    cdef Search* search = <Search*>bound_take(binder, sizeof(Search))
-    cdef Text text = text_of(value_in(condition[3], binder.parameters))
-    binder.snapshot.field_flags(condition[1])
-    if search_read(binder.finding.trees, condition[1], condition[2], text.data, text.size, search) != OK:
-        raise ValueError("no plain search")
-    return search
-
-
-cdef Node* search_bind(Binder binder, tuple condition) except NULL:
-    cdef const Search* search = search_of(binder, condition)
-    cdef uint32_t field = condition[1]
-    cdef Node* node = node_make(binder, NODE_ALL if condition[4] and search.piece_count else NODE_ANY)
-    cdef size_t index
-    node.keeps_order = search.prefix_count != 0
-    for index in range(search.piece_count):
-        child_add(node, piece_bind(binder, field, search, &search.pieces[index]))
-    for index in range(0 if binder.is_refused else search.distinct_count):
-        token_note(binder, field, &search.distinct[index])
-    return node
-
-
-cdef Node* piece_bind(Binder binder, uint32_t field, const Search* search, const Piece* piece) except NULL:
-    cdef Finding* finding = binder.finding
-    cdef const QueryToken* token
-    cdef Node* node
-    cdef size_t index
-    if piece.count == 1:
-        node = test_make(binder, NODE_VALUE, field)
-        token = &search.distinct[search.distinct_of[piece.first]]
-        interval_equal(&node.test.interval, token.term, token.size)
-    elif piece.count:
-        node = node_make(binder, NODE_PHRASE)
-        node.field, node.token_count = field, piece.count
-        node.tokens = <QueryToken*>bound_take(binder, piece.count * sizeof(QueryToken))
-        for index in range(piece.count):
-            node.tokens[index] = search.distinct[search.distinct_of[piece.first + index]]
-            node.tokens[index].position = search.positions[piece.first + index]
-    else:
-        node = test_make(binder, NODE_TERMS, field)
-        interval_prefix(&node.test.interval, piece.prefix, piece.prefix_size)
-        node.test.reach = REACH_WRITTEN if binder.snapshot.field_flags(field) & FIELD_TYPED else REACH_OWN
-        if not binder.is_refused:
-            if finding.bonus_count == BONUSES_MAX or finding.values_first < 0:
-                raise ValueError("a prefix whose score depends on the order of conditions")
-            node.bonus = &finding.bonuses[finding.bonus_count]
-            set_init(node.bonus, finding.trees)
-            finding.bonus_count += 1
-    return node
-
-
-cdef int token_note(Binder binder, uint32_t field, const QueryToken* token) except -1:
-    """Let a token count for the score."""
-    cdef Finding* finding = binder.finding
-    cdef ScoredField* scored = finding.scored
-    cdef size_t index
-    while scored < finding.scored + finding.scored_count and scored.field != field:
-        scored += 1
-    if scored == finding.scored + finding.scored_count:
-        if finding.scored_count == SCORED_FIELDS_MAX:
-            raise ValueError("many searched fields")
-        scored[0] = ScoredField(field, <QueryToken*>bound_take(binder, SCORED_TOKENS_MAX * sizeof(QueryToken)), 0)
-        finding.scored_count += 1
-    for index in range(scored.count):
-        if scored.tokens[index].size == token.size and memcmp(scored.tokens[index].term, token.term, token.size) == 0:
-            scored.tokens[index].boost += token.boost
-            return 0
-    if scored.count == SCORED_TOKENS_MAX:
-        raise ValueError("many words")
-    scored.tokens[scored.count] = token[0]
-    scored.count += 1
-    return 0
 
 
 # ---- locations

@@ -1,9 +1,15 @@
 """Matches a tree of conditions. Of those that must all hold the rarest goes first, and the next looks within it."""
 
 from libc.stdint cimport UINT64_MAX, uint64_t
+from libc.string cimport memcmp
 
-from pynori_core.base cimport OK
-from pynori_core.index cimport FIELD_ALL, IndexTrees, rank_phrase, reach_count, trees_in_time
+from pynori_core.base cimport E_BUSY, E_CORRUPT, E_NOT_FOUND, OK
+from pynori_core.documents cimport Text
+from pynori_core.index cimport (
+    FIELD_ALL, IdList, IndexTrees, document_entries, entries_decode, rank_phrase, reach_count, trees_in_time,
+    trees_step,
+)
+from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_seek, cursor_value
 
 cdef enum:
     COUNTED_MAX = 64                   # entries of a range that are counted to compare two conditions
@@ -27,6 +33,12 @@ cdef int node_match(IndexTrees* trees, const Node* node, const EntrySet* within,
         code = phrase_match(trees, node, within, out)
     elif node.kind == NODE_CIRCLE:
         code = circle_match(trees, node, within, out)
+    elif node.kind == NODE_PATTERN:
+        code = pattern_add(trees, node, out) or within_finish(trees, within, out)
+    elif node.kind == NODE_IDS:
+        code = ids_add_named(trees, node, &out.list) or within_finish(trees, within, out)
+    elif node.kind == NODE_ID_PREFIX:
+        code = ids_add_beginning(trees, node.keys[0], &out.list) or within_finish(trees, within, out)
     else:
         code = terms_match(trees, node.test, within, out)
     if code == OK and node.bonus != NULL:
@@ -88,6 +100,31 @@ cdef int phrase_match(IndexTrees* trees, const Node* node, const EntrySet* withi
                        within.count if is_listed else 0, &out.list) or within_finish(trees, within, out)
 
 
+cdef int ids_add_named(IndexTrees* trees, const Node* node, IdList* out) noexcept nogil:
+    cdef size_t index
+    cdef int code
+    for index in range(node.key_count):
+        code = document_entries(trees, node.keys[index].data, node.keys[index].size, out)
+        if code != OK and code != E_NOT_FOUND:
+            return code
+    return OK
+
+
+cdef int ids_add_beginning(IndexTrees* trees, Text prefix, IdList* out) noexcept nogil:
+    cdef Cursor cursor
+    cdef Value value
+    cdef int code
+    cursor_init(&cursor, &trees.documents)
+    code = cursor_seek(&cursor, prefix.data, prefix.size)
+    while code == OK and begins_with(&cursor, prefix):
+        code = trees_step(trees) or cursor_value(&cursor, &value) or entries_decode(&value, out) or cursor_next(&cursor)
+    return OK if code == E_NOT_FOUND else E_BUSY if code == E_CORRUPT else code
+
+
+cdef inline bint begins_with(const Cursor* cursor, Text prefix) noexcept nogil:
+    return cursor.key_size >= prefix.size and memcmp(cursor.key, prefix.data, prefix.size) == 0
+
+
 # ---- the order of conditions
 
 cdef int node_arrange(IndexTrees* trees, Node* node, bint is_compared) noexcept nogil:
@@ -108,6 +145,8 @@ cdef int node_arrange(IndexTrees* trees, Node* node, bint is_compared) noexcept 
         children_sort(node)
     if node.kind == NODE_PHRASE or node.kind == NODE_CIRCLE:
         node.estimate = entries // 64
+    elif node.kind == NODE_IDS:
+        node.estimate = node.key_count
     elif node.test != NULL and is_compared:
         code = terms_estimate(trees, node)
     return code

@@ -3,11 +3,13 @@
 A Finding belongs to one run. Its nodes lie in its arena.
 """
 
+from cpython.ref cimport Py_DECREF
 from libc.stddef cimport size_t
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport free
 
 from pynori_core.base cimport Arena, arena_init, arena_release
+from pynori_core.documents cimport Text
 from pynori_core.index cimport (
     REACH_OWN, IdList, IndexTrees, QueryToken, Search, SortKey, TermTest, ids_init, ids_release, tests_by_column,
 )
@@ -27,6 +29,9 @@ cdef enum NodeKind:
     NODE_EXISTS
     NODE_PHRASE
     NODE_CIRCLE
+    NODE_PATTERN
+    NODE_IDS                           # the entries of some documents
+    NODE_ID_PREFIX                     # of those whose ids begin alike
 
 cdef struct Point:
     uint32_t x_field                   # where entries have their coordinates
@@ -40,13 +45,16 @@ cdef struct Node:
     Node* next                         # sibling
     uint64_t estimate                  # about how many entries fulfil it; set for the children of NODE_ALL
     bint keeps_order                   # NODE_ALL: a score depends on what its earlier children leave
-    EntrySet* bonus                    # gets the matches of a prefix that counts for the score, or NULL
+    EntrySet* bonus                    # gets its matches, which then all score alike; or NULL
     TermTest* test
-    uint32_t field                     # of a phrase, or of the cells of a circle
+    uint32_t field                     # of a phrase, a pattern, or the cells of a circle
     QueryToken* tokens                 # of a phrase
     size_t token_count
     Point middle                       # of a circle
     double radius_km
+    const void* automaton              # of a pattern (patterns.pyx)
+    Text* keys                         # ids in lower case, or the one prefix
+    size_t key_count
 
 cdef struct ScoredField:
     uint32_t field
@@ -55,8 +63,17 @@ cdef struct ScoredField:
 
 cdef enum OrderKind:
     BY_KEYS                            # without keys: by id
-    BY_SCORE                           # without scores: by id
+    BY_SCORE                           # and then by at most one key
     BY_DISTANCE
+
+cdef struct RunUse:
+    Finding* finding
+    const Node* conditions             # siblings: values and ranges
+    size_t lists                       # of the run
+    void* owner                        # the ColumnArray, with a reference of its own; NULL: there is no run yet
+    const uint64_t* run
+    EntrySet changed                   # entries for which the run may be wrong
+    bint is_old                        # the run is that of an earlier commit
 
 cdef struct Finding:
     IndexTrees* trees
@@ -68,6 +85,7 @@ cdef struct Finding:
     ScoredField scored[8]              # SCORED_FIELDS_MAX
     size_t scored_count
     EntrySet bonuses[8]                # BONUSES_MAX
+    double bonus_factors[8]
     size_t bonus_count
     int values_first                   # with bonuses: so many first children of the root are matched before them
     OrderKind order
@@ -78,6 +96,10 @@ cdef struct Finding:
     bint is_farthest_first
     uint64_t skip
     uint64_t limit
+    # What `page_prepare` leaves.
+    bint is_prepared
+    bint has_run                       # it is served by a run (runs.pyx), which may be yet to make
+    RunUse run
     # What it has found.
     uint64_t total
     IdList page
@@ -92,10 +114,16 @@ cdef void finding_init(Finding* finding, uint64_t skip, uint64_t limit) noexcept
     finding.scores = finding.distances = NULL
     finding.scored_count = finding.bonus_count = finding.key_count = finding.total = 0
     finding.skip, finding.limit = skip, limit
+    finding.is_prepared = finding.has_run = False
+    finding.run.owner = NULL
 
 
-cdef void finding_release(Finding* finding) noexcept nogil:
+cdef void finding_release(Finding* finding) noexcept:
     cdef size_t index
+    if finding.run.owner != NULL:
+        Py_DECREF(<object>finding.run.owner)
+    if finding.has_run:
+        set_clear(&finding.run.changed)
     for index in range(finding.bonus_count):
         set_clear(&finding.bonuses[index])
     arena_release(&finding.arena)

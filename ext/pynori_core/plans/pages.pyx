@@ -13,8 +13,8 @@ from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, load64
 from pynori_core.index cimport (
     BLOCK_RUN_MAX, Block, Column, IdList, IndexTrees, SortKey, TermTest, best_search, block_at, block_decode,
     bound_replace, column_open, column_read, ids_add, ids_finish, ids_find, ids_init, ids_release, key_has_field,
-    order_entries, out_of_memory, prefix_score, prefix_term, rank_scores, sorts_by_column, term_prefix64, tie_prefix,
-    trees_in_time, trees_step, walk_seek, walk_seek_last,
+    order_entries, order_ranks, out_of_memory, prefix_score, prefix_term, rank_scores, sorts_by_column, term_prefix64,
+    tie_prefix, trees_in_time, trees_step, walk_seek, walk_seek_last,
 )
 from pynori_core.spatial cimport distance_km
 from pynori_core.trees cimport Cursor, cursor_next, cursor_previous
@@ -33,26 +33,36 @@ cdef int page_find(Finding* finding) noexcept nogil:
     """Fill `total`, `page`, `scores` and `distances`. E_BUSY: only the general path can tell the scores."""
     cdef IndexTrees* trees = finding.trees
     cdef EntrySet found
-    cdef int code = E_BUSY
+    cdef int code = page_prepare(finding)
+    if code != OK:
+        return code
     if finding.search != NULL:
         return best_search(trees, finding.root.field, finding.search, finding.every_word, finding.skip, finding.limit,
                            &finding.page, &finding.scores, &finding.total)
-    if finding.root == NULL and finding.key_count:
+    if finding.root == NULL and finding.key_count and finding.order == BY_KEYS:
         finding.total = trees.state.entries
         return order_entries(trees, finding.keys, finding.key_count, NULL, 0, True, finding.skip, finding.limit,
                              &finding.page)
     set_init(&found, trees)
-    if finding.root != NULL:
-        code = tree_arrange(finding)
-        if code != OK:
-            return code
-        code = run_find(finding, &found) if finding.key_count and finding.bonus_count == 0 else E_BUSY
+    code = run_find(finding, &found) if finding.has_run else E_BUSY
     if code == E_BUSY:
         code = tree_match(finding, NULL, &found)
         finding.total = found.count
     if code == OK and finding.limit and finding.skip < found.count:
         code = page_take(finding, &found)
     set_clear(&found)
+    return code
+
+
+cdef int page_prepare(Finding* finding) noexcept nogil:
+    """The short first step of page_find. It may take the GIL, which the rest needs only to renew a run."""
+    cdef int code
+    if finding.is_prepared or finding.root == NULL or finding.search != NULL:
+        return OK
+    finding.is_prepared = True
+    code = tree_arrange(finding)
+    if code == OK and finding.order == BY_KEYS and finding.key_count and finding.bonus_count == 0:
+        return run_prepare(finding)
     return code
 
 
@@ -80,8 +90,8 @@ cdef int page_take(Finding* finding, EntrySet* found) noexcept nogil:
     cdef int code
     for index in range(finding.bonus_count):
         is_scored |= finding.bonuses[index].count != 0
-    if finding.order == BY_SCORE and is_scored:
-        return set_to_list(finding.trees, found) or page_by_scores(finding, &found.list)
+    if finding.order == BY_SCORE and (is_scored or finding.key_count):
+        return set_to_list(finding.trees, found) or page_by_scores(finding, &found.list, is_scored)
     if finding.order == BY_DISTANCE:
         code = set_to_list(finding.trees, found) or page_by_distances(finding, &found.list)
     elif finding.key_count:
@@ -233,7 +243,7 @@ cdef int scores_make(const Finding* finding, const IdList* ids, double** made) n
             scores[ids.count + place] = 0
     for index in range(finding.bonus_count):
         bonus = &finding.bonuses[index]
-        score = prefix_score(finding.trees, bonus.count)
+        score = finding.bonus_factors[index] * prefix_score(finding.trees, bonus.count)
         for place in range(ids.count):
             scores[place] += score if set_has(bonus, ids.ids[place]) else 0
     return code
@@ -261,10 +271,46 @@ cdef int page_score(Finding* finding) noexcept nogil:
     return code
 
 
-cdef int page_by_scores(Finding* finding, const IdList* ids) noexcept nogil:
+cdef int page_by_scores(Finding* finding, IdList* ids, bint is_scored) noexcept nogil:
     cdef double* scores = NULL
-    cdef int code = scores_make(finding, ids, &scores) or page_by_numbers(finding, ids, scores, True, &finding.scores)
+    cdef int code = scores_make(finding, ids, &scores)
+    if code == OK and finding.key_count:
+        code = ties_order(finding, ids, scores)
+    code = code or page_by_numbers(finding, ids, scores, True, &finding.scores)
     free(scores)
+    if not is_scored:
+        free(finding.scores)
+        finding.scores = NULL
+    return code
+
+
+cdef int ties_order(const Finding* finding, IdList* ids, double* scores) noexcept nogil:
+    """Keep the entries whose scores can reach the page, in the order of the key. `scores` has room for twice all."""
+    cdef size_t wanted = min(page_end(finding), ids.count)
+    cdef uint64_t* keys = <uint64_t*>malloc(ids.count * (16 + sizeof(Placed)))
+    cdef double* kept = scores + ids.count
+    cdef Placed* placed
+    cdef uint64_t worst
+    cdef size_t index, count = 0
+    cdef int code
+    if keys == NULL:
+        return out_of_memory(finding.trees)
+    placed = <Placed*>(keys + 2 * ids.count)
+    for index in range(ids.count):
+        keys[index] = ~number_key(scores[index])
+    worst = nth_lowest(keys, ids.count, wanted)
+    for index in range(ids.count):
+        if keys[index] <= worst:
+            keys[count], kept[count] = ids.ids[index], scores[index]
+            count += 1
+    code = order_ranks(finding.trees, finding.keys, keys, count, scores)
+    for index in range(count):
+        placed[index] = Placed(number_key(scores[index]), index)
+    qsort(placed, count, sizeof(Placed), placed_compare)
+    for index in range(count):
+        ids.ids[index], scores[index] = keys[placed[index].index], kept[placed[index].index]
+    ids.count = count
+    free(keys)
     return code
 
 

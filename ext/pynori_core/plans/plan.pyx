@@ -18,13 +18,22 @@ cdef class Plan:
     cdef OrderKind order
     cdef tuple distance
     cdef object written_as
+    cdef tuple facet_fields            # for a query with plain facets
 
-    def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None):
+    def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None,
+                  bint by_score=False):
         if keys is not None and len(keys) > SORT_KEYS_MAX:
             raise ValueError(f"at most {SORT_KEYS_MAX} keys")
+        if by_score and keys is not None and len(keys) > 1:
+            raise ValueError("at most one key after the score")
         self.condition, self.written_as, self.values_first = condition, written_as, values_first
         self.keys, self.distance = list(keys or ()), distance
-        self.order = BY_DISTANCE if distance is not None else BY_SCORE if keys is None else BY_KEYS
+        self.order = BY_DISTANCE if distance is not None else BY_SCORE if by_score else BY_KEYS
+
+    def with_facets(self, tuple fields not None):
+        cdef Plan plan = Plan(self.condition, self.written_as)
+        plan.facet_fields = fields
+        return plan
 
     def page(self, IndexSnapshot snapshot not None, dict parameters not None, uint64_t skip, uint64_t limit):
         cdef Finding finding
@@ -97,7 +106,7 @@ cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict pa
                    bint is_unscored) except -1:
     cdef Binder binder = Binder.__new__(Binder)
     binder.finding, binder.snapshot, binder.parameters = finding, snapshot, parameters
-    binder.written_as, binder.is_refused = plan.written_as, is_unscored
+    binder.written_as, binder.factor = plan.written_as, 0 if is_unscored else 1
     finding.trees, finding.snapshot = trees, <void*>snapshot
     finding.order, finding.values_first, finding.key_count = plan.order, plan.values_first, len(plan.keys)
     sort_keys_read(snapshot, plan.keys, finding.keys)
@@ -108,7 +117,7 @@ cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict pa
             number_in(step, parameters, 0, 0)
     if plan.condition is None:
         return 0
-    if plan.order == BY_SCORE and not is_unscored and plan.condition[0] == "search":
+    if plan.order == BY_SCORE and not plan.keys and not is_unscored and plan.condition[0] == "search":
         finding.search, finding.every_word = search_of(binder, plan.condition), plan.condition[4]
         finding.root = node_make(binder, NODE_ANY)
         finding.root.field = plan.condition[1]

@@ -1,40 +1,50 @@
 """Writes the results of a page, and what they include, as JSON. Nothing here needs the GIL.
 
-E_BUSY means that the general path has to answer: the response is large, or something about it is unusual.
+E_BUSY means that the general path has to answer: the response is large, or something about it is unusual. E_INVALID
+means that a result needs more than cutting, so that Python has to make it.
 """
 
 from libc.math cimport isfinite
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t, uint64_t
 
 from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, Output, output_byte, output_clear
 from pynori_core.documents cimport (
-    FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, VECTOR_TEXT_MAX, CollectionRecord, IncludePath, IncludeSet, Item, Snapshot,
-    Text, Walk, collection_find, collection_read, identifier_key, include_add, include_collect, include_parse,
-    item_write, snapshot_find, snapshot_write, walk_collection, walk_next,
+    FORM_FULL, FORM_METADATA, ID_KEY_SIZE_MAX, ID_SIZE_MAX, VECTOR_TEXT_MAX, IncludePath, IncludeSet, Item, Snapshot,
+    Text, identifier_key, include_add, include_collect, include_parse, item_write, snapshot_find, snapshot_write,
 )
 from pynori_core.encoding cimport json_write_double, json_write_string
-from pynori_core.index cimport EntryView, entry_read
-from pynori_core.trees cimport Cursor, cursor_init
 
 cdef enum:
     INCLUDES_MAX = 1024                # ids that results name, with their own
-    SKIPPED_MAX = 1024                 # documents of a collection; no deadline ends that walk
+
+cdef enum Form:
+    AS_RESULTS
+    AS_LINES                           # for a script: one for each entry, empty where its document is gone
+    AS_ROWS                            # for Python: `[id, what is stored, score, distance]`
+    AS_FACETS
+    AS_MATCHES                         # for Python, which makes facets of them
 
 cdef struct Answering:
     Snapshot documents
     Finding finding
+    uint64_t skip                      # the page. That of the finding has all matches where results may be left out
+    uint64_t take
+    Form form
     const void* fields                 # as selection_write takes them; NULL: whole results
     const void* includes               # a tuple of paths as bytes, or NULL
     Text score                         # of results that nothing ranks; empty: they have none
     bint is_reduced
-    bint for_script                    # one line for each entry, empty where its document is gone
+    bint is_distinct
+    bint is_once                       # a document counts once, by its first entry
     size_t size_bytes_max
     Output* output
     size_t start                       # of the first result in it
     Output whole                       # a document, before its fields are cut out
     size_t read_bytes                  # of documents and groups so far
-    size_t missing                     # entries whose document is gone
+    uint64_t skipped                   # entries whose document is gone, and repeated results
+    uint64_t written                   # distinct results
+    Seen seen
     IncludeSet included
 
 
@@ -43,60 +53,6 @@ cdef int document_find(Answering* answer, Text id, Item* item) noexcept nogil:
     if not 0 < id.size <= ID_SIZE_MAX:
         return E_NOT_FOUND
     return snapshot_find(&answer.documents, key, identifier_key(id.data, id.size, key), item)
-
-
-cdef int collection_write(Answering* answer, Text name, const Text* id) noexcept nogil:
-    """A page of a collection, or the document with an id if it belongs to it."""
-    cdef Finding* finding = &answer.finding
-    cdef CollectionRecord record
-    cdef Text spelt
-    cdef Walk walk
-    cdef uint32_t number = 0
-    cdef int code = collection_find(&answer.documents.tables, name.data, name.size, &number)
-    if code == OK and id != NULL:
-        code = document_find(answer, id[0], &walk.item)
-        finding.total = code == OK and walk.item.header.collection == number
-        if finding.total > finding.skip and finding.limit:
-            code = result_write(answer, &walk.item, Text(NULL, 0), 0)
-    elif code == OK:
-        code = E_BUSY if finding.skip > SKIPPED_MAX else collection_read(
-            &answer.documents.tables, number, &record, &spelt.data, &spelt.size)
-        finding.total = record.documents if code == OK else 0
-        code = code or walk_collection(&walk, &answer.documents, name.data, name.size, finding.skip, finding.limit,
-                                       False)
-        while code == OK:
-            code = walk_next(&walk) or result_write(answer, &walk.item, Text(NULL, 0), 0)
-    return OK if code == E_NOT_FOUND else code
-
-
-cdef int entries_write(Answering* answer) noexcept nogil:
-    """The results of the page that was found."""
-    cdef Finding* finding = &answer.finding
-    cdef Cursor cursor
-    cdef EntryView entry
-    cdef Item item
-    cdef Text stored
-    cdef size_t index
-    cdef int code = OK
-    cursor_init(&cursor, &finding.trees.entries)
-    for index in range(finding.page.count):
-        if entry_read(finding.trees, &cursor, finding.page.ids[index], &entry) != OK:
-            return E_BUSY
-        stored = Text(entry.stored, entry.stored_size if entry.stored != NULL else 0)
-        if answer.is_reduced:
-            code = result_write(answer, NULL, stored, index)
-        elif answer.for_script:
-            code = E_BUSY if stored.size else whole_write(answer, Text(entry.id, entry.id_size), index)
-            output_byte(answer.output, c'\n')
-        elif answer.fields == NULL and answer.includes == NULL:
-            code = whole_write(answer, Text(entry.id, entry.id_size), index)
-        else:
-            code = document_find(answer, Text(entry.id, entry.id_size), &item) or result_write(
-                answer, &item, stored, index)
-        answer.missing += code == E_NOT_FOUND
-        if code != OK and code != E_NOT_FOUND:
-            return code
-    return OK
 
 
 cdef inline int answer_grow(Answering* answer, size_t read_bytes) noexcept nogil:
@@ -112,7 +68,7 @@ cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
     cdef Output* output = answer.output
     cdef size_t start = output.size
     cdef int code = E_NOT_FOUND
-    if start > answer.start and not answer.for_script:
+    if start > answer.start and answer.form == AS_RESULTS:
         output_byte(output, c',')
     if 0 < id.size <= ID_SIZE_MAX:
         code = snapshot_write(&answer.documents, key, identifier_key(id.data, id.size, key), answer.size_bytes_max,
@@ -120,24 +76,31 @@ cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
     if code != OK:
         output.size = start
         return code
-    if not answer.for_script:
+    if answer.form == AS_RESULTS:
         numbers_write(answer, index)
     return answer_grow(answer, 0)
 
 
 cdef int result_write(Answering* answer, const Item* item, Text stored, size_t index) noexcept nogil:
-    """One result, at an index of the page. item NULL: a group, which is what is stored."""
+    """One result, at an index of the finding's page. item NULL: a group, which is what is stored."""
     cdef Output* output = answer.output
-    cdef int code = answer_grow(answer, stored.size + (item.body_size if item != NULL else 0))
+    cdef size_t start = output.size
+    cdef int code
+    if answer.is_distinct:             # what is repeated makes no response larger
+        answer.read_bytes = 0
+    code = answer_grow(answer, stored.size + (item.body_size if item != NULL else 0))
     if code == OK and item != NULL and answer.includes != NULL:
         code = includes_note(answer, item)
     if code != OK:
         return code
-    if answer.for_script:
+    if answer.form == AS_ROWS:
+        row_write(answer, Text(NULL, 0) if item == NULL else Text(item.id, item.header.id_size), stored, index)
+        return OK
+    if answer.form == AS_LINES:
         code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
         output_byte(output, c'\n')
         return code
-    if output.size > answer.start:
+    if start > answer.start:
         output_byte(output, c',')
     if item == NULL and answer.fields == NULL:
         group_write(stored, output)
@@ -147,11 +110,68 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
     else:
         output_clear(&answer.whole)
-        code = item_write(&answer.documents.tables, item, FORM_FULL, &answer.whole, NULL, NULL) or selection_write(
-            answer.fields, Text(answer.whole.data, answer.whole.size), stored, False, output)
+        code = part_write(answer, item) or selection_write(
+            answer.fields, Text(answer.whole.data, answer.whole.size), stored, answer.is_distinct, output)
+    if code == OK and answer.is_distinct:
+        return output.failure or repeated_drop(answer, start, index)
     if code == OK and item != NULL:
         numbers_write(answer, index)
     return code
+
+
+cdef int part_write(Answering* answer, const Item* item) noexcept nogil:
+    """Into `whole`: the properties of a document in which the fields lie, and its metadata."""
+    cdef Output* whole = &answer.whole
+    cdef size_t end
+    cdef int code
+    if not properties_write(answer.fields, item.body, item.body_size, whole):
+        output_clear(whole)
+        return item_write(&answer.documents.tables, item, FORM_FULL, whole, NULL, NULL)
+    end = whole.size
+    code = item_write(&answer.documents.tables, item, FORM_METADATA, whole, NULL, NULL)
+    if code == OK and end:
+        whole.data[0], whole.data[end] = c'{', c','
+    return code
+
+
+cdef int repeated_drop(Answering* answer, size_t start, size_t index) noexcept nogil:
+    """Take the last result back unless it is new and belongs to the page. The page begins at a count of documents."""
+    cdef Output* output = answer.output
+    cdef size_t first = start + (start > answer.start)
+    cdef bint is_new = False
+    cdef int code = seen_add(&answer.seen, Text(output.data + first, output.size - first), &is_new)
+    if is_new and index >= answer.skip and answer.take:
+        answer.written += 1
+    else:
+        output.size = start
+        answer.skipped += not is_new and index >= answer.skip
+    return code
+
+
+cdef inline bint is_full(const Answering* answer) noexcept nogil:
+    return answer.written and answer.written == answer.take
+
+
+cdef void row_write(Answering* answer, Text id, Text stored, size_t index) noexcept nogil:
+    cdef const Finding* finding = &answer.finding
+    cdef Output* output = answer.output
+    if output.size > answer.start:
+        output_byte(output, c',')
+    output_byte(output, c'[')
+    json_write_string(output, id.data, id.size)
+    output_byte(output, c',')
+    append_text(output, stored if stored.size else Text(<const uint8_t*>b"null", 4))
+    number_write(output, finding.scores, index)
+    number_write(output, finding.distances, index)
+    output_byte(output, c']')
+
+
+cdef void number_write(Output* output, const double* numbers, size_t index) noexcept nogil:
+    output_byte(output, c',')
+    if numbers != NULL and isfinite(numbers[index]):
+        json_write_double(output, numbers[index])
+    else:
+        append(output, b"null")
 
 
 cdef void numbers_write(Answering* answer, size_t index) noexcept nogil:
@@ -178,7 +198,8 @@ cdef int includes_note(Answering* answer, const Item* item) noexcept nogil:
     cdef IncludePath path
     cdef Text text
     cdef size_t index
-    include_add(&answer.included, item.id, item.header.id_size, True)
+    if answer.fields == NULL:
+        include_add(&answer.included, item.id, item.header.id_size, True)
     for index in range(tuple_size(answer.includes)):
         text = text_at(answer.includes, index)
         if include_parse(text.data, text.size, &path) != OK:

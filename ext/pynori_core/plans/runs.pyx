@@ -30,33 +30,30 @@ cdef enum:
     RUN_PART = 256                     # entries that are tested together
     CHANGED_WORDS = 256                # of a filter for changed ids
 
-cdef struct RunUse:
-    Finding* finding
-    const Node* conditions             # siblings: values and ranges
-    size_t lists                       # of the run
-    void* owner                        # the ColumnArray, with a reference of its own; NULL: there is no run yet
-    const uint64_t* run
-    EntrySet changed                   # entries for which the run may be wrong
-    bint is_old                        # the run is that of an earlier commit
+
+cdef int run_prepare(Finding* finding) noexcept nogil:
+    """Look for a run that serves the conditions and the order."""
+    cdef RunUse* use = &finding.run
+    cdef int code
+    use.finding, use.is_old = finding, False
+    use.conditions = finding.root.first if finding.root.kind == NODE_ALL else finding.root
+    set_init(&use.changed, finding.trees)
+    code = run_fits(use) or run_take(use)
+    finding.has_run = code == OK
+    if code != OK:
+        set_clear(&use.changed)
+    return OK if code == E_BUSY else code
 
 
 cdef int run_find(Finding* finding, EntrySet* first) noexcept nogil:
     """`finding.total`, and at least the matches up to the end of the page. E_BUSY: no run can tell."""
-    cdef RunUse use
-    cdef int code
-    use.finding, use.owner, use.is_old = finding, NULL, False
-    use.conditions = finding.root.first if finding.root.kind == NODE_ALL else finding.root
-    set_init(&use.changed, finding.trees)
-    code = run_fits(&use) or run_take(&use)
-    if code == OK and (use.owner == NULL or use.is_old):
-        code = run_renew(&use)
+    cdef RunUse* use = &finding.run
+    cdef int code = OK
+    if use.owner == NULL or use.is_old:
+        code = run_renew(use)
         if code == E_CLOSED and use.owner == NULL:
-            run_postpone(&use)
+            run_postpone(use)
     code = code or run_match(finding.trees, use.run, use.conditions, page_end(finding), &first.list, &finding.total)
-    if use.owner != NULL:
-        with gil:
-            Py_DECREF(<object>use.owner)
-    set_clear(&use.changed)
     return code or set_finish(finding.trees, first)
 
 

@@ -7,8 +7,9 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
 from libc.string cimport memcmp, strlen
 
-from pynori_core.base cimport E_BUSY, OK, Output, output_append, output_byte
+from pynori_core.base cimport E_INVALID, OK, Output, output_append, output_byte
 from pynori_core.documents cimport Text
+from pynori_core.encoding cimport BlittableValue, blittable_get, blittable_root, json_write
 
 cdef extern from "Python.h" nogil:     # tuples and bytes never change, so their owner may read them without the GIL
     size_t tuple_size "PyTuple_GET_SIZE"(const void* given) noexcept
@@ -85,7 +86,9 @@ cdef bint has_dotted_name(Text json, const void* path) noexcept nogil:
 
 
 cdef tuple selection_checked(tuple fields):
-    """As selection_write takes them. Raises TypeError."""
+    """As selection_write takes them. Raises TypeError or ValueError."""
+    if any([len(name) < len(b'"":') for _, _, path, _ in fields for name in path]):
+        raise ValueError("no name of a property")
     return tuple([
         (tuple([<bytes?>each for each in (title, *names)]), tuple([<bytes?>each for each in path]),
          (b"" if is_optional else b"null",))
@@ -93,11 +96,51 @@ cdef tuple selection_checked(tuple fields):
     ])
 
 
-cdef int selection_write(const void* fields, Text json, Text stored, bint is_group, Output* output) noexcept nogil:
-    """A projection, with its metadata last. E_BUSY: a field needs more than cutting.
+cdef bint properties_write(const void* fields, const uint8_t* body, size_t size, Output* output) noexcept nogil:
+    """The properties of a binary document at which the fields' paths begin, each behind a comma; not its metadata.
+
+    False: a path of several names leads nowhere, so other properties may matter.
+    """
+    cdef BlittableValue root, first, inner, value
+    cdef const void* path
+    cdef Text name
+    cdef size_t index, place
+    if blittable_root(body, size, &root) != OK:
+        return False
+    for index in range(tuple_size(fields)):
+        path = tuple_item(tuple_item(fields, index), 1)
+        if tuple_size(path) == 0:
+            return False
+        name = text_at(path, 0)
+        if name.size == METADATA_NAME.size and memcmp(name.data, METADATA_NAME.data, name.size) == 0:
+            if tuple_size(path) > 1 and not is_id_path(path):
+                return False
+            continue
+        if blittable_get(&root, <const char*>name.data + 1, name.size - 3, &first) != OK:
+            if tuple_size(path) > 1:
+                return False
+            continue
+        inner = first
+        for place in range(1, tuple_size(path)):
+            value = inner
+            if blittable_get(&value, <const char*>text_at(path, place).data + 1, text_at(path, place).size - 3,
+                             &inner) != OK:
+                return False
+        output_byte(output, c',')
+        append_text(output, name)
+        json_write(output, &first)
+    return True
+
+
+cdef inline bint is_id_path(const void* path) noexcept nogil:
+    return tuple_size(path) == 2 and text_at(path, 1).size == 6 and memcmp(text_at(path, 1).data, b'"@id":', 6) == 0
+
+
+cdef int selection_write(const void* fields, Text json, Text stored, bint is_bare, Output* output) noexcept nogil:
+    """A projection, with its metadata last. E_INVALID: a field needs more than cutting.
 
     A field is three tuples: its name and its names among what is stored, its path in the JSON, and what stands for it
-    where it is missing. Each name is written as `"name":`.
+    where it is missing. Each name is written as `"name":`. is_bare: the metadata has nothing of the document's.
     """
     cdef const void* names
     cdef const void* path
@@ -110,14 +153,14 @@ cdef int selection_write(const void* fields, Text json, Text stored, bint is_gro
         for place in range(1, tuple_size(names)):
             value = value if value.size else member_of(stored, text_at(names, place))
         if value.size == 0 and not path_follow(json, path, &value):
-            return E_BUSY
+            return E_INVALID
         value = value if value.size else text_at(tuple_item(tuple_item(fields, index), 2), 0)
         if value.size:
             append_text(output, text_at(names, 0))
             append_text(output, value)
             output_byte(output, c',')
     append_text(output, METADATA_NAME)
-    value = Text(NULL, 0) if is_group else member_of(json, METADATA_NAME)
+    value = Text(NULL, 0) if is_bare else member_of(json, METADATA_NAME)
     output_append(output, value.data, value.size - 1 if value.size else 0)
     output_byte(output, c',' if value.size else c'{')
     append(output, b'"@projection":true}}')

@@ -7,6 +7,9 @@ from cpython.long cimport PyLong_AsLongLong
 from libc.math cimport isfinite
 from libc.stdint cimport uint64_t
 
+from pynori_core.documents cimport ID_SIZE_MAX
+from pynori_core.index cimport lowered
+
 cdef enum:
     LISTED_VALUES_MAX = 1024           # of one `in`
     PREFIX_CHARACTERS_MAX = 48         # these fit a term in every script, in upper and in lower case
@@ -68,6 +71,22 @@ cdef str prefix_in(slot, dict parameters):
     if type(value) is not str or len(value) > PREFIX_CHARACTERS_MAX:
         raise ValueError("no short string")
     return value
+
+
+cdef tuple keys_in(tuple slots, dict parameters):
+    """The ids among some values: in lower case, once each, ascending."""
+    keys = {lowered(value) for value in values_in(slots, parameters) if type(value) is str and value}
+    if any([len(key) > ID_SIZE_MAX for key in keys]):
+        raise ValueError("a long id")
+    return tuple(sorted(keys))
+
+
+cdef bytes key_in(slot, dict parameters):
+    """The beginning of some ids."""
+    value = value_in(slot, parameters)
+    if type(value) is not str or not 0 < len(key := lowered(value)) <= ID_SIZE_MAX:
+        raise ValueError("no beginning of ids")
+    return key
 
 
 cdef bint may_spell_other_kind(value) except -1:

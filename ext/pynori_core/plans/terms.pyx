@@ -11,10 +11,10 @@ from pynori_core.base cimport (
     E_BUSY, E_NOT_FOUND, OK, compare_bytes, load32, load64, load64_be, trailing_zeros64, unlikely,
 )
 from pynori_core.index cimport (
-    COLUMN_ENTRIES, COLUMN_SHIFT, TERM_FALSE, TERM_PRESENCE, TEXT_ANY, Block, Column, IdList, IndexTrees, Interval,
-    TermTest, block_open, column_open, column_read, entry_collect, ids_init, ids_release, interval_equal, key_has_field,
-    out_of_memory, reach_next, search_test, term_prefix64, tests_by_column, trees_corrupt, trees_in_time, trees_step,
-    walk_inside, walk_seek,
+    COLUMN_ENTRIES, COLUMN_SHIFT, TERM_FALSE, TERM_PRESENCE, TEXT_ANY, TEXT_SUFFIX, Block, Column, IdList, IndexTrees,
+    Interval, TermTest, block_open, column_open, column_read, entry_collect, ids_init, ids_release, interval_equal,
+    key_has_field, out_of_memory, reach_next, search_test, term_prefix64, tests_by_column, trees_corrupt, trees_in_time,
+    trees_step, walk_inside, walk_seek,
 )
 from pynori_core.storage cimport PAGE_SIZE, LeafEntry
 from pynori_core.trees cimport (
@@ -82,7 +82,7 @@ cdef int part_add(IndexTrees* trees, const TermTest* test, const EntrySet* withi
     cdef size_t index
     cdef int code = OK
     if test.text_test != TEXT_ANY:
-        return texts_add(trees, test, out)
+        return texts_add(trees, test, within, out)
     if tests_by_column(trees, test):
         budget_ns = out.end if within == NULL else column_cost_ns(within)
     elif within != NULL:
@@ -96,11 +96,16 @@ cdef int part_add(IndexTrees* trees, const TermTest* test, const EntrySet* withi
     return entries_add(trees, test, within, out) if code == E_BUSY else code
 
 
-cdef int texts_add(IndexTrees* trees, const TermTest* test, EntrySet* out) noexcept nogil:
+cdef int texts_add(IndexTrees* trees, const TermTest* test, const EntrySet* within, EntrySet* out) noexcept nogil:
     cdef EntrySet found
-    cdef int code
+    cdef IdList among
+    cdef int code = OK
     set_init(&found, trees)
-    code = search_test(trees, test, NULL, 0, &found.list)
+    ids_init(&among)
+    if within != NULL and test.text_test == TEXT_SUFFIX:       # the terms of other tests lie together
+        code = set_slice(trees, within, 0, UINT64_MAX, &among)
+    code = code or search_test(trees, test, among.ids, among.count, &found.list)
+    ids_release(&among)
     set_add_all(out, &found)
     set_clear(&found)
     return code

@@ -73,13 +73,14 @@ async def settle(reply: Reply) -> Answer:
     return await reply
 
 
-async def rendered(deferred: Deferred) -> Response:
+async def rendered(deferred: Deferred) -> Answer:
     try:
         result = await deferred.future
     except PynoriError as error:
         if deferred.recover is None:
             raise
-        return await deferred.recover(error)
+        recovered: Answer = await deferred.recover(error)
+        return recovered
     return deferred.render(result)
 
 

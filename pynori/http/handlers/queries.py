@@ -7,9 +7,10 @@ import logging
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
-from pynori_core.plans import Call
+from pynori_core.plans import Call, is_metadata_only
 
 from pynori.errors import (
     IndexDoesNotExist,
@@ -24,12 +25,14 @@ from pynori.http.core.response import (
     JSON,
     JSON_LINES,
     Answer,
+    Deferred,
     Reply,
     Response,
     StreamResponse,
     encode_json,
     etag_field,
     json_response,
+    tagged_response,
 )
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
@@ -54,14 +57,18 @@ log = logging.getLogger("pynori.http")
 
 def post(request: Request) -> Reply:
     """Run the query in the request body."""
-    if has_no_options(request):
-        queries = request.open_database().ready_queries
-        queries.on_use = request.server.turns.note
-        ready = queries.answer(request.body)
-        if ready is not None:
-            return ready_response(request, *ready)
-        if (call := queries.defer(request.body)) is not None:
-            return answer_deferred(request, call)
+    metadata_only = is_metadata_only(request.query_text)
+    if metadata_only is not None:
+        queries, threads = request.open_database().ready_queries, request.listener.server.query_threads
+        if queries.turns is None:
+            queries.turns = threads.shares.turns
+        ready = queries.answer(request.body, metadata_only, threads.workers, request.fields.get(b"if-none-match"))
+        if type(ready) is tuple:
+            return tagged_response(request, ready[0], str(ready[1]))
+        if isinstance(ready, asyncio.Future):
+            return Deferred(ready, partial(ready_response, request), partial(answer_again, request))
+        if (call := queries.defer(request.body, metadata_only)) is not None:
+            return answer_deferred(request, call, metadata_only)
     return answer(request, of_body(request))
 
 
@@ -69,23 +76,24 @@ def of_body(request: Request) -> QueryRequest:
     return with_flags(request, from_body(request.json_object(), request.body))
 
 
-async def answer_deferred(request: Request, call: Call) -> Answer:
+async def answer_deferred(request: Request, call: Call, metadata_only: bool) -> Answer:
     """The answer of a prepared query that is too slow for the event loop."""
     opened = request.open_database()
     ready = await opened.ready_queries.answer_in(
-        request.server.query_threads, opened.running_queries, call, request.body
+        request.server.query_threads, opened.running_queries, call, request.body, metadata_only
     )
-    return await answer(request, of_body(request)) if ready is None else ready_response(request, *ready)
+    return await answer(request, of_body(request)) if ready is None else ready_response(request, ready)
 
 
-def has_no_options(request: Request) -> bool:
-    """Whether the URL leaves the answer as it is."""
-    return not request.query_text or request.query.keys() <= {"queryhash"}
+async def answer_again(request: Request, error: BaseException) -> Answer:
+    """The answer of a prepared query that a worker has declined."""
+    if not isinstance(error, OperationCanceled):
+        raise error
+    return await answer(request, of_body(request))
 
 
-def ready_response(request: Request, body: bytes, etag: int) -> Response:
-    fields = etag_field(str(etag))
-    return Response(304, fields=fields) if request.has_cached(str(etag)) else Response(200, body, fields)
+def ready_response(request: Request, ready: tuple[bytes, int]) -> Response:
+    return tagged_response(request, ready[0], str(ready[1]))
 
 
 async def get(request: Request) -> Answer:

@@ -1,11 +1,13 @@
 """Compiles the conditions and the order of a query to a native plan (`pynori_core.plans`), with slots for its values.
 
-A plan takes any tree of `and`, `or` and `not` over values, ranges, lists, prefixes, `exists`, `search` and circles. For
-any other query, matcher.py answers the conditions and order.py the order. Both give the same.
+A plan takes any tree of `and`, `or`, `not` and `boost` over values, ranges, lists, prefixes, suffixes, ids, `exists`,
+`regex`, `search` and circles. For any other query, matcher.py answers the conditions and order.py the order. Both give
+the same.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from pynori_core.plans import Plan
@@ -36,7 +38,6 @@ from pynori.rql.ast import (
     Query,
     is_call,
     is_id,
-    walk,
 )
 
 if TYPE_CHECKING:
@@ -76,14 +77,16 @@ class Compiler:
         self._names = names
         self._analyzer, self._spatial, self._is_reduced = view.analyzer, view.spatial, view.reduced
         self._orders = order_of(query)
-        where, self._values_first = (None, 0) if query.where is None else _in_scoring_order(query.where)
+        where, self._values_first = (None, 0) if query.where is None else self._in_scoring_order(query.where)
         self._condition = None if where is None else self._of(where, False)
 
     def plan(self, snapshot: IndexSnapshot) -> Plan:
         """The plan for one commit, since the keys of an order depend on the kinds of values that a field has."""
         orders = self._orders
-        if all(is_call(each.expression, "score") and not each.descending for each in orders):
-            return Plan(self._condition, _written_as, self._values_first)
+        if not orders or (is_call(orders[0].expression, "score") and not orders[0].descending):
+            keys = keys_of(orders[1:], self._names, snapshot)
+            require(keys is not None)
+            return Plan(self._condition, _written_as, self._values_first, keys, by_score=True)
         if len(orders) == 1 and is_call(call := orders[0].expression, "spatial.distance"):
             return Plan(self._condition, _written_as, self._values_first, distance=self._distance(call, orders[0]))
         keys = keys_of(orders, self._names, snapshot)
@@ -103,6 +106,8 @@ class Compiler:
             return self._comparison(node, exact)
         if isinstance(node, Between):
             return "range", self._field(node.value, exact).number, slot_of(node.low), slot_of(node.high), True, True
+        if isinstance(node, In) and is_id(node.value):
+            return self._of_ids("ids", tuple(map(slot_of, node.options)))
         if isinstance(node, In):
             return "all in" if node.every else "in", self._plain(node.value, exact), tuple(map(slot_of, node.options))
         if isinstance(node, Call):
@@ -114,7 +119,7 @@ class Compiler:
     def _comparison(self, node: Comparison, exact: bool) -> Condition:
         value = slot_of(node.right)
         if node.operator in ("=", "!="):
-            equal = "equal", self._plain(node.left, exact), value
+            equal = self._of_ids("ids", (value,)) if is_id(node.left) else self._test("equal", node.left, value, exact)
             return equal if node.operator == "=" else ("not", equal)
         field = self._field(node.left, exact).number
         if node.operator in (">", ">="):
@@ -126,19 +131,44 @@ class Compiler:
             return self._of(call.arguments[0], True)
         if call.name == "exists":
             return "exists", self._field(call.arguments[0], exact).number
+        if call.name == "startsWith" and is_id(call.arguments[0]):
+            return self._of_ids("id prefix", slot_of(call.arguments[1]))
         if call.name == "startsWith":
-            return "prefix", self._plain(call.arguments[0], exact), slot_of(call.arguments[1])
+            return self._test("prefix", call.arguments[0], slot_of(call.arguments[1]), exact)
+        if call.name == "endsWith":
+            return "suffix", self._field(call.arguments[0], exact).number, slot_of(call.arguments[1])
+        if call.name == "regex":
+            from pynori.queries.match.automata import automaton_of
+
+            field = self._field(call.arguments[0], exact)
+            return "pattern", field.number, slot_of(call.arguments[1]), partial(automaton_of, not field.exact)
         if call.name == "search":
             field = self._field(call.arguments[0], exact, search=True)
-            require(field.text and not self._names.has(field.name + BOOST) and not self._is_reduced)
-            require((analyzer := self._analyzer(field.name).native) is not None)
-            return "search", field.number, analyzer, slot_of(call.arguments[1]), needs_every_word(call)
+            return self._words("search", field, slot_of(call.arguments[1]), needs_every_word(call))
+        if call.name == "boost":
+            inner, factor = call.arguments
+            is_scored = self._is_scored(inner, exact)
+            require(not is_scored or self._is_term(inner, exact))  # else it depends on the values what gets a score
+            return "boost", self._of(inner, exact), slot_of(factor), not is_scored
         if call.name in ("spatial.within", "spatial.intersects") and is_call(call.arguments[1], "spatial.circle"):
             radius, latitude, longitude, *units = call.arguments[1].arguments
             cells, point, options = self._points(call.arguments[0], latitude, longitude)
             require(all(isinstance(each, Literal | Parameter) for each in call.arguments[2:]))
             return "circle", cells, point, slot_of(radius), slot_of(units[0]) if units else (options.units.value,)
         raise NotNative
+
+    def _of_ids(self, kind: str, slots: Slot | tuple[Slot, ...]) -> Condition:
+        require(not self._is_reduced)
+        return kind, slots
+
+    def _test(self, kind: str, path: Expression, value: Slot, exact: bool) -> Condition:
+        field = self._field(path, exact)
+        return self._words(kind, field, value, False) if field.text else (kind, self._plain(path, exact), value)
+
+    def _words(self, kind: str, field: IndexField, value: Slot, every: bool) -> Condition:
+        require(field.text and not self._names.has(field.name + BOOST) and not self._is_reduced)
+        require((analyzer := self._analyzer(field.name).native) is not None)
+        return "search", field.number, analyzer, value, every, kind
 
     def _field(self, path: Expression, exact: bool, search: bool = False) -> IndexField:
         field = None if is_id(path) else self._names.find_of(path, exact=exact, search=search)
@@ -173,36 +203,58 @@ class Compiler:
         _, point, options = self._points(path, *origin.arguments)
         return point, slot_of(step[0] if step else None), options.units.from_km(1.0), order.descending
 
+    # ---- scores
+
+    def _in_scoring_order(self, where: Expression) -> tuple[Expression, int]:
+        """The condition with its parts in the order in which matcher.py adds to scores, and `values_first` of a Plan.
+
+        There a search adds its words when it is matched. A prefix, or a boosted condition without words, counts by
+        what the conditions before it have left.
+        """
+        parts = where.operands if isinstance(where, And) else (where,)
+        scored = [each for each in parts if self._is_scored(each, False)]
+        if not scored:
+            return where, 0
+        are_calls = all(isinstance(each, Call) and self._is_term(each, False) for each in scored)
+        require(are_calls or (len(scored) == 1 and self._is_always_reached(*scored)))
+        refused = [each for each in parts if isinstance(each, Not)]
+        others = [each for each in parts if not isinstance(each, Not) and not self._is_scored(each, False)]
+        are_values = all(isinstance(each, Comparison) and each.operator == "=" for each in others)
+        # An equality of words may be the rarest, and then goes first together with what is joined to it by `or`.
+        is_last = not others or not any(self._is_words(each, False) for each in _alternatives(scored[0], Comparison))
+        joined = And((*others, *scored, *refused)) if len(parts) > 1 else where
+        return joined, len(others) if are_values and is_last else -1
+
+    def _is_scored(self, node: Expression, exact: bool) -> bool:
+        if isinstance(node, And | Or):
+            return any(self._is_scored(each, exact) for each in node.operands)
+        if is_call(node, "exact"):
+            return self._is_scored(node.arguments[0], True)
+        return self._is_term(node, exact)
+
+    def _is_words(self, node: Expression, exact: bool) -> bool:
+        if isinstance(node, Comparison) and node.operator == "=":
+            return not is_id(node.left) and self._field(node.left, exact).text
+        if is_call(node, "startsWith"):
+            return not is_id(node.arguments[0]) and self._field(node.arguments[0], exact).text
+        return is_call(node, "search")
+
+    def _is_term(self, node: Expression, exact: bool) -> bool:
+        """Whether it is one condition that counts for the score."""
+        return is_call(node, "boost") or self._is_words(node, exact)
+
+    def _is_always_reached(self, node: Expression) -> bool:
+        """Whether no `and` can end before one of the parts that count."""
+        return all(self._is_term(each, False) or not self._is_scored(each, False) for each in _alternatives(node))
+
+
+def _alternatives(node: Expression, kind: type = object) -> list[Expression]:
+    """What `or` joins, if it is of this kind."""
+    if isinstance(node, Or):
+        return [each for operand in node.operands for each in _alternatives(operand, kind)]
+    return [node] if isinstance(node, kind) else []
+
 
 def _written_as(value: Scalar) -> list[Scalar]:
     require(long_number(value) is None)  # the documents decide about its digits
     return written_as(value)
-
-
-def _in_scoring_order(where: Expression) -> tuple[Expression, int]:
-    """The condition with its parts in the order in which matcher.py adds to scores, and `values_first` of a Plan.
-
-    There a search adds its words when it is matched, and a prefix counts by what the conditions before it have left.
-    """
-    parts = where.operands if isinstance(where, And) else (where,)
-    searches = [each for each in parts if _is_scored(each)]
-    if not searches:
-        return where, 0
-    require(all(is_call(each, "search") for each in searches) or (len(searches) == 1 and _is_always_reached(*searches)))
-    refused = [each for each in parts if isinstance(each, Not)]
-    others = [each for each in parts if not isinstance(each, Not) and not _is_scored(each)]
-    are_values = all(isinstance(each, Comparison) and each.operator == "=" for each in others)
-    return And((*others, *searches, *refused)) if len(parts) > 1 else where, len(others) if are_values else -1
-
-
-def _is_scored(node: Expression) -> bool:
-    if isinstance(node, And | Or):
-        return any(map(_is_scored, node.operands))
-    return not isinstance(node, Not) and any(is_call(each, "search") for each in walk(node))
-
-
-def _is_always_reached(node: Expression) -> bool:
-    """Whether no `and` can end before one of its searches."""
-    if isinstance(node, Or):
-        return all(map(_is_always_reached, node.operands))
-    return is_call(node, "search") or not _is_scored(node)

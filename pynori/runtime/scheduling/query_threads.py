@@ -3,16 +3,21 @@
 The event loop runs a query text whose last runs were short on average. One very slow run sends the text back to the
 threads until its mean is short again. A run that is only a little late does not, since the machine may have been busy.
 A text includes the id of its database.
+
+In a thread, CPU time counts, because waiting for the GIL would keep a text there for as long as it is in demand. A text
+that has proved slow on the loop may wait for the disk or a process, so for a while its whole duration counts.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import OrderedDict
 from collections.abc import Callable
 from weakref import WeakValueDictionary
 
 from pynori.limits import (
+    QUERY_DOUBTED_RUNS,
     QUERY_SHORT_MS,
     QUERY_SHORT_RUNS,
     QUERY_SHORT_TEXT_SIZE_MAX,
@@ -53,23 +58,35 @@ class QueryShares:
 class Pace:
     """How long the answers to each text took. Belongs to the event loop."""
 
-    __slots__ = ("_means_ms", "_runs")
+    __slots__ = ("_doubts", "_means_ms", "_runs")
 
     def __init__(self) -> None:
         self._means_ms: OrderedDict[str, float] = OrderedDict()  # those asked last at the end
         self._runs: dict[str, int] = {}  # answers so far, up to QUERY_SHORT_RUNS
+        self._doubts: dict[str, int] = {}  # answers whose CPU time does not count yet
 
     def is_short(self, text: str) -> bool:
         """Whether the event loop answers this text."""
         return self._runs.get(text, 0) >= QUERY_SHORT_RUNS and self._means_ms[text] <= QUERY_SHORT_MS
 
-    def note(self, text: str, milliseconds: float) -> None:
-        """Remember how long an answer took."""
+    def note(self, text: str, milliseconds: float, cpu_ms: float | None = None) -> None:
+        """Remember how long an answer took. cpu_ms: of one that a thread has made from the start."""
         if len(text) > QUERY_SHORT_TEXT_SIZE_MAX:
             return
+        doubts = self._doubts.pop(text, 0)
+        if cpu_ms is not None and not doubts:
+            milliseconds = cpu_ms
         runs = self._runs[text] = min(self._runs.get(text, 0) + 1, QUERY_SHORT_RUNS)
         mean = self._means_ms.pop(text, 0.0)
         self._means_ms[text] = mean + (milliseconds - mean) / runs
+        if self._means_ms[text] > QUERY_SHORT_MS and (cpu_ms is None or doubts > 1):
+            self._doubts[text] = QUERY_DOUBTED_RUNS if cpu_ms is None else doubts - 1
         if len(self._means_ms) > QUERY_SHORT_TEXTS:
             forgotten, _ = self._means_ms.popitem(last=False)
             del self._runs[forgotten]
+            self._doubts.pop(forgotten, None)
+
+
+def cpu_ms() -> float:
+    """The CPU time of this thread so far."""
+    return time.thread_time() * 1_000

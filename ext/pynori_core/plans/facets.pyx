@@ -1,0 +1,152 @@
+"""Writes plain facets: every term of a field with the number of its matches, in the order of the terms' texts.
+
+They equal those of pynori/queries/results/facets.py. Nothing here needs the GIL. The codes are those of results.pyx.
+"""
+
+from libc.math cimport fabs
+from libc.stddef cimport size_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdlib cimport free, malloc, qsort
+
+from pynori_core.base cimport (
+    E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, compare_bytes, load32, load64, output_append, output_byte,
+    output_clear, output_decimal, output_init, output_release,
+)
+from pynori_core.documents cimport Text
+from pynori_core.encoding cimport json_write_string
+from pynori_core.index cimport (
+    FIELD_SEVERAL, FIELD_TEXT, TERM_FALSE, TERM_NULL, TERM_NUMBER, TERM_ROOM, TERM_STRING, TERM_TRUE, Block, IdList,
+    IndexTrees, Interval, block_at, interval_field, term_double, term_text, trees_step, values_counts, walk_inside,
+    walk_seek,
+)
+from pynori_core.trees cimport Cursor, cursor_next
+
+cdef enum:
+    FACET_TERMS_MAX = 8192             # more make a large response
+    FACET_TEXT_SIZE_MAX = 400          # a longer term may have been cut
+    COUNT_HEAD_SIZE = 12               # before a term, as values_counts writes it: its size and its count
+    WALKED_RATIO = 100                 # COUNTS_RATIO of index/values.pyx
+
+cdef struct Counted:
+    size_t offset                      # of its text
+    Text text
+    uint64_t count
+
+
+cdef int facets_write(Answering* answer, const void* names, const uint32_t* fields) noexcept nogil:
+    """names: a tuple of JSON strings, one for each field."""
+    cdef Finding* finding = &answer.finding
+    cdef EntrySet found
+    cdef size_t index
+    cdef int code
+    if answer.skip or answer.take < tuple_size(names):
+        return E_BUSY
+    set_init(&found, finding.trees)
+    code = OK if finding.root == NULL else matches_find(finding, NULL, &found)
+    for index in range(tuple_size(names)):
+        append(answer.output, b',{"Name":' if index else b'{"Name":')
+        append_text(answer.output, text_at(names, index))
+        append(answer.output, b',"Values":[')
+        output_clear(&answer.whole)
+        code = code or terms_count(finding, fields[index], &found.list, &answer.whole) or counts_write(answer)
+        append(answer.output, b'],"RemainingTerms":[],"RemainingTermsCount":0,"RemainingHits":0}')
+    set_clear(&found)
+    finding.total = tuple_size(names)
+    return code
+
+
+cdef int terms_count(const Finding* finding, uint32_t field, const IdList* matches, Output* counts) noexcept nogil:
+    cdef IndexTrees* trees = finding.trees
+    if finding.root == NULL:
+        return all_count(trees, field, counts)
+    if (trees.fields.records[field].flags & (FIELD_TEXT | FIELD_SEVERAL)
+            and 0 < matches.count * WALKED_RATIO < trees.fields.records[field].entries):
+        return E_INVALID               # Python reads the records of so few, where this would walk all terms
+    return values_counts(trees, field, matches.ids, matches.count, counts)
+
+
+cdef int all_count(IndexTrees* trees, uint32_t field, Output* counts) noexcept nogil:
+    """As values_counts for all entries, which the blocks count themselves."""
+    cdef Interval interval
+    cdef Cursor cursor
+    cdef Block block
+    cdef Text term = Text(NULL, 0)
+    cdef uint64_t count = 0
+    cdef size_t terms = 0
+    cdef int code
+    interval_field(&interval)
+    code = walk_seek(trees, &cursor, field, &interval)
+    while code == OK and walk_inside(&cursor, field, &interval):
+        if count and compare_bytes(term.data, term.size, cursor.key + 2, cursor.key_size - 10) != 0:
+            count_append(counts, term, count)
+            count, terms = 0, terms + 1
+        term = Text(cursor.key + 2, cursor.key_size - 10)
+        code = E_BUSY if terms > FACET_TERMS_MAX else trees_step(trees) or block_at(trees, &cursor, &block)
+        if code == OK:
+            count += block.count
+            code = cursor_next(&cursor)
+    if count:
+        count_append(counts, term, count)
+    return counts.failure if code == OK or code == E_NOT_FOUND else code
+
+
+cdef void count_append(Output* counts, Text term, uint64_t count) noexcept nogil:
+    cdef uint32_t size = <uint32_t>term.size
+    output_append(counts, &size, 4)
+    output_append(counts, &count, 8)
+    append_text(counts, term)
+
+
+cdef int counts_write(Answering* answer) noexcept nogil:
+    """The values of a facet, from the counts in `whole`."""
+    cdef const Output* counts = &answer.whole
+    cdef Counted* counted = <Counted*>malloc((counts.size // COUNT_HEAD_SIZE + 1) * sizeof(Counted))
+    cdef size_t index, size, count = 0, place = 0
+    cdef Output texts
+    cdef int code = E_BUSY if counted == NULL else OK
+    output_init(&texts, 0)
+    while place < counts.size and code == OK:
+        size = load32(counts.data + place)
+        counted[count].offset, counted[count].count = texts.size, load64(counts.data + place + 4)
+        code = E_BUSY if count == FACET_TERMS_MAX else range_name(counts.data + place + COUNT_HEAD_SIZE, size, &texts)
+        counted[count].text.size = texts.size - counted[count].offset
+        count, place = count + 1, place + COUNT_HEAD_SIZE + size
+    if code == OK:
+        for index in range(count):
+            counted[index].text.data = texts.data + counted[index].offset
+        qsort(counted, count, sizeof(Counted), counted_compare)
+        for index in range(count):
+            append(answer.output, b',{"Name":null,"Range":' if index else b'{"Name":null,"Range":')
+            json_write_string(answer.output, counted[index].text.data, counted[index].text.size)
+            append(answer.output, b',"Count":')
+            output_decimal(answer.output, counted[index].count)
+            output_byte(answer.output, c'}')
+    free(counted)
+    output_release(&texts)
+    return code or answer_grow(answer, 0)
+
+
+cdef int range_name(const uint8_t* term, size_t size, Output* texts) noexcept nogil:
+    """Append the name that the response gives a term."""
+    cdef uint8_t text[TERM_ROOM]
+    cdef double number = term_double(term) if term[0] == TERM_NUMBER else 0
+    if term[0] == TERM_STRING and size <= FACET_TEXT_SIZE_MAX:
+        size = term_text(term, size, text)
+        append_text(texts, Text(&text[0], size) if size else Text(<const uint8_t*>b"EMPTY_STRING", 12))
+    elif term[0] == TERM_NULL:
+        append(texts, b"NULL_VALUE")
+    elif term[0] == TERM_FALSE or term[0] == TERM_TRUE:
+        append(texts, b"true" if term[0] == TERM_TRUE else b"false")
+    elif term[0] == TERM_NUMBER and fabs(number) < 1e15 and number == <int64_t>number:
+        append(texts, b"-" if number < 0 else b"")
+        output_decimal(texts, <uint64_t>fabs(number))
+    else:
+        return E_INVALID
+    return texts.failure
+
+
+cdef int counted_compare(const void* left, const void* right) noexcept nogil:
+    cdef const Counted* one = <const Counted*>left
+    cdef const Counted* other = <const Counted*>right
+    return compare_bytes(one.text.data, one.text.size, other.text.data, other.text.size) or (
+        1 if one.offset > other.offset else -1)
