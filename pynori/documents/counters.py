@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Any
 
+import msgspec
+from pynori_core.bulk import write_counters
 from pynori_core.documents import CommandResult, DocumentSnapshot, StreamItem, format_database_id
 
 from pynori.documents.kinds import ExtensionCommand, Kind
@@ -99,30 +101,35 @@ def counters_of(snapshot: DocumentSnapshot, id: str) -> list[Counter]:
     return [Counter(item.body) for item in snapshot.extensions(Kind.COUNTER, id)]
 
 
-def counter_details(
-    snapshot: DocumentSnapshot, id: str, names: Sequence[str], with_shares: bool = False
-) -> list[dict[str, Any] | None]:
-    """The named counters as clients read them, None for each that is missing; without names, all."""
+def counter_shares(snapshot: DocumentSnapshot, id: str, names: Sequence[str]) -> list[dict[str, Any] | None]:
+    """The named counters with their shares as clients read them, None for each that is missing; without names, all."""
     if not names:
-        return [each.detail(id, "", with_shares) for each in counters_of(snapshot, id)]
+        return [each.detail(id, "", True) for each in counters_of(snapshot, id)]
     found = ((find_counter(snapshot, id, name), name) for name in names)
-    return [None if each is None else each.detail(id, name, with_shares) for each, name in found]
+    return [None if each is None else each.detail(id, name, True) for each, name in found]
 
 
-def included_counters(snapshot: DocumentSnapshot, wanted: Mapping[str, Sequence[str]]) -> dict[str, Any]:
+def included_counters(
+    snapshot: DocumentSnapshot, wanted: Mapping[str, Sequence[str]], count_max: int | None = None
+) -> dict[str, msgspec.Raw]:
     """`CounterIncludes` of an answer. wanted: names by the id of their document. Raises: LimitExceeded."""
-    included, count = {}, 0
+    included, left = {}, count_max or INCLUDED_COUNTERS_MAX
     for id, names in wanted.items():
-        included[id] = counter_details(snapshot, id, () if ALL_COUNTERS in names else names)
-        count += len(included[id])
-        check_included(count)
+        array, count = write_counters(snapshot, id, () if ALL_COUNTERS in names else names, left)
+        included[id], left = msgspec.Raw(array), left - count
+        if left < 0:
+            raise _too_many()
     return included
 
 
 def check_included(count: int) -> None:
     """Raises: LimitExceeded."""
     if count > INCLUDED_COUNTERS_MAX:
-        raise LimitExceeded(f"the number of included counters exceeds INCLUDED_COUNTERS_MAX ({INCLUDED_COUNTERS_MAX})")
+        raise _too_many()
+
+
+def _too_many() -> LimitExceeded:
+    return LimitExceeded(f"the number of included counters exceeds INCLUDED_COUNTERS_MAX ({INCLUDED_COUNTERS_MAX})")
 
 
 def counter_command(id: str, operations: Iterable[CounterOperation]) -> ExtensionCommand:

@@ -47,6 +47,17 @@ def test_a_text_lasts_as_long_as_its_row(databases):
     assert not is_hit(reader, "a")
 
 
+def test_a_short_listing_by_prefix_shares_the_texts_of_loads(databases):
+    (reader, writer), _ = databases
+    for change, hits in (({"a/1": 1, "A/2": 2, "b": 3}, [0, 0, 2]), ({"a/1": 4}, [1, 2]), ({"a/2": None}, [1])):
+        write(writer, change)
+        for expected in hits:
+            before = text_hits()
+            assert reader.list_by_prefix("A/", page_size=25) == reader.list_by_prefix("A/")
+            assert text_hits() - before == expected
+    assert is_hit(reader, "a/1")
+
+
 def test_more_texts_than_the_ring_holds(databases):
     dice, (reader, writer) = random.Random(1), databases[0]
     for start in range(0, 800, 20):

@@ -4,9 +4,8 @@ from libc.stdint cimport INT64_MAX, INT64_MIN
 
 from pynori_core.base cimport E_NOT_FOUND
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_COUNTER, CounterRow, DocumentStore, ExtensionWalk, Snapshot, counter_decode,
-    extension_find, extension_next, extension_walk, identifier_key, snapshot_begin, snapshot_end, snapshot_exception,
-    store_enter_or_raise, store_leave,
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_COUNTER, CounterRow, DocumentSnapshot, ExtensionWalk, Snapshot, counter_decode,
+    extension_find, extension_next, extension_walk, identifier_key, snapshot_exception, snapshot_view,
 )
 
 cdef extern from *:
@@ -16,32 +15,33 @@ cdef enum:
     COUNTER_NAME_BYTES_MAX = 512       # NAME_SIZE_BYTES_MAX
 
 
-def write_counters(DocumentStore store not None, str id not None, list names not None):
-    """The response with the named counters of a document, null for each that is missing; without names, all."""
+def write_counters(DocumentSnapshot documents not None, str id not None, names not None, Py_ssize_t count_max):
+    """(the array of the named counters of a document, their number). Without names: all, but at most count_max + 1."""
     cdef bytes id_text = id.encode()
     cdef bytes name
-    cdef Snapshot snapshot
+    cdef Py_ssize_t count = 0
+    cdef Snapshot view
     cdef Output output
-    cdef int code
-    store_enter_or_raise(store)
+    cdef int code = OK
+    documents.enter()
     output_init(&output, 0)
-    code = snapshot_begin(store, &snapshot)
     try:
-        word_write(&output, '{"Counters":[')
-        for index, each in enumerate(names):
+        snapshot_view(&documents.snapshot, &view)
+        output_byte(&output, c'[')
+        for each in names:
             name = (<str?>each).encode()
-            if index:
+            if count:
                 output_byte(&output, c',')
-            code = code or counter_find(&snapshot, Span(id_text, len(id_text)), Span(name, len(name)), &output)
-        if code == OK and not names:
-            code = counters_list(&snapshot, Span(id_text, len(id_text)), &output)
+            code = code or counter_find(&view, Span(id_text, len(id_text)), Span(name, len(name)), &output)
+            count += 1
+        if count == 0:
+            code = counters_list(&view, Span(id_text, len(id_text)), count_max, &count, &output)
         if code != OK:
-            raise snapshot_exception(&snapshot, code)
-        word_write(&output, "]}")
-        return output_bytes(&output)
+            raise snapshot_exception(&view, code)
+        output_byte(&output, c']')
+        return output_bytes(&output), count
     finally:
-        snapshot_end(&snapshot)
-        store_leave(store)
+        documents.leave()
         output_release(&output)
 
 
@@ -61,23 +61,25 @@ cdef int counter_find(Snapshot* snapshot, Span id, Span name, Output* output) no
     return OK if code == E_NOT_FOUND else code
 
 
-cdef int counters_list(Snapshot* snapshot, Span id, Output* output) noexcept nogil:
+cdef int counters_list(Snapshot* snapshot, Span id, Py_ssize_t count_max, Py_ssize_t* count,
+                       Output* output) noexcept nogil:
     cdef uint8_t key[ID_KEY_SIZE_MAX]
-    cdef size_t start = output.size
     cdef ExtensionWalk walk
     cdef CounterRow row
     cdef int code
     if id.size > ID_SIZE_MAX or memchr(id.data, 0, id.size) != NULL:
         return OK
     extension_walk(&walk, &snapshot.tables, ITEM_COUNTER, key, identifier_key(id.data, id.size, key), key, 0)
-    while True:
+    while count[0] <= count_max:
         code = extension_next(&walk)
         if code != OK:
             return OK if code == E_NOT_FOUND else code
         if counter_decode(walk.item.body, walk.item.body_size, &row):
-            if output.size > start:
+            if count[0]:
                 output_byte(output, c',')
             counter_write(output, id, Span(row.name, row.name_size), &row)
+            count[0] += 1
+    return OK
 
 
 cdef void counter_write(Output* output, Span id, Span name, const CounterRow* row) noexcept nogil:

@@ -17,6 +17,7 @@ from pynori_core.documents cimport (
     INDEX_ID, Hint, IncludePath, IncludeSet, hints_find, include_add, include_collect, include_parse, include_set_init,
     include_set_release, monotonic_ns, snapshot_find,
 )
+from pynori_core.documents cimport DocumentStore, snapshot_begin, snapshot_end, store_enter_or_raise, store_leave
 from pynori_core.storage cimport PAGE_SIZE, txn_prefetch
 from pynori_core.trees cimport IndexEntry, table_find
 

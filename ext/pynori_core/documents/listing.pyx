@@ -173,11 +173,18 @@ cdef int walk_items(Walk* walk, Snapshot* snapshot, uint64_t etag, uint64_t coun
 # ---- stepping
 
 cdef int walk_next(Walk* walk) noexcept nogil:
+    cdef IndexEntry entry
+    cdef int code = walk_next_entry(walk, &entry)
+    return snapshot_row(walk.snapshot, &entry, &walk.item) if code == OK and walk.is_prefix else code
+
+
+cdef int walk_next_entry(Walk* walk, IndexEntry* entry) noexcept nogil:
+    """As walk_next, but a walk by prefix gives the entry of its document, and does not read the row."""
     cdef int code
     while True:
         if walk.left == 0 or walk.empty:
             return E_NOT_FOUND
-        code = step_prefix(walk) if walk.is_prefix else step_set(walk)
+        code = step_prefix(walk, entry) if walk.is_prefix else step_set(walk)
         if code != OK:
             walk.empty = code == E_NOT_FOUND
             return code
@@ -199,8 +206,7 @@ cdef int step_set(Walk* walk) noexcept nogil:
             return OK
 
 
-cdef int step_prefix(Walk* walk) noexcept nogil:
-    cdef IndexEntry entry
+cdef int step_prefix(Walk* walk, IndexEntry* entry) noexcept nogil:
     cdef Value value
     cdef int code
     while True:
@@ -217,13 +223,12 @@ cdef int step_prefix(Walk* walk) noexcept nogil:
         code = cursor_value(&walk.cursor, &value)
         if code != OK:
             return code
-        memcpy(&entry, value.data, sizeof(IndexEntry))
+        memcpy(entry, value.data, sizeof(IndexEntry))
         ask_ahead(walk)
         if (<Cover*>entry.cover).kind == ITEM_DOCUMENT and prefix_wanted(walk):
-            # A skipped one is not read.
-            return OK if walk.skip else snapshot_row(walk.snapshot, &entry, &walk.item)
+            return OK
         if not kind_known((<Cover*>entry.cover).kind):
-            return entry_refuse(&walk.snapshot.txn, &entry)
+            return entry_refuse(&walk.snapshot.txn, entry)
         if walk.misses_left == 0:
             return E_TOO_LARGE
         walk.misses_left -= 1

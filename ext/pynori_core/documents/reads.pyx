@@ -15,10 +15,12 @@ from pynori_core.base cimport (
     raise_error,
 )
 from pynori_core.encoding cimport json_write_string
+from pynori_core.trees cimport IndexEntry
 
 cdef enum:
     PAGE_SIZE_DEFAULT = 2147483647
     WRITE_NOGIL_BYTES = 524288         # the JSON of a larger document is made without the GIL
+    KEPT_PAGE_SIZE_MAX = 128           # a longer listing would push the texts of other documents out
     BOUNDED_IDS_MAX = 8192             # that a bounded reader looks up for includes, or passes over in a listing
 
 
@@ -343,17 +345,26 @@ cdef bytes list_all(DocumentStream stream, DocumentReader reader, bint metadata_
 
 
 cdef int list_write(DocumentStream stream, ItemForm form, Output* output) noexcept nogil:
+    cdef Walk* walk = &stream.walk
+    cdef bint keeps_texts = walk.is_prefix and form == FORM_FULL and walk.left <= KEPT_PAGE_SIZE_MAX
+    cdef char vector_text[VECTOR_TEXT_MAX]
+    cdef size_t vector_size
+    cdef IndexEntry entry
     cdef bint first = True
     cdef int code
     output_append(output, b'{"Results":[', 12)
     while True:
-        code = walk_next(&stream.walk)
+        code = walk_next_entry(walk, &entry) if keeps_texts else walk_next(walk)
         if code != OK:
             break
         if not first:
             output_byte(output, c',')
         first = False
-        code = item_write(&stream.snapshot.tables, &stream.walk.item, form, output, NULL, NULL)
+        if keeps_texts:
+            code = text_write(walk.snapshot, walk.cursor.key, walk.cursor.key_size, &entry, output.limit_bytes, output,
+                              vector_text, &vector_size)
+        else:
+            code = item_write(&stream.snapshot.tables, &walk.item, form, output, NULL, NULL)
         if code != OK:
             return code
     output_append(output, b"]}", 2)

@@ -9,7 +9,7 @@ from libc.string cimport memcmp, memcpy
 from pynori_core.base cimport (
     E_TOO_LARGE, OK, atomic_load64, atomic_store64, compare_swap64, error_clear, hash64, output_append,
 )
-from pynori_core.trees cimport SET_ALL, set_contains
+from pynori_core.trees cimport SET_ALL, IndexEntry, set_contains
 
 cdef enum:
     TEXTS_BYTES = 16777216
@@ -67,9 +67,15 @@ def text_hits():
 
 cdef int snapshot_write(Snapshot* snapshot, const uint8_t* key, size_t key_size, size_t size_max, Output* output,
                         char* vector_text, size_t* vector_size) noexcept nogil:
+    return text_write(snapshot, key, key_size, NULL, size_max, output, vector_text, vector_size)
+
+
+cdef int text_write(Snapshot* snapshot, const uint8_t* key, size_t key_size, const IndexEntry* entry, size_t size_max,
+                    Output* output, char* vector_text, size_t* vector_size) noexcept nogil:
+    """As snapshot_write. entry: of the document in the index of ids, if the caller has it; else NULL."""
     cdef bint has_ring = snapshot.hints != NULL and compare_swap64(&kept_texts.busy, 0, 1)
     cdef TextSlot* slot = text_slot(hash64(key, key_size, snapshot.hints.owner)) if has_ring else NULL
-    cdef TextHeader* kept = text_at(slot, snapshot, key, key_size) if slot != NULL else NULL
+    cdef TextHeader* kept = text_at(slot, snapshot, key, key_size, entry) if slot != NULL else NULL
     cdef size_t start = output.size
     cdef TextHeader header
     cdef Item item
@@ -81,7 +87,7 @@ cdef int snapshot_write(Snapshot* snapshot, const uint8_t* key, size_t key_size,
         output_append(output, <uint8_t*>(kept + 1) + key_size + kept.vector_size, kept.json_size)
         code = output.failure
     else:
-        code = snapshot_find(snapshot, key, key_size, &item)
+        code = snapshot_find(snapshot, key, key_size, &item) if entry == NULL else snapshot_row(snapshot, entry, &item)
         if code == OK and item.body_size > size_max:
             code = E_TOO_LARGE
         if code == OK:
@@ -125,7 +131,8 @@ cdef TextSlot* text_slot(uint64_t hash) noexcept nogil:
     return NULL
 
 
-cdef TextHeader* text_at(const TextSlot* slot, Snapshot* snapshot, const uint8_t* key, size_t key_size) noexcept nogil:
+cdef TextHeader* text_at(const TextSlot* slot, Snapshot* snapshot, const uint8_t* key, size_t key_size,
+                         const IndexEntry* entry) noexcept nogil:
     """The text of a slot, if it is whole and is that of this document in this snapshot; else NULL."""
     cdef uint64_t position = slot.place // 2
     cdef TextHeader* kept = <TextHeader*>&kept_texts.ring.data[position % TEXTS_BYTES]
@@ -133,6 +140,8 @@ cdef TextHeader* text_at(const TextSlot* slot, Snapshot* snapshot, const uint8_t
         return NULL
     if kept.owner != snapshot.hints.owner or kept.key_size != key_size or memcmp(kept + 1, key, key_size) != 0:
         return NULL
+    if entry != NULL:
+        return kept if kept.etag == entry.row_id else NULL
     if kept.txn_id != snapshot.txn.id and not set_contains(&snapshot.tables.items, SET_ALL, kept.etag):
         error_clear(&snapshot.txn.error)           # the way down the tree reports damage
         return NULL

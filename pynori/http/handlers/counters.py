@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -13,7 +14,7 @@ from pynori_core.base import EngineError
 from pynori_core.bulk import write_counters
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.counters import ALL_COUNTERS, check_included, counter_details, included_counters
+from pynori.documents.counters import check_included, counter_shares, included_counters
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Kind
 from pynori.documents.view import key
@@ -21,7 +22,7 @@ from pynori.errors import LimitExceeded, from_engine, with_our_errors
 from pynori.http.batch.counter_commands import DocumentOperations
 from pynori.http.core.request import Request
 from pynori.http.core.response import Deferred, Reply, Response, json_response
-from pynori.limits import BATCH_COMMANDS_MAX, LOOP_EXTENSIONS_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import BATCH_COMMANDS_MAX, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.scheduling import gil
 
 
@@ -43,10 +44,13 @@ def get(request: Request) -> Reply:
 
 def listed(database: Database, id: str, names: list[str], with_shares: bool) -> Response:
     try:
-        if not with_shares:
-            return Response(200, write_counters(database.store, id, names))
-        with closing(database.snapshot()) as snapshot:
-            return json_response({"Counters": counter_details(snapshot, id, names, True)})
+        snapshot = DocumentSnapshot(database.store)
+        try:
+            if with_shares:
+                return json_response({"Counters": counter_shares(snapshot, id, names)})
+            return Response(200, b'{"Counters":%b}' % write_counters(snapshot, id, names, sys.maxsize - 1)[0])
+        finally:
+            snapshot.close()
     except EngineError as error:
         raise from_engine(error) from error
 
@@ -102,10 +106,5 @@ def check_listings(database: Database, documents: Sequence[DocumentOperations]) 
 
 def included(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
     """The counters that a load includes."""
-    names, share = request.texts("counter"), LOOP_EXTENSIONS_MAX // max(len(ids), 1)
-    if on_loop and (
-        any(snapshot.extensions(Kind.COUNTER, id, start=share, count=1) for id in ids)
-        if ALL_COUNTERS in names else len(names) > share
-    ):  # fmt: skip
-        raise LimitExceeded("the included counters exceed LOOP_EXTENSIONS_MAX")
-    return {"CounterIncludes": included_counters(snapshot, dict.fromkeys(ids, names))}
+    wanted = dict.fromkeys(ids, request.texts("counter"))
+    return {"CounterIncludes": included_counters(snapshot, wanted, LOOP_ITEMS_MAX if on_loop else None)}

@@ -55,7 +55,7 @@ from pynori.limits import (
 
 NOT_FOUND_ETAG = "404 Response"  # what clients remember as the etag of a document that was not there
 FindValue = Callable[[str], dict[str, Any] | None]
-# Gives members of the answer for the ids of the documents that were found. It runs once, however many keys lead to it.
+# Gives members of the answer for the ids of the documents that were found. It runs once for adjacent keys.
 # With True it runs on the event loop, and raises LimitExceeded rather than take long.
 LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str], bool], dict[str, Any]]
 
@@ -116,18 +116,19 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
     return tagged_response(request, loaded.body, loaded.etag)
 
 
-@with_our_errors
 def with_extensions(request: Request, database: Database, ids: list[str], loaded: LoadedDocuments) -> Response | None:
     """The response to a small load with the extensions that it includes. None: a thread has to make it."""
     if len(loaded.body) > STREAM_CHUNK_SIZE_BYTES or "cmpxchg" in request.query or database.cold_reads.are_likely:
         return None
-    with closing(database.snapshot()) as snapshot:
+    snapshot = DocumentSnapshot(database.store)
+    try:
         if snapshot.outline(ids, request.texts("include"))[0] != loaded.etag:
             return None  # documents and their extensions come from one snapshot
-        try:
-            members = extension_members(request, snapshot, ids, on_loop=True)
-        except LimitExceeded:
-            return None
+        members = extension_members(request, snapshot, ids, True)
+    except (LimitExceeded, EngineError):
+        return None
+    finally:
+        snapshot.close()
     return tagged_response(request, b"%b%b}" % (loaded.body[:-1], members), f"{loaded.etag}-{xxh3_64_of(members):x}")
 
 
@@ -170,9 +171,10 @@ def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequenc
     """The members that the request asks for, each behind a comma."""
     found = list({head.id: None for head in map(snapshot.head, ids) if head is not None})
     members: dict[str, Any] = {}
-    query = request.query
-    for include in {each: None for key, each in LOAD_INCLUDES.items() if key in query}:
-        members |= include(request, snapshot, found, on_loop)
+    query, last = request.query, None
+    for key, include in LOAD_INCLUDES.items():
+        if key in query and include is not last:
+            members |= (last := include)(request, snapshot, found, on_loop)
     return b"," + encode_json(members)[1:-1] if members else b""
 
 
