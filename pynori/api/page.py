@@ -81,7 +81,8 @@ class Page(ThreadingTCPServer):
             return {"Error": syntax_error(str(msgspec.json.decode(body, type=dict[str, Any]).get("Query")))}
         if route in ("/docs", "/collections/docs", "/collections/preview"):
             start, count = int(query.get("start", 0)), int(query.get("pageSize", PAGE_SIZE_DEFAULT))
-            scan = backend.scan(None, query.get("name"), "", start, count, True)
+            prefix = query.get("startsWith")
+            scan = backend.scan(prefix, query.get("name"), "", start, count, prefix is None)
             shown = shortened if route == "/collections/preview" else msgspec.Raw
             return {"Results": list(scan.of(lambda each: shown(each.json)))}
         raise RouteNotFound(f"{path} is only available on a server")

@@ -24,7 +24,7 @@ def test_the_page_reads_for_whoever_has_its_address(memory: pynori.Database) -> 
     with browser.open(memory.studio()) as start:
         assert start.headers.get_content_type() == "text/html" and "Content-Security-Policy" in start.headers
     assert ask("/collections/stats")["Collections"] == {"Users": 1}
-    for path in ("/docs?id=users/1", "/docs?pageSize=5", "/collections/docs?name=Users"):
+    for path in ("/docs?id=users/1", "/docs?pageSize=5", "/docs?startsWith=us", "/collections/preview?name=Users"):
         assert ask(path)["Results"][0]["n"] == 1
     assert ask("/queries", {"Query": "from Users where n = 1"})["TotalResults"] == 1
     for path, body in (("/queries", {"Query": "from Users update { this.n = 2 }"}), ("/bulk_docs", {"Commands": []})):

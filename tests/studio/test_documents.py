@@ -285,5 +285,18 @@ def test_a_long_table(page: Page, stage: Stage, db: str) -> None:
     check_accessibility(page, "selection")
     stage.put(1, db, "notes/new", note())
     expect(page.get_by_role("main")).to_contain_text("1,001 documents")
+    click(page, "All documents")
     click(page, "New document")
-    expect(editor(page)).to_contain_text('"@collection": "Notes"')
+    page.get_by_label("Id", exact=True).fill("users/1")
+    expect(editor(page)).to_contain_text('"@collection": "Users"')
+
+
+def test_the_differences_of_long_documents(page: Page, stage: Stage, db: str) -> None:
+    """Changes that lie thousands of lines apart, or far within a line, are all that is marked."""
+    stage.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
+    numbers, words = list(range(5_000)), "word " * 2_000
+    stage.put(1, db, "notes/1", note(Numbers=numbers, Text=f"{words}old {words}"))
+    stage.put(1, db, "notes/1", note(Numbers=[-1, *numbers[:2_500], *numbers[2_501:]], Text=f"{words}new {words}"))
+    visit(page, stage.url(1), "databases/edit", database=db, id="notes/1", view="Revisions")
+    expect(page.locator("del")).to_have_text(["2500,", re.compile("word old word")])
+    expect(page.locator("ins")).to_have_text(["-1,", re.compile("word new word")])

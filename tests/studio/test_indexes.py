@@ -1,5 +1,7 @@
 """The Studio's pages of indexes in a real browser, before a real server process."""
 
+import json
+
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
@@ -33,7 +35,7 @@ def test_indexes(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
     expect(main.get_by_role("alert")).to_be_visible()
     write(page, "Map", BY_CITY)
     press(page, "Test")
-    expect(row(page, "users/3")).to_contain_text(MARKUP)
+    expect(row(page, "users/3")).to_contain_text(json.dumps(MARKUP))
     expect(page.get_by_label("Errors of the test")).to_contain_text("users/4")
     press(page, "Add reduce")
     write(page, "Reduce", COUNTED)
@@ -81,7 +83,7 @@ def test_an_automatic_index(page: Page, stage: Stage, shop: str) -> None:
     visit(page, stage.url(1), "databases/query", database=shop, query="from Products group by Category select count()")
     click(page, "Auto/Products")
     click(page, "Map-reduce tree")
-    expect(page.get_by_label("Groups")).to_contain_text("products/1-A")
+    expect(page.get_by_role("region", name="Groups")).to_contain_text("products/1-A")
     check_accessibility(page, "tree")
     click(page, "Terms")
     page.get_by_label("Field").select_option("Category")

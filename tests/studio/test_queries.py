@@ -53,6 +53,8 @@ def test_querying(page: Page, stage: Stage, shop: str, refusals: set[int]) -> No
     run_query(page, f"{groups} limit 2", '{"n": 1}')
     page.reload()
     expect(page.locator("td[title]")).to_have_text(cells)
+    press(page, "Count")
+    expect(page.locator("td[title]")).to_have_text([*cells[2:], *cells[:2]])
     with page.expect_download() as download:
         click(page, "Export CSV")
     assert f'"{cells[0]}",{cells[1]}' in download.value.path().read_text()
@@ -76,6 +78,9 @@ def test_querying(page: Page, stage: Stage, shop: str, refusals: set[int]) -> No
     check_accessibility(page, "query")
     run_query(page, "from Products where id() = 'products/1-A' include Category")
     click(page, "Includes")
+    with page.expect_download() as download:
+        click(page, "Export JSON")
+    assert "products/1-A" in download.value.path().read_text()
     expect(page.get_by_role("region", name="JSON")).to_contain_text('"@collection": "Categories"')
     run_query(page, "from Orders", "{n}")
     expect(page.get_by_role("alert")).to_contain_text("not JSON")

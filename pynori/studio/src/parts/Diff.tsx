@@ -3,29 +3,42 @@ import { useMemo } from "preact/hooks";
 import { counted } from "../format";
 
 const CONTEXT_LINES = 4;
-const CELLS_MAX = 4_000_000; // of the table of common lines; beyond it the whole middle counts as changed
+const EDITS_MAX = 1_000; // lines removed or added; beyond it lines are paired by their numbers
 const ROWS_MAX = 3_000;
 const LINE_LENGTH_MAX = 2_000;
+const AROUND_LENGTH = 300;
 
 type Row = [before: string | undefined, after: string | undefined];
 
-/** Pairs the lines of the longest common subsequence, and sets what is between them side by side. */
-function aligned(before: string[], after: string[]): Row[] {
-  const width = after.length + 1;
-  const common = new Uint16Array((before.length + 1) * width <= CELLS_MAX ? (before.length + 1) * width : 0);
-  for (let left = common.length ? before.length - 1 : -1; left >= 0; left--) {
-    for (let right = after.length - 1, at = left * width + right; right >= 0; right--, at--) {
-      common[at] = before[left] === after[right] ? common[at + width + 1] + 1 : Math.max(common[at + width], common[at + 1]);
+/** The runs of equal lines on a shortest way from one text to the other (Myers), as [start before, start after, length]. */
+function commonRuns(before: string[], after: string[]): number[][] {
+  type Way = { left: number; run: number[]; previous?: Way };
+  const ways = new Map<number, Way>(); // the one that has come furthest on each diagonal
+  for (let edits = 0; edits <= EDITS_MAX; edits++) {
+    for (let diagonal = -edits; diagonal <= edits; diagonal += 2) {
+      const [removing, adding] = [ways.get(diagonal - 1), ways.get(diagonal + 1)];
+      const previous = adding && (!removing || removing.left < adding.left) ? adding : removing;
+      const start = !previous ? 0 : previous.left + Number(previous === removing);
+      let left = start;
+      while (left < before.length && before[left] === after[left - diagonal]) left++;
+      const way = { left, run: [start, start - diagonal, left - start], previous };
+      ways.set(diagonal, way);
+      if (left < before.length || left - diagonal < after.length) continue;
+      const runs = [];
+      for (let each: Way | undefined = way; each; each = each.previous) if (each.run[2]) runs.push(each.run);
+      return runs.reverse();
     }
   }
+  return [];
+}
+
+/** Pairs the equal lines, and sets what is between them side by side. */
+function aligned(before: string[], after: string[]): Row[] {
   const rows: Row[] = [];
-  for (let left = 0, right = 0; left < before.length || right < after.length;) {
-    const at = left * width + right;
-    const isPair = !common.length || before[left] === after[right] || common[at] === common[at + width + 1];
-    if (right >= after.length) rows.push([before[left++], undefined]);
-    else if (left >= before.length) rows.push([undefined, after[right++]]);
-    else if (isPair) rows.push([before[left++], after[right++]]);
-    else rows.push(common[at + width] >= common[at + 1] ? [before[left++], undefined] : [undefined, after[right++]]);
+  let [left, right] = [0, 0];
+  for (const [leftStart, rightStart, length] of [...commonRuns(before, after), [before.length, after.length, 0]]) {
+    while (left < leftStart || right < rightStart) rows.push([left < leftStart ? before[left++] : undefined, right < rightStart ? after[right++] : undefined]);
+    while (left < leftStart + length) rows.push([before[left++], after[right++]]);
   }
   return rows;
 }
@@ -49,9 +62,22 @@ function rowsOf(beforeText: string, afterText: string): (Row | number)[] {
   return rows;
 }
 
+const cut = (line = "", length = LINE_LENGTH_MAX) => (line.length > length ? `${line.slice(0, length)}…` : line);
+
+/** A changed line, with the part marked that differs from the other side. Of a long line, what is around that part. */
+function Changed({ line, other }: { line: string; other?: string }) {
+  if (other === undefined) return <>{cut(line)}</>;
+  const [mine, theirs] = [line, other].map((each) => each.split(/(?<=[^\p{L}\p{N}])/u)); // words
+  const shortest = Math.min(mine.length, theirs.length);
+  let [head, tail] = [0, 0];
+  while (head < shortest && mine[head] === theirs[head]) head++;
+  while (head + tail < shortest && mine.at(-1 - tail) === theirs.at(-1 - tail)) tail++;
+  const [start, middle, end] = [mine.slice(0, head), mine.slice(head, mine.length - tail), mine.slice(mine.length - tail)].map((each) => each.join(""));
+  return <>{start.length > AROUND_LENGTH ? `…${start.slice(-AROUND_LENGTH)}` : start}<mark>{cut(middle)}</mark>{cut(end, AROUND_LENGTH)}</>;
+}
+
 export function Diff({ before, after, titles = ["Before", "After"] }: { before: string; after: string; titles?: [string, string] }) {
   const rows = useMemo(() => rowsOf(before, after), [before, after]);
-  const cut = (line = "") => (line.length > LINE_LENGTH_MAX ? `${line.slice(0, LINE_LENGTH_MAX)}…` : line);
   if (before === after) return <p class="note">{titles[0]} and {titles[1].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())} are the same.</p>;
   return (
     <section class="panel diff" tabIndex={0} aria-label={`Differences: ${titles.join(", ")}`}>
@@ -60,7 +86,7 @@ export function Diff({ before, after, titles = ["Before", "After"] }: { before: 
         <tbody>
           {rows.map((row) => typeof row === "number" ? <tr><td colSpan={2} class="quiet gap">{counted(row, "equal line")}</td></tr>
             : row[0] === row[1] ? <tr><td>{cut(row[0])}</td><td>{cut(row[1])}</td></tr>
-            : <tr><td>{row[0] !== undefined && <del>{cut(row[0])}</del>}</td><td>{row[1] !== undefined && <ins>{cut(row[1])}</ins>}</td></tr>)}
+            : <tr><td>{row[0] !== undefined && <del><Changed line={row[0]} other={row[1]} /></del>}</td><td>{row[1] !== undefined && <ins><Changed line={row[1]} other={row[0]} /></ins>}</td></tr>)}
           {rows.length >= ROWS_MAX && <tr><td colSpan={2} class="quiet gap">Further differences are not shown.</td></tr>}
         </tbody>
       </table>

@@ -1,64 +1,14 @@
 // Documents as a table: a column for each property. Only the rows around those in sight are drawn.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { counted } from "../format";
-import { type Json, type JsonObject, isNumber, member, metadata, spell, valueAt } from "../json";
+import { type Json, type JsonObject, isNumber, metadata, valueAt } from "../json";
 import { Moment, documentLink, useIsId } from "./basics";
+import { type Column, columnsOf, fitted, textOf } from "./columns";
 
 const ROW_HEIGHT = 34; // pixels, as in studio.css
 const HEIGHT_MAX = 15_000_000; // pixels; browsers draw no element that is much higher
 const SPARE_ROWS = 12;
-const FITTED_ROWS = 100;
 const COLUMNS_MAX = 40;
-const CELL_LENGTH_MAX = 300;
-const WIDTH_MAX = 36; // characters
-const WHOLE_SECONDS = /^(\d{4}-\d\d-\d\dT[\d:]{8})\.0+(Z?)$/;
-
-interface Column {
-  title: string;
-  kind?: "id" | "moment" | "number";
-  of: (row: JsonObject) => Json | undefined;
-}
-
-const ofMetadata = (name: string) => (row: JsonObject) => member(row["@metadata"], name);
-
-function scoreOf(row: JsonObject): number | undefined {
-  const score = ofMetadata("@index-score")(row);
-  return score === undefined ? undefined : Number(Number(spell(score)).toPrecision(4));
-}
-
-function textOf(value: Json | undefined): string {
-  const text = value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
-  return (text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text).replace(/\r?\n|\r/g, " ↵ ");
-}
-
-/** For documents of many collections, which have no columns in common. */
-const CONTENT: Column = { title: "@content", of: ({ "@metadata": _, ...fields }) => fields };
-
-function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
-  const names = new Set(isMixed ? [] : rows.flatMap(Object.keys));
-  names.delete("@metadata");
-  const ifAny = (column: Column) => (rows.some(column.of) ? [column] : []);
-  const hasSeveral = isMixed || new Set(rows.map((row) => metadata(row, "@collection"))).size > 1;
-  return [
-    ...ifAny({ title: "@id", kind: "id", of: ofMetadata("@id") }),
-    ...(hasSeveral ? [{ title: "@collection", of: ofMetadata("@collection") }] : []),
-    ...ifAny({ title: "@index-score", of: scoreOf }),
-    ...[...names].map((name): Column => ({ title: name, of: (row) => member(row, name) })),
-    ...(isMixed ? [CONTENT] : []),
-    ...ifAny({ title: "@last-modified", kind: "moment", of: ofMetadata("@last-modified") }),
-  ];
-}
-
-/** A column with the width and alignment that its first values ask for. */
-function fitted(column: Column, rows: JsonObject[]): Column & { width: number } {
-  const values = rows.map(column.of).filter((each) => each != null).slice(0, FITTED_ROWS);
-  const longest = Math.max(4, column.title.length + 1, ...values.map((each) => textOf(each).length));
-  const kind = column.kind ?? (values.length && values.every(isNumber) ? "number" : undefined);
-  return { ...column, kind, width: kind === "moment" ? 28 : Math.min(longest, column === CONTENT ? 2 * WIDTH_MAX : WIDTH_MAX) + 4 };
-}
-
-/** The names of the columns that a table of these rows has by itself. */
-export const titlesOf = (rows: JsonObject[], isMixed?: boolean) => columnsOf(rows, isMixed).map((each) => each.title).filter((each) => each !== "@id");
 
 /** The rows to draw and the gaps around them. Beyond HEIGHT_MAX, a pixel of scrolling passes more than one of rows. */
 function windowOf(total: number, top: number, view: number) {
@@ -100,6 +50,8 @@ interface Props {
   chosen?: string[];
   isMixed?: boolean;
   hasLinks?: boolean;
+  /** For rows that are all there are. */
+  isSortable?: boolean;
   /** `all` is what the box in the head selects. */
   selection?: { all: JsonObject[]; has: (row: JsonObject) => boolean; set: (rows: JsonObject[], isSelected: boolean) => void };
 }
@@ -113,16 +65,41 @@ function useColumns({ rows, chosen, isMixed }: Props) {
   return { columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitted(each, rows)), [all]), leftOut: all.length - COLUMNS_MAX };
 }
 
+const COLLATOR = new Intl.Collator(undefined, { numeric: true });
+
+/** A click on a title sorts by its column, a second reverses that, a third restores the order. Missing values come last. */
+function useSorted(rows: JsonObject[], columns: Column[]) {
+  const [order, setOrder] = useState<{ title: string; sign: number }>();
+  const sorted = useMemo(() => {
+    const of = columns.find((each) => each.title === order?.title)?.of;
+    const compare = (one?: Json, other?: Json) => (one == null || other == null ? Number(one == null) - Number(other == null)
+      : order!.sign * (isNumber(one) && isNumber(other) ? Number(`${one}`) - Number(`${other}`) : COLLATOR.compare(textOf(one), textOf(other))));
+    return of ? rows.toSorted((one, other) => compare(of(one), of(other))) : rows;
+  }, [rows, columns, order]);
+  const signOf = (title: string) => (order?.title === title ? order.sign : 0);
+  return { sorted, signOf, turn: (title: string) => setOrder(signOf(title) < 0 ? undefined : { title, sign: signOf(title) ? -1 : 1 }) };
+}
+
+function Titles({ columns, sorting, onWidth }: { columns: Column[]; sorting?: ReturnType<typeof useSorted>; onWidth: (title: string, pixels: number) => void }) {
+  return columns.map(({ title, kind }) => (
+    <th scope="col" class={kind} title={title} aria-sort={!sorting?.signOf(title) ? undefined : sorting.signOf(title) > 0 ? "ascending" : "descending"}>
+      {sorting ? <button type="button" onClick={() => sorting.turn(title)}>{title || '""'}</button> : title || '""'}
+      <Grip onWidth={(pixels) => onWidth(title, pixels)} />
+    </th>
+  ));
+}
+
 export function Table(props: Props) {
   const { rows, source, selection, hasLinks = true } = props;
   const { columns, leftOut } = useColumns(props);
+  const sorting = useSorted(rows, columns);
   const [widths, setWidths] = useState(new Map<string, number>());
   const [{ top, view }, setSight] = useState({ top: 0, view: innerHeight });
   const panel = useRef<HTMLElement>(null);
   const anchor = useRef(0); // the row that was ticked last
   const total = source?.total ?? rows.length;
   const { first, length, above, below } = windowOf(total, top, view);
-  const at = (index: number) => (source ? source.at(index) : rows[index]);
+  const at = (index: number) => (source ? source.at(index) : sorting.sorted[index]);
   useEffect(() => source?.onSight(first, first + length), [first, length]);
   const rowsByPixel = () => (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
   useLayoutEffect(() => void (panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel()), []);
@@ -162,9 +139,7 @@ export function Table(props: Props) {
           <thead>
             <tr>
               {selection && tick(`Select ${selection.all.length < total ? "the first" : "all"} ${counted(selection.all.length, "document")}`, selection.all)}
-              {columns.map(({ title, kind }) => (
-                <th scope="col" class={kind} title={title}>{title || '""'}<Grip onWidth={(pixels) => setWidths(new Map(widths).set(title, pixels))} /></th>
-              ))}
+              <Titles columns={columns} sorting={props.isSortable ? sorting : undefined} onWidth={(title, pixels) => setWidths(new Map(widths).set(title, pixels))} />
               <td />
             </tr>
           </thead>

@@ -28,7 +28,7 @@ export function Heading({ title, note, children }: { title: string; note?: strin
 export function Pending({ answer }: { answer: Answer<unknown> }) {
   if (answer.isGone && !isConnected.value) return <p class="quiet">Waiting for the server …</p>;
   if (answer.error) return <pre class="error" role="alert">{answer.error}</pre>;
-  return <p class="quiet waiting" role="status">Loading …</p>;
+  return <p class="quiet waiting" aria-busy>Loading …</p>;
 }
 
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {

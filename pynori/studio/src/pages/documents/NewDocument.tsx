@@ -31,12 +31,28 @@ function useCopying(database: string, Id?: string, original?: Stored): ((to: str
   return commandsFor("").length ? commandsFor : undefined;
 }
 
+/** The collection that an id suggests: a known one by the name before its slash, or a new one. */
+function useCollectionOf(): (id?: string) => string {
+  const known = Object.keys(useContext(KnownCollections)?.Collections ?? {});
+  return (id = "") => {
+    const prefix = /^\s*([^/|]+)[/|]/.exec(id)?.[1] ?? "notes";
+    return known.find((each) => each.toLowerCase() === prefix.toLowerCase()) ?? prefix.replace(/^./, (letter) => letter.toUpperCase());
+  };
+}
+
 function Fresh({ database, first, copying }: { database: string; first: { id: string; text: string }; copying?: (to: string) => object[] }) {
   const [id, setId] = useState(first.id);
   const [text, setText] = useState(first.text);
   const [copies, setCopies] = useState("true");
   const [failure, setFailure] = useState<{ id: string; error: string }>();
   useUnsaved(text !== first.text && !failure);
+  const collectionOf = useCollectionOf();
+  /** Unless the page was opened for a collection, the one in the text follows the id. */
+  function rename(to: string) {
+    const [before, after] = [id, to].map((each) => `"@collection": ${JSON.stringify(collectionOf(each))}`);
+    if (!route.value.given.collection && !route.value.given.clone) setText(text.replace(before, () => after));
+    setId(to);
+  }
   function callOf(): Call {
     if (!id.trim()) throw new Error("The document needs an id, such as notes/1.");
     const headers = /[/|]$/.test(id.trim()) ? undefined : { "If-None-Match": "*" };
@@ -56,7 +72,7 @@ function Fresh({ database, first, copying }: { database: string; first: { id: st
         {saving.curl}{saving.format(text, setText)}
         <button type="button" class="primary" disabled={Boolean(failure)} aria-busy={saving.isBusy} onClick={saving.save}>Save</button>
       </Heading>
-      <Field label="Id" value={id} onChange={setId} hint="The server completes an id that ends with / or |." />
+      <Field label="Id" value={id} onChange={rename} hint="The server completes an id that ends with / or |." />
       {copying && <Field type="checkbox" label="Copy attachments, counters and time series too" value={copies} onChange={setCopies} />}
       <Problem error={saving.error} />
       {failure && <p class="error" role="alert"><a href={documentLink(failure.id)}>{failure.id}</a> is saved, but nothing else was copied: {failure.error}</p>}
@@ -69,9 +85,8 @@ export function NewDocument({ database }: { database: string }) {
   const { clone, newId } = route.value.given;
   const { answer, stored } = useStored(database, clone);
   const copying = useCopying(database, clone, stored);
-  const prefix = newId?.includes("/") ? newId.split("/")[0] || "notes" : "notes";
-  const known = Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => each.toLowerCase() === prefix.toLowerCase());
-  const { collection = known ?? prefix.replace(/^./, (letter) => letter.toUpperCase()) } = route.value.given;
+  const suggested = useCollectionOf()(newId);
+  const { collection = suggested } = route.value.given;
   const newest = useAnswer<{ Results: JsonObject[] }>(clone ? undefined : listing(database, collection, 0, 1));
   const first = useRef<{ id: string; text: string }>(); // it stays, whatever becomes of its model
   if (stored) first.current ??= { id: newIdLike(clone!), text: stored.text };

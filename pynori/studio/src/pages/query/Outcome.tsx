@@ -13,7 +13,7 @@ import { type Call, databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { editable } from "../documents/stored";
 import { Bars, ResultChart, flattened } from "./pictures";
-import { isNarrowed, isReshaped, patchOf, sourceOf, withTimings, withUpdate } from "./rql";
+import { isNarrowed, isReshaped, patchOf, sourceOf, withTimings, withUpdate, withoutIncludes } from "./rql";
 
 const EXTRAS = ["Includes", "Highlightings", "Explanations"] as const;
 const STALE_WAIT = "00:00:15";
@@ -155,7 +155,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
   const extras = EXTRAS.filter((name) => Object.keys(found[name] ?? {}).length);
   const views = patch ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"] : ["Table", "JSON", "Chart", "Map", "Plan", ...(isOfIndex && !isReshaped(query) ? ["Index entries"] : []), ...extras];
   const view = chosenTab(views);
-  const exported = (format: string) => urlOf(databasePath(database, "streams/queries", { query, parameters, format }));
+  const exported = (format: string) => urlOf(databasePath(database, "streams/queries", { query: withoutIncludes(query), parameters, format }));
   const index = <code>{found.IndexName}</code>;
   return (
     <>
@@ -167,7 +167,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
           {found.IsStale && <span class="badge warning">The index is still catching up, so results may be missing</span>}
         </p>
         {!patch && total > 0 && may("server") && (
-          <><a class="button" href={exported("csv")} download>Export CSV</a><a class="button" href={exported("jsonl")} download="results.jsonl">Export JSON</a></>
+          <><a class="button" href={exported("csv")} download="results.csv">Export CSV</a><a class="button" href={exported("jsonl")} download="results.jsonl">Export JSON</a></>
         )}
         {!patch && areDocuments && may("write") && <a class="button" href={linkWith({ query: withUpdate(query), view: "", start: "" })}>Write a patch</a>}
         {(patch ? total > 0 : areDocuments) && <Changes asked={asked} hit={hit} onStarted={setStarted} />}
@@ -182,7 +182,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
         : !rows.length ? <NoMatch query={query} />
         : view === "Index entries" ? <Entries asked={asked} />
         : view === "Trial" ? <Trial asked={asked} script={patch!.script} ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))} />
-        : view === "Table" ? <Table rows={flat} /> : view === "Chart" ? <ResultChart results={rows} /> : view === "Map" ? <ResultMap results={rows} />
+        : view === "Table" ? <Table rows={flat} isSortable={!start && !hasMore} /> : view === "Chart" ? <ResultChart results={rows} /> : view === "Map" ? <ResultMap results={rows} />
         : <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />}
     </>
   );

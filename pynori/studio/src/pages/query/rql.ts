@@ -39,8 +39,15 @@ export const isReshaped = (query: string) => /\b(select|group\s+by)\b/i.test(out
 /** Whether it may return fewer documents than the server counts as found. */
 export const isNarrowed = (query: string) => /\b(limit|offset|filter)\b/i.test(outline(query));
 
+/** An export has only results, and refuses a query with includes. */
+export function withoutIncludes(query: string): string {
+  const found = /(?<![.\w])include\s[^]*?(?=\b(limit|offset|filter_limit)\b|$)/i.exec(outline(query));
+  return found ? query.slice(0, found.index) + query.slice(found.index + found[0].length) : query;
+}
+
 /** The query as a patch that does nothing yet. */
-export function withUpdate(query: string): string {
+export function withUpdate(given: string): string {
+  const query = withoutIncludes(given);
   const end = outline(query).search(/\b(limit|offset)\b|$/i);
   return `${query.slice(0, end).trimEnd()}\nupdate {\n  // For example: ${sourceOf(query).alias ?? "this"}.Seen = true\n}\n${query.slice(end)}`.trimEnd();
 }

@@ -89,7 +89,10 @@ function Card({ database, alerts }: { database: Database; alerts: number }) {
         <h2 class="grow"><a href={page}>{Name}</a></h2>
         <span class={isServed(database) ? "badge" : isRemote(database) ? "badge plain" : "badge warning"}>{State}</span>
       </div>
-      <p class="quiet">{LoadError ?? (facts.join(" · ") || (database.Disabled ? "Closed on all nodes" : isRemote(database) && "Its data is on other nodes"))}</p>
+      <p class="bar quiet">
+        <span class="grow">{LoadError ?? (facts.join(" · ") || (database.Disabled ? "Closed on all nodes" : isRemote(database) && "Its data is on other nodes"))}</span>
+        {isServed(database) && may("server") && ["Query", "Indexes"].map((title) => <a href={link(`databases/${title.toLowerCase()}`, { database: Name })}>{title}</a>)}
+      </p>
       {may("server") && (
         <p class="bar quiet">
           <a href={link("databases/tasks", { database: Name })} title={backup?.LastBackup} class="quiet">{backup ? `Backed up ${age} ago` : "No backup yet"}</a>

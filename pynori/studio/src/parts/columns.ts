@@ -1,0 +1,55 @@
+// The columns that a table of documents has, and the text of their cells.
+import { type Json, type JsonObject, isNumber, member, metadata, spell } from "../json";
+
+const FITTED_ROWS = 100;
+const CELL_LENGTH_MAX = 300;
+const WIDTH_MAX = 36; // characters
+const CONTENT_WIDTH_MAX = 56;
+const WHOLE_SECONDS = /^(\d{4}-\d\d-\d\dT[\d:]{8})\.0+(Z?)$/;
+
+export interface Column {
+  title: string;
+  kind?: "id" | "moment" | "number";
+  of: (row: JsonObject) => Json | undefined;
+}
+
+const ofMetadata = (name: string) => (row: JsonObject) => member(row["@metadata"], name);
+
+function scoreOf(row: JsonObject): number | undefined {
+  const score = ofMetadata("@index-score")(row);
+  return score === undefined ? undefined : Number(Number(spell(score)).toPrecision(4));
+}
+
+export function textOf(value: Json | undefined): string {
+  const text = value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
+  return (text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text).replace(/\r?\n|\r/g, " ↵ ");
+}
+
+/** For documents of many collections, which have no columns in common. */
+const CONTENT: Column = { title: "@content", of: ({ "@metadata": _, ...fields }) => fields };
+
+export function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
+  const names = new Set(isMixed ? [] : rows.flatMap(Object.keys));
+  names.delete("@metadata");
+  const ifAny = (column: Column) => (rows.some(column.of) ? [column] : []);
+  const hasSeveral = isMixed || new Set(rows.map((row) => metadata(row, "@collection"))).size > 1;
+  return [
+    ...ifAny({ title: "@id", kind: "id", of: ofMetadata("@id") }),
+    ...(hasSeveral ? [{ title: "@collection", of: ofMetadata("@collection") }] : []),
+    ...ifAny({ title: "@index-score", of: scoreOf }),
+    ...[...names].map((name): Column => ({ title: name, of: (row) => member(row, name) })),
+    ...(isMixed ? [CONTENT] : []),
+    ...ifAny({ title: "@last-modified", kind: "moment", of: ofMetadata("@last-modified") }),
+  ];
+}
+
+/** A column with the width and alignment that its first values ask for. */
+export function fitted(column: Column, rows: JsonObject[]): Column & { width: number } {
+  const values = rows.map(column.of).filter((each) => each != null).slice(0, FITTED_ROWS);
+  const longest = Math.max(4, column.title.length + 2, ...values.map((each) => textOf(each).length));
+  const kind = column.kind ?? (values.length && values.every(isNumber) ? "number" : undefined);
+  return { ...column, kind, width: kind === "moment" ? 28 : Math.min(longest, column === CONTENT ? CONTENT_WIDTH_MAX : WIDTH_MAX) + 4 };
+}
+
+/** The names of the columns that a table of these rows has by itself. */
+export const titlesOf = (rows: JsonObject[], isMixed?: boolean) => columnsOf(rows, isMixed).map((each) => each.title).filter((each) => each !== "@id");
