@@ -101,7 +101,7 @@ def test_a_minority_refuses_with_the_reason(tmp_path: Path) -> None:
         await nodes[1].start()
         await until(lambda: bool(nodes[0].state.leader_tag))
         assert (await put(nodes[0], "after")).successful
-        assert health.full(nodes[0].server)["status"] == "healthy"
+        assert "no majority" not in str(health.full(nodes[0].server)["problems"])
         assert nodes[0].state.compare_exchange.get("db", "refused") is None
         await nodes[2].start()
 

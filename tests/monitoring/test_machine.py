@@ -114,7 +114,8 @@ def test_a_cursor_misses_only_what_the_ring_has_dropped():
 @pytest.mark.parametrize(
     ("source", "text", "kept"),
     [
-        ("expiration", "document 'O'Neil: s3cr3t' is left unchanged: s3cr3t", "document '[removed]' is left unchanged"),
+        ("expiration", "document 'O'Neil: s3cr3t' is left unchanged: s3cr3t", "document '[removed]'"),
+        ("expiration", "document 'O's3cr3t' is left: 'a' is s3cr3t", "document '[removed]' is left: [removed]"),
         ("cluster", "the node's transactions cannot be applied: 'users/s3cr3t' is too large", "the node's"),
         ("backup", "it failed: PUT https://u:s3cr3t@host/shop?sig=s3cr3t gave 403", "https://host/shop?[removed] gave"),
     ],

@@ -210,7 +210,6 @@ def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
         rm certificates/admin.*
         pynori serve --url {url} --settings certificates/settings.json --data-dir a &
         ready {url}
-        export PYNORI_CLIENT_AUTHORITY=certificates/authority.crt
     """
     perform(before + commands + "pynori database create Shop --certificate rescue.pem", url, tmp_path)
 

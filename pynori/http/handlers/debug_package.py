@@ -64,8 +64,8 @@ def _cluster(server: Server) -> Report:
 
 
 def _without_cause(text: str) -> str:
-    before, colon, _ = _with_cause(text, True).partition(": ")
-    return before + (f": {REMOVED}" if colon else "")
+    before, colon, _ = text.partition(": ")
+    return _with_cause(before, True) + (f": {REMOVED}" if colon else "")
 
 
 def _with_cause(text: str, is_of_database: bool) -> str:
