@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import random
 from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta
 from typing import Any
 from unittest import mock
 
@@ -85,6 +86,21 @@ def patch_by(script: str) -> Workload:
     return saving(patch)
 
 
+def store_and_count(session: Any, places: list[Place]) -> None:
+    store_one(session, places)
+    session.counters_for(key(places[0])).increment("visits")
+
+
+def store_and_wait(session: Any, places: list[Place]) -> None:
+    session.advanced.wait_for_indexes_after_save_changes()
+    store_one(session, places)
+
+
+def append(session: Any, places: list[Place]) -> None:
+    timestamp = datetime(2025, 1, 1) + timedelta(minutes=places[1]["number"])
+    session.time_series_for(key(places[0]), "temperature").append_single(timestamp, places[1]["lat"])
+
+
 def load_or_save(session: Any, places: list[Place]) -> object:
     return session.load(key(places[0])) if places[2]["number"] % 2 else saving(store_one)(session, places)
 
@@ -131,6 +147,11 @@ WRITES: dict[str, Workload] = {
     "patch one field, JSON patch": saving(lambda s, p: s.advanced.patch(key(p[0]), "rank", p[1]["number"])),
     "patch one field, script": patch_by("this.rank = args.val_0;"),
     "patch, increment": patch_by("this.total = this.total ? this.total + args.val_0 : args.val_0;"),
+    "patch, add to an array and remove": patch_by(
+        "this.tags = this.tags || [0];\nthis.tags.push(args.val_0);\nthis.tags.splice(0, 1);"),
+    "save with a counter": saving(store_and_count),
+    "save, waiting for indexes": saving(store_and_wait),
+    "time series, append": saving(append),
     "counter, increment": saving(lambda s, p: s.counters_for(key(p[0])).increment("visits")),
 }
 # fmt: on

@@ -7,6 +7,7 @@ reading and waiting go on with its successor, so that nobody fails because a def
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from collections import deque
 from collections.abc import Callable, Collection
@@ -111,8 +112,7 @@ class Index:
         self._database = database
         self._clock = clock
         self._moved = asyncio.Event()
-        self._current_at = -1  # the database's last etag when it was last seen to be up to date,
-        self._current_progress: IndexProgress | None = None  # and how far it had come
+        self._covered: tuple[int, IndexProgress, float] | None = None  # at a last etag and a progress
         self._snapshots: WeakSet[IndexSnapshot] = WeakSet()  # handed out
         self._snapshots_lock = threading.Lock()  # of the set: any thread may add to it
         self.progress = IndexProgress()
@@ -260,23 +260,26 @@ class Index:
 
         value_changes: how many changes of compare-exchange values it must have seen; None: all.
         """
-        if self._misses_values(value_changes):
+        if self.feeder is None or self._misses_values(value_changes):
             return True
-        if cutoff_etag is not None:
-            return bool(self._behind(cutoff_etag, first_only=True))
-        # Every query asks. What was up to date stays so until something is written.
-        last_etag, progress = self._database.last_etag, self.progress
-        if self._current_at == last_etag and self._current_progress is progress:
-            return False
-        stale = bool(self._behind(None, first_only=True))
-        if not stale:
-            self._current_at, self._current_progress = last_etag, progress
-        return stale
+        # Every query and every waiting save asks. The answer holds until something is written or indexed.
+        last_etag, progress, covered = self._database.last_etag, self.progress, self._covered
+        if covered is None or covered[0] != last_etag or covered[1] is not progress:
+            etag = min((reached for *_, reached in self._lags(progress)), default=math.inf)
+            self._covered = covered = last_etag, progress, etag
+        return covered[2] < (math.inf if cutoff_etag is None else cutoff_etag)
 
     def staleness_reasons(self, cutoff_etag: int | None = None) -> list[str]:
         """The reasons why the index is stale, for people; none when it is not."""
         values = ["There are still some compare-exchange values to process."] if self._misses_values(None) else []
-        return values + self._behind(cutoff_etag, first_only=False)
+        if self.feeder is None:
+            return ["the index is faulty"]
+        return values + [
+            f"There are still some {what} to process from collection '{name}'. "
+            f"The last document etag in that collection is '{last}', the index has reached '{reached}'."
+            for what, name, last, reached in self._lags(self.progress)
+            if cutoff_etag is None or cutoff_etag > reached
+        ]
 
     def _misses_values(self, value_changes: int | None) -> bool:
         """Whether a compare-exchange value may have changed that its documents have read."""
@@ -284,37 +287,17 @@ class Index:
             return False
         return self.values_seen < (self._database.value_changes if value_changes is None else value_changes)
 
-    def _behind(self, cutoff_etag: int | None, *, first_only: bool) -> list[str]:
-        reasons: list[str] = []
-        if self.feeder is None:
-            return ["the index is faulty"]
+    def _lags(self, progress: IndexProgress) -> list[tuple[str, str, int, int]]:
+        """Where it is behind: what it lacks, of which collection, the last etag there, and the one it has reached."""
         changed = self._database.collection_etags()
         read = self.source_etags(changed)
-        for name in self._names(changed):
-            last = read.get(name, 0)
-            wanted = last if cutoff_etag is None else min(last, cutoff_etag)
-            reached = self.progress.etag_of(name)
-            if wanted > reached:
-                reasons.append(
-                    f"There are still some documents to process from collection '{name}'. "
-                    f"The last document etag in that collection is '{last}', the index has reached '{reached}'."
-                )
-                if first_only:
-                    return reasons
-        loaded = self.feeder.loaded_collections
+        loaded = frozenset() if self.feeder is None else self.feeder.loaded_collections
         names: Collection[str] = changed if None in loaded else [each for each in loaded if each is not None]
-        for name in names:
-            last = changed.get(name, 0)
-            wanted = last if cutoff_etag is None else min(last, cutoff_etag)
-            reached = self.progress.references.get(name, 0)
-            if wanted > reached:
-                reasons.append(
-                    f"There are still some document references to process from collection '{name}'. "
-                    f"The last document etag in that collection is '{last}', the index has reached '{reached}'."
-                )
-                if first_only:
-                    return reasons
-        return reasons
+        found = [("documents", name, read.get(name, 0), progress.etag_of(name)) for name in self._names(changed)]
+        found += [
+            ("document references", name, changed.get(name, 0), progress.references.get(name, 0)) for name in names
+        ]
+        return [each for each in found if each[2] > each[3]]
 
     def source_etags(self, changed: dict[str, int]) -> dict[str, int]:
         """The etag up to which it has to read each collection. changed: those of their last documents."""
@@ -329,7 +312,7 @@ class Index:
         return [lower(name) for name in self.collections]
 
     def has_work(self) -> bool:
-        return self.may_run and (self._misses_values(None) or bool(self._behind(None, first_only=True)))
+        return self.may_run and self.is_stale()
 
     def concerns(self, collections: Collection[str] | None) -> bool:
         """Whether the index reads or loads from one of these collections (lower case; None: from any)."""

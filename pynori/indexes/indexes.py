@@ -281,8 +281,18 @@ class Indexes:
             waited = [each for each in map(self.get, names) if each is not None]
         else:
             waited = [each for each in self._indexes.values() if each.is_enabled and each.concerns(collections)]
-        outcomes = await asyncio.gather(*(each.wait_non_stale(etag, timeout_s) for each in waited))
-        late = [each.name for each, outcome in zip(waited, outcomes, strict=True) if not outcome]
+        loop, late = asyncio.get_running_loop(), []
+        end_s = loop.time() + min(timeout_s, limits.INDEX_WAIT_MS_MAX / 1_000)
+        for each in waited:  # all work at once, while one is waited for after the other
+            each.hurry += 1
+            each.wake()
+        try:
+            for each in waited:
+                if not await each.wait_non_stale(etag, end_s - loop.time()):
+                    late.append(each.name)
+        finally:
+            for each in waited:
+                each.hurry -= 1
         if late:
             raise TimeoutExpired(
                 f"After waiting for {timeout_s:g} s, could not verify that all indexes has caught up with the changes "

@@ -26,7 +26,7 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     adds, names, beside = await gil.run(is_long, partial(survey, commands))
     if adds:
         found.database.check_size()  # what the cluster has agreed on cannot be refused
-    transactions_id = found.record["Topology"]["ClusterTransactionIdBase64"]
+    transactions_id = server.state.records.shared(found.name)["Topology"]["ClusterTransactionIdBase64"]
     restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)
     proposal = Proposal(found.database, transactions_id, server.rand, restored_guard)
     for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
