@@ -5,6 +5,8 @@ One extension module, its parts from the bottom up: a part uses those above it i
 
 include "page_types.pyx"
 include "disk.pyx"
+include "memory_disk.pyx"
+include "disk_handle.pyx"
 include "cipher.pyx"
 include "copies.pyx"
 include "window.pyx"

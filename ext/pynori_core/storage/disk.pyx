@@ -1,22 +1,20 @@
-"""The real disk and the memory disk behind the seam of `disk.pxd`.
+"""The real disk behind the seam of `disk.pxd`, and the files that it shares with the memory disk.
 
-The real one works relative to a directory descriptor, so that the directory may be renamed while it is open. Writes
-loop over short counts and interruptions; a failed sync is never asked for again. The memory disk keeps a table of
-names over anonymous memory files: the same calls, syncs that do nothing, so in-memory databases run the same engine.
+It works relative to a directory descriptor, so that the directory may be renamed while it is open. Writes loop over
+short counts and interruptions; a failed sync is never asked for again.
 """
 
 import os
 
 from libc.errno cimport EAGAIN, EDQUOT, EEXIST, EINVAL, ENOENT, ENOMEM, ENOSPC, ENOTEMPTY, EOPNOTSUPP, errno
 from libc.stdint cimport uint8_t, uint64_t
-from libc.stdlib cimport calloc, free, realloc
+from libc.stdlib cimport calloc, free
 from libc.stdio cimport rename as rename_path, snprintf
 from libc.string cimport memset, strchr, strcmp, strerror, strlen, strncmp, strncpy, strrchr
 
 from pynori_core.base cimport (
     E_BUSY, E_DISK_FULL, E_INVALID, E_IO, E_NOT_FOUND, E_NO_MEMORY, E_UNSAFE_FILESYSTEM, HANDLE_DISK, HANDLE_FILE,
-    HANDLE_MAPPING, OK, ForkMark, Mutex, error_clear, error_set, fork_forget, fork_watch, handle_closed, handle_opened,
-    mutex_destroy, mutex_init, mutex_lock, mutex_unlock, raise_error,
+    HANDLE_MAPPING, OK, ForkMark, error_set, fork_forget, fork_watch, handle_closed, handle_opened,
 )
 
 cdef extern from "pynori_disk.h" nogil:
@@ -99,16 +97,6 @@ cdef struct SplitListing:          # of one of two directories
     DiskListCallback callback
     void* context
     bint of_journals
-
-cdef struct MemoryName:
-    int descriptor                 # -1: free entry
-    char name[64]
-
-cdef struct MemoryDisk:
-    Mutex mutex                    # guards all below
-    MemoryName* names
-    int count
-    bint locked
 
 
 cdef int disk_error(ErrorDetail* error, int errno_value, const char* action, const char* name,
@@ -648,238 +636,3 @@ cdef int disk_create_real(const char* directory, const char* allow_filesystem, D
         disk[0].release(disk[0])
         disk[0] = NULL
     return result
-
-
-# The memory disk.
-
-cdef MemoryName* memory_find(MemoryDisk* memory, const char* name) noexcept nogil:
-    cdef int i
-    for i in range(memory.count):
-        if memory.names[i].descriptor >= 0 and strcmp(memory.names[i].name, name) == 0:
-            return &memory.names[i]
-    return NULL
-
-
-cdef MemoryName* memory_add(MemoryDisk* memory, const char* name) noexcept nogil:
-    cdef MemoryName* names
-    cdef MemoryName* entry = NULL
-    cdef int i
-    for i in range(memory.count):
-        if memory.names[i].descriptor < 0:
-            entry = &memory.names[i]
-            break
-    if entry == NULL:
-        if memory.count >= MEMORY_FILES_MAX:
-            return NULL
-        names = <MemoryName*>realloc(memory.names, (memory.count + 1) * sizeof(MemoryName))
-        if names == NULL:
-            return NULL
-        memory.names = names
-        entry = &names[memory.count]
-        memory.count += 1
-    memset(entry, 0, sizeof(MemoryName))
-    strncpy(entry.name, name, DISK_NAME_MAX - 1)
-    entry.descriptor = memory_file()
-    return entry if entry.descriptor >= 0 else NULL
-
-
-cdef int memory_open(Disk* disk, const char* name, int flags, DiskFile** file) noexcept nogil:
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    cdef MemoryName* entry
-    cdef int descriptor = -1
-    cdef int result = 0
-    if strlen(name) >= DISK_NAME_MAX:
-        return EINVAL
-    mutex_lock(&memory.mutex)
-    entry = memory_find(memory, name)
-    if entry != NULL and flags & DISK_CREATE:
-        result = EEXIST
-    elif entry == NULL and not flags & DISK_CREATE:
-        result = ENOENT
-    elif entry == NULL:
-        entry = memory_add(memory, name)
-        result = 0 if entry != NULL else ENOMEM
-    if result == 0:
-        descriptor = fcntl(entry.descriptor, F_DUPFD_CLOEXEC, 0)
-        result = 0 if descriptor >= 0 else errno
-    mutex_unlock(&memory.mutex)
-    if result != 0:
-        return result
-    file[0] = file_new(disk, name, descriptor)
-    if file[0] == NULL:
-        return ENOMEM
-    file[0].durable = True
-    return 0
-
-
-cdef int memory_lock(Disk* disk, const char* name, char* holder, size_t holder_size) noexcept nogil:
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    cdef bint busy
-    mutex_lock(&memory.mutex)
-    busy = memory.locked
-    memory.locked = True
-    mutex_unlock(&memory.mutex)
-    snprintf(holder, holder_size, "this process")
-    return EAGAIN if busy else 0
-
-
-cdef void memory_unlock(Disk* disk) noexcept nogil:
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    mutex_lock(&memory.mutex)
-    memory.locked = False
-    mutex_unlock(&memory.mutex)
-
-
-cdef int memory_rename(Disk* disk, const char* source, const char* target) noexcept nogil:
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    cdef MemoryName* entry
-    cdef MemoryName* replaced
-    cdef int result = ENOENT
-    mutex_lock(&memory.mutex)
-    entry = memory_find(memory, source)
-    if entry != NULL:
-        result = 0
-        replaced = memory_find(memory, target)
-        if replaced != NULL and replaced != entry:
-            close_descriptor(replaced.descriptor)
-            replaced.descriptor = -1
-        strncpy(entry.name, target, DISK_NAME_MAX - 1)
-    mutex_unlock(&memory.mutex)
-    return result
-
-
-cdef int memory_unlink(Disk* disk, const char* name) noexcept nogil:
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    cdef MemoryName* entry
-    cdef int result = ENOENT
-    mutex_lock(&memory.mutex)
-    entry = memory_find(memory, name)
-    if entry != NULL:
-        close_descriptor(entry.descriptor)
-        entry.descriptor = -1
-        result = 0
-    mutex_unlock(&memory.mutex)
-    return result
-
-
-cdef int memory_nothing(Disk* disk) noexcept nogil:
-    return 0
-
-
-cdef int memory_space(Disk* disk, uint64_t* free_bytes) noexcept nogil:
-    free_bytes[0] = <uint64_t>-1
-    return 0
-
-
-cdef int memory_list(Disk* disk, DiskListCallback callback, void* context) noexcept nogil:
-    """The callback gets a copy of each name, so that it may open and unlink."""
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    cdef char name[64]
-    cdef int i = 0
-    while True:
-        mutex_lock(&memory.mutex)
-        while i < memory.count and memory.names[i].descriptor < 0:
-            i += 1
-        if i >= memory.count:
-            mutex_unlock(&memory.mutex)
-            return 0
-        strncpy(name, memory.names[i].name, DISK_NAME_MAX)
-        i += 1
-        mutex_unlock(&memory.mutex)
-        callback(context, name)
-
-
-cdef void memory_release(Disk* disk) noexcept nogil:
-    cdef MemoryDisk* memory = <MemoryDisk*>disk.extra
-    cdef int i
-    for i in range(memory.count):
-        if memory.names[i].descriptor >= 0:
-            close_descriptor(memory.names[i].descriptor)
-    mutex_destroy(&memory.mutex)
-    free(memory.names)
-    disk_free(disk)
-
-
-cdef int disk_open_memory(Disk** disk, ErrorDetail* error) noexcept nogil:
-    cdef Disk* made = disk_new(sizeof(MemoryDisk))
-    if made == NULL:
-        return disk_error(error, ENOMEM, b"open", b"memory", 0)
-    mutex_init(&(<MemoryDisk*>made.extra).mutex)
-    made.open = memory_open
-    made.lock = memory_lock
-    made.unlock = memory_unlock
-    made.sync = file_sync_nothing
-    made.allocate = file_allocate_memory
-    made.rename = memory_rename
-    made.unlink = memory_unlink
-    made.sync_dir = memory_nothing
-    made.space = memory_space
-    made.list = memory_list
-    made.settle = memory_nothing
-    made.release = memory_release
-    disk[0] = made
-    return OK
-
-
-cdef class DiskHandle:
-    """An existing directory, or with None a memory disk, whose files outlive the environments opened on it."""
-
-    def __init__(self, directory=None):
-        cdef ErrorDetail error
-        cdef bytes path
-        cdef int code
-        error_clear(&error)
-        if self.disk != NULL:
-            raise ValueError("a handle can be initialized only once")
-        if directory is None:
-            code = disk_open_memory(&self.disk, &error)
-        else:
-            path = os.fsencode(directory)
-            code = disk_open_real(path, NULL, &self.disk, &error)
-        if code != OK:
-            raise_error(&error)
-
-    def __dealloc__(self):
-        if self.disk != NULL:
-            self.disk.release(self.disk)
-
-    def size(self, str name not None):
-        """Bytes of a file."""
-        cdef DiskFile* file = self.open_file(name)
-        cdef uint64_t size_bytes = 0
-        cdef int result = self.disk.size(file, &size_bytes)
-        self.disk.close(file)
-        if result != 0:
-            raise OSError(result, os.strerror(result), name)
-        return size_bytes
-
-    def read(self, str name not None, uint64_t offset, uint64_t size):
-        """`size` bytes of a file. Raises OSError, also when the file ends before."""
-        cdef DiskFile* file = self.open_file(name)
-        cdef bytearray content = bytearray(size)
-        cdef int result = self.disk.read(file, <char*>content, size, offset)
-        self.disk.close(file)
-        if result != 0:
-            raise OSError(result, os.strerror(result), name)
-        return bytes(content)
-
-    cdef DiskFile* open_file(self, str name) except NULL:
-        cdef DiskFile* file = NULL
-        cdef bytes encoded = name.encode()
-        cdef int result = self.disk.open(self.disk, encoded, DISK_READ_ONLY, &file)
-        if result != 0:
-            raise OSError(result, os.strerror(result), name)
-        return file
-
-    def names(self):
-        """Names of the files, sorted."""
-        cdef list found = []
-        cdef int result = self.disk.list(self.disk, list_name, <void*>found)
-        if result != 0:
-            raise OSError(result, os.strerror(result))
-        return sorted(found)
-
-
-cdef void list_name(void* context, const char* name) noexcept nogil:
-    with gil:
-        (<list>context).append(name.decode())

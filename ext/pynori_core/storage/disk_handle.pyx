@@ -1,0 +1,67 @@
+"""A disk as Python sees it."""
+
+from pynori_core.base cimport error_clear, raise_error
+
+
+cdef class DiskHandle:
+    """An existing directory, or with None a memory disk, whose files outlive the environments opened on it."""
+
+    def __init__(self, directory=None):
+        cdef ErrorDetail error
+        cdef bytes path
+        cdef int code
+        error_clear(&error)
+        if self.disk != NULL:
+            raise ValueError("a handle can be initialized only once")
+        if directory is None:
+            code = disk_open_memory(&self.disk, &error)
+        else:
+            path = os.fsencode(directory)
+            code = disk_open_real(path, NULL, &self.disk, &error)
+        if code != OK:
+            raise_error(&error)
+
+    def __dealloc__(self):
+        if self.disk != NULL:
+            self.disk.release(self.disk)
+
+    def size(self, str name not None):
+        """Bytes of a file."""
+        cdef DiskFile* file = self.open_file(name)
+        cdef uint64_t size_bytes = 0
+        cdef int result = self.disk.size(file, &size_bytes)
+        self.disk.close(file)
+        if result != 0:
+            raise OSError(result, os.strerror(result), name)
+        return size_bytes
+
+    def read(self, str name not None, uint64_t offset, uint64_t size):
+        """`size` bytes of a file. Raises OSError, also when the file ends before."""
+        cdef DiskFile* file = self.open_file(name)
+        cdef bytearray content = bytearray(size)
+        cdef int result = self.disk.read(file, <char*>content, size, offset)
+        self.disk.close(file)
+        if result != 0:
+            raise OSError(result, os.strerror(result), name)
+        return bytes(content)
+
+    cdef DiskFile* open_file(self, str name) except NULL:
+        cdef DiskFile* file = NULL
+        cdef bytes encoded = name.encode()
+        cdef int result = self.disk.open(self.disk, encoded, DISK_READ_ONLY, &file)
+        if result != 0:
+            raise OSError(result, os.strerror(result), name)
+        return file
+
+    def names(self):
+        """Names of the files, sorted."""
+        cdef list found = []
+        cdef int result = self.disk.list(self.disk, list_name, <void*>found)
+        if result != 0:
+            raise OSError(result, os.strerror(result))
+        return sorted(found)
+
+
+cdef void list_name(void* context, const char* name) noexcept nogil:
+    with gil:
+        (<list>context).append(name.decode())
