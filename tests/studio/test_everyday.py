@@ -36,7 +36,7 @@ def pets(tmp_path: Path) -> Path:
 def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
     """Each job takes the clicks that the manual states, and no more than in RavenDB's Studio."""
     table = re.findall(r"^\| ([\w ]+) \| (\d+) \| (\d+)", (ROOT / "docs/studio.md").read_text(), re.MULTILINE)
-    assert all(int(ours) <= int(theirs) for _, ours, theirs in table)
+    assert len(table) == 10 and all(int(ours) <= int(theirs) for _, ours, theirs in table)
     page.add_init_script(COUNT_CLICKS)
 
     @contextmanager
@@ -61,11 +61,11 @@ def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
     with job("edit a document"):
         click(page, "Mouse")
         click(page, "notes/1")
-        editor(page).get_by_text('"tea"').click()
-        page.keyboard.type("r")
+        editor(page).press("Control+a")
+        page.keyboard.insert_text(json.dumps(note(Name="coffee")))
         press(page, "Save")
         expect(page.get_by_text("The document is saved")).to_be_visible()
-    assert stage.field(1, "Mouse", "notes/1", "Name") != "tea"
+    assert stage.field(1, "Mouse", "notes/1", "Name") == "coffee"
     with job("revert it"):
         click(page, "Mouse")
         click(page, "notes/1")

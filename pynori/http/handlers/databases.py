@@ -229,6 +229,7 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
 def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
     """The nodes of a database by their roles, in order, each with its address and who feeds it."""
     urls = request.server.state.node_urls(request.base_url())
+    away = request.server.state.away()  # the last members stay members when they are lost
 
     def nodes(field: str) -> list[dict[str, Any]]:
         return [
@@ -239,7 +240,7 @@ def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
         **{field: nodes(field) for field in ROLES},
         "Status": {
             tag: {
-                "LastStatus": known["PromotablesStatus"].get(tag, "Ok"),
+                "LastStatus": known["PromotablesStatus"].get(tag, "NotResponding" if tag in away else "Ok"),
                 "LastError": known["DemotionReasons"].get(tag),
             }
             for tag in instances(known)

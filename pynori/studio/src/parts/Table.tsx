@@ -7,16 +7,17 @@ import { type Column, columnsOf, fitted, textOf } from "./columns";
 
 const ROW_HEIGHT = 34; // pixels, as in studio.css
 const HEIGHT_MAX = 15_000_000; // pixels; browsers draw no element that is much higher
-const SPARE_ROWS = 12;
+const SPARE_ROWS = 8;
 const COLUMNS_MAX = 40;
 
 /** The rows to draw and the gaps around them. Beyond HEIGHT_MAX, a pixel of scrolling passes more than one of rows. */
 function windowOf(total: number, top: number, view: number) {
   const height = Math.min(total * ROW_HEIGHT, HEIGHT_MAX);
   const skipped = (total * ROW_HEIGHT - height) * Math.min(1, top / Math.max(1, height - view));
-  const first = Math.min(total, Math.max(Math.ceil(skipped / ROW_HEIGHT), Math.floor((top + skipped) / ROW_HEIGHT) - SPARE_ROWS));
+  const inSight = Math.floor((top + skipped) / ROW_HEIGHT / SPARE_ROWS) * SPARE_ROWS; // in steps, so that most frames change no row
+  const first = Math.min(total, Math.max(Math.ceil(skipped / ROW_HEIGHT), inSight - SPARE_ROWS));
   const above = first * ROW_HEIGHT - skipped;
-  const length = Math.min(Math.ceil(view / ROW_HEIGHT) + 2 * SPARE_ROWS, total - first, Math.round((height - above) / ROW_HEIGHT));
+  const length = Math.min(Math.ceil(view / ROW_HEIGHT) + 3 * SPARE_ROWS, total - first, Math.round((height - above) / ROW_HEIGHT));
   return { first, length, above, below: height - above - length * ROW_HEIGHT };
 }
 
@@ -28,7 +29,10 @@ function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
   return <span class="grip" onPointerDown={(event) => (event.preventDefault(), event.currentTarget.setPointerCapture(event.pointerId))} onPointerMove={onMove} />;
 }
 
-function Cell({ column: { kind, of }, row, isLink }: { column: Column; row: JsonObject; isLink: (text: string, isOwn: boolean) => boolean }) {
+type IsId = (text: string) => boolean;
+
+/** Without `isId` nothing is a link. */
+function cell({ kind, of }: Column, row: JsonObject, isId?: IsId) {
   const value = of(row);
   const text = textOf(value);
   if (typeof value !== "string") {
@@ -36,8 +40,12 @@ function Cell({ column: { kind, of }, row, isLink }: { column: Column; row: Json
     return <td class={`${kind ?? ""} ${isQuiet ? "quiet" : ""}`} title={text}>{text}</td>;
   }
   if (kind === "moment") return <td class="quiet"><Moment utc={value} /></td>;
-  return <td class={kind} title={text}>{isLink(value, kind === "id") ? <a href={documentLink(value)}>{text}</a> : text}</td>;
+  return <td class={kind} title={text}>{isId && (kind === "id" || isId(value)) ? <a href={documentLink(value)}>{text}</a> : text}</td>;
 }
+
+/** Scrolling draws only the rows that come into sight. */
+const Cells = ({ columns, row, isId }: { columns: Column[]; row: JsonObject; isId?: IsId }) =>
+  useMemo(() => <>{columns.map((each) => cell(each, row, isId))}</>, [columns, row, isId]);
 
 interface Props {
   /** All rows or, with `source`, those from which the columns are taken. */
@@ -104,7 +112,6 @@ export function Table(props: Props) {
   const rowsByPixel = () => (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
   useLayoutEffect(() => void (panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel()), []);
   const isId = useIsId();
-  const isLink = (text: string, isOwn: boolean) => hasLinks && (isOwn || isId(text));
   const gap = (height: number) => height >= 1 && <tr aria-hidden style={{ height: `${height}px` }} />;
 
   function onScroll() {
@@ -147,7 +154,7 @@ export function Table(props: Props) {
             {gap(above)}
             {Array.from({ length }, (_, step) => [at(first + step), first + step] as const).map(([row, index]) => (
               <tr key={index} aria-rowindex={index + 2}>
-                {row ? <>{tick(`Select ${metadata(row, "@id")}`, [row], index)}{columns.map((each) => <Cell column={each} row={row} isLink={isLink} />)}<td /></>
+                {row ? <>{tick(`Select ${metadata(row, "@id")}`, [row], index)}<Cells columns={columns} row={row} isId={hasLinks ? isId : undefined} /><td /></>
                   : <td class="quiet" colSpan={columns.length + (selection ? 2 : 1)}>…</td>}
               </tr>
             ))}

@@ -1,6 +1,6 @@
 // Small parts that all pages share.
 import { type ComponentChildren, type ComponentType, createContext } from "preact";
-import { useContext, useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { useContext, useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { isConnected } from "../connection";
 import { dateOf } from "../format";
 import { linkWith, linkWithin, paging, route } from "../route";
@@ -51,17 +51,23 @@ export function Copy({ label, text: given }: { label: string; text: string | (()
   return <button type="button" onClick={copy}>{isCopied ? "Copied" : label}</button>;
 }
 
+let momentFormat: Intl.DateTimeFormat | undefined; // making one takes longer than drawing a row
+
 export function Moment({ utc }: { utc: string }) {
-  const shown = dateOf(utc).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
-  return <time dateTime={utc} title={utc}>{shown}</time>;
+  const date = dateOf(utc);
+  momentFormat ??= new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+  return <time dateTime={utc} title={utc}>{Number.isNaN(+date) ? utc : momentFormat.format(date)}</time>;
 }
 
 export const documentLink = (id: string) => linkWithin("databases/edit", { id });
 
 /** Tells whether a text looks like the id of a document: the name of a collection, a slash, and one word. */
 export function useIsId(): (text: string) => boolean {
-  const names = new Set(Object.keys(useContext(KnownCollections)?.Collections ?? {}).map((each) => each.toLowerCase()));
-  return (text) => names.has(/^([^/]+)\/\S{1,500}$/.exec(text)?.[1].toLowerCase() ?? "");
+  const names = Object.keys(useContext(KnownCollections)?.Collections ?? {});
+  return useMemo(() => {
+    const known = new Set(names.map((each) => each.toLowerCase()));
+    return (text) => known.has(/^([^/]+)\/\S{1,500}$/.exec(text)?.[1].toLowerCase() ?? "");
+  }, [names.join("/")]);
 }
 
 export const Problem = ({ error }: { error?: string }) => (error ? <pre class="error" role="alert">{error}</pre> : null);

@@ -46,7 +46,7 @@ export function Lag({ index, lagSeconds }: { index: IndexStats; lagSeconds?: num
   const { LastProcessedDocumentEtag: done = 0, DocumentLag: left = 0 } = worst ?? {};
   const rate = index.Status === "Running" && index.MappedPerSecondRate ? `${count(Math.round(index.MappedPerSecondRate))} documents/s` : "";
   const parts = [left && `up to ${counted(left, "change")}`, lagSeconds && seconds(lagSeconds), rate].filter(Boolean);
-  return <span>{left > 0 && <progress aria-label={`Progress of ${index.Name}`} max={done + left} value={done} />} {parts.join(", ") || "behind"}</span>;
+  return <span>{left > 0 && <progress aria-label={`Progress of ${index.Name}`} max={done + left} value={done} />}<small>{parts.join(", ") || "behind"}</small></span>;
 }
 
 export function PauseButton({ database, index }: { database: string; index: IndexStats }) {

@@ -143,7 +143,7 @@ export function TableImport({ database, file, onDump }: { database: string; file
           <div class="fields">{OPTIONS.map((each) => <Field {...each} {...bound(each.name)} />)}</div>
         </details>
       </div>
-      <Run database={database} callOf={callOf} disabled={answer.status === 400} onResult={setImported} />
+      <Run database={database} callOf={callOf} disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES} onResult={setImported} />
       {imported ? (
         <>
           <p class="note" role="status">
