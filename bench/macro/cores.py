@@ -27,6 +27,12 @@ from sessions import POINT, READS, Workload, raw, recorded
 NEAREST = f"order by spatial.distance({POINT}, spatial.point($p0, $p1))"
 # fmt: off
 WORKLOADS: dict[str, Workload] = {name: each for name, each in READS.items() if name.startswith(("query", "facet"))} | {
+    "brief, nested conditions": lambda s, p: list(raw(
+        s, "from Cities where (country = $p0 and lat > $p1) or (name = $p2 and number < $p3) limit 10",
+        p[0]["country"], p[0]["lat"], p[1]["name"], p[2]["number"])),
+    "brief, an alphanumeric order": lambda s, p: list(raw(
+        s, "from Cities where country = $p0 and admin1 = $p1 order by name as alphaNumeric limit 10",
+        p[0]["country"], p[0]["admin1"])),
     "slow, a wide range and `!=`": lambda s, p: list(raw(
         s, "from Cities where lat > $p0 and admin1 != $p1 order by lat limit 10", p[0]["lat"], p[0]["admin1"])),
     "slow, the nearest within 300 km": lambda s, p: list(raw(

@@ -136,6 +136,13 @@ READS: dict[str, Workload] = {
     "query, script projection": lambda s, p: list(raw(
         s, "from Cities as c where c.number = $p0 select { Label: c.name + ', ' + c.country, North: c.lat > 0 }",
         p[0]["number"])),
+    "query, fields of a loaded document": lambda s, p: list(raw(
+        s, "from Cities as c where c.number = $p0 load c.near as n select { Name: c.name, Near: n.name }",
+        p[0]["number"])),
+    "query, distinct": lambda s, p: list(raw(s, "from Cities where name = $p0 select distinct country", p[0]["name"])),
+    "query by five ids": lambda s, p: list(raw(s, "from Cities where id() in ($p0)", [key(each) for each in p])),
+    "query, boosted words": lambda s, p: list(raw(
+        s, "from Cities where boost(search(name, $p0), 3) or search(name, $p1) limit 10", word(p[0]), word(p[1]))),
     "facet under a condition": lambda s, p: raw(
         s, "from index 'Cities/Regions' where country = $p0 select facet(admin1)", p[0]["country"],
     ).execute_aggregation(),

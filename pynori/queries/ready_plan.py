@@ -117,9 +117,9 @@ class ReadyPlan:
     def _shape_natively(self, native: ReadyQuery, index: OpenIndex | None) -> None:
         """Changes nothing if it raises."""
         query, select, paths = self._query, self._query.select, self.included_paths
-        is_reduced = index is not None and index.is_reduced
+        is_reduced, behavior = index is not None and index.is_reduced, self.request.projection
         require(not (query.declarations or query.loads or self.request.metadata_only))
-        require(select is None or self.request.projection is ProjectionBehavior.DEFAULT)
+        require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
         require(len(paths) == len(query.includes) and not (paths and (is_reduced or self._is_distinct)))
         require(all(PLAIN_NAME.fullmatch(n) for each in query.includes if isinstance(each, Path) for n in each.names))
         if select is not None and select.script is not None:
@@ -128,7 +128,7 @@ class ReadyPlan:
             require(not (is_reduced or paths or self._is_distinct))
             native.project_by(ScriptProjection(query, select.script.text, unranked_score(query, index)))
         elif select is not None:
-            fields = _selected(query, index)
+            fields = _selected(query, index, behavior is ProjectionBehavior.DEFAULT)
             require(all(_adds_no_ids(field, path, index) for field in fields for path in paths))
             native.select(fields, self._is_distinct)
         if paths:
@@ -175,12 +175,12 @@ def _adds_no_ids(field: Selected, path: str, index: OpenIndex | None) -> bool:
     return (title,) != _members(name) or (own == (title,) and not (index is not None and index.stores(name)))
 
 
-def _selected(query: Query, index: OpenIndex | None) -> tuple[Selected, ...]:
+def _selected(query: Query, index: OpenIndex | None, reads_stored: bool) -> tuple[Selected, ...]:
     """The fields of `select`."""
     select = query.select
     assert select is not None
     is_reduced = index is not None and index.is_reduced
-    may_be_stored = index is not None and not index.is_auto
+    may_be_stored = reads_stored and index is not None and not index.is_auto
     omits = index is not None and may_be_stored and omits_missing(query, index.stores)
     found: list[Selected] = []
     for name, each in zip(names_of(select.fields, query), select.fields, strict=True):

@@ -106,7 +106,9 @@ class RowResults:
         return made, len(rows) - len(results)
 
     def _projector_for(self, values: Values, scripts: QueryScripts | None) -> Projector:
-        runner: Callable[[str], ScriptRunner] = _no_scripts if scripts is None else scripts.runner
+        runner: Callable[[str], ScriptRunner] = _no_scripts
+        if scripts is not None:
+            runner = scripts.runner
         sources = Sources(values, runner, self._keeps, self._request.projection, False, self._omits)
         projector = projector_of(self._query, sources)
         if self._request.metadata_only:

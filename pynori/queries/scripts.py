@@ -173,7 +173,7 @@ class Expression:
         results = [b""] * len(rows)
         if steps is None or len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
             return results
-        for place, row in enumerate(rows):
+        for place, row in enumerate(() if any(BESIDE in each for each in self._program.sources) else rows):
             jobs.check()
             if row.json and mark not in row.json and all(name in row.loaded for name in names):
                 beside = encode({BESIDE + name: row.loaded[name] for name in names})

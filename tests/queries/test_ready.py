@@ -75,6 +75,9 @@ TEXTS = [
     "select { Town: f.Home.Town, Is: f === null, Count: all.length, First: all[0].Age, Whole: f }",
     "from Users as u where u.A = $a load u.Friend as f, u.Friend as all[] "
     "select { Town: f.Home.Town, Is: f === null, Count: all.length, First: all[0].Age }",
+    "from Users as u where id() = $a load u.Friend as f select { Whole: u, Other: f.Age, Inner: u['@beside:f'] }",
+    "from Users as u where id() = $a load u.Friend as f select { Whole: u, Other: f.Age }",
+    "from Users as u where id() in ($a, 'users/30') load u.Friend as f select { Other: f.Age }",
     "declare function output(u) { const old = u.Age > 4; return { Old: old ? u.Home : u.A, Whole: u.Age > 7 && u } } "
     "from Users as u where id() = $a select output(u)",
     "from Users where A = $a include counters('c'), Friend",
@@ -151,6 +154,7 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
             await desk.put(id, "Orders")
         for number in range(80):
             fields = {name: dice.choice(VALUES) for name in "AB" if dice.random() < 0.9}
+            fields |= {"@beside:f": {"Age": -1}} if number == 30 else {}
             home = dice.choice([{"Zip": [1, {"Town": 2}], "Town": "Ulm"}, {}, None, "none"] * 4 + [[{"Town": "Rom"}]])
             kind = [None, True, False, -12, 7, "7", 100, "", "É", "Ulm", 'a"\0b', "NULL_VALUE", 10.0][number % 13]
             words = " ".join(dice.choices(["red", "blue", "green", "7"], k=3))

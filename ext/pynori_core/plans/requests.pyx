@@ -20,6 +20,7 @@ cdef enum:
     MEASURED_ONE_IN = 8                # of later runs on the loop: the thread's clock is a system call
     RETRY_SHARE = 5                    # a late run is tried again with this part of its time
     FORGETTING_CALLS = 4096            # about so many calls without a run let the mean fade
+    ROWS_PATIENCE = 5                  # results that Python makes hold the GIL, so threads help only much slower runs
     OVERRUNS_MAX = 3                   # in a row; they may wait for the disk, which is no CPU time
 
 
@@ -174,6 +175,9 @@ cdef object run_give(ReadyRequests owner, Call call, Workers workers):
     except owner.unanswered:
         owner.rest(call.known)
         return None
+    if run.work.answer.form == AS_MATCHES:     # it has no second step; the shape was renewed since it was looked at
+        run_close(run)
+        return None
     run.future, run.owner, run.work.time_ns = future, owner, <uint64_t>(owner.worker_ms_max * 1e6)
     workers_give(workers, run)
     return future
@@ -201,6 +205,8 @@ cdef int run_resolve(Run run) except -1:
 
 
 cdef void time_note(ReadyRequests owner, Known known, double taken_ms) noexcept:
+    if known.native is not None and known.native.form == AS_ROWS:
+        taken_ms /= ROWS_PATIENCE
     known.mean_ms += (taken_ms - known.mean_ms) / MEAN_RUNS
     known.is_slow = known.mean_ms > (owner.slow_ms / 2 if known.is_slow else owner.slow_ms)
 

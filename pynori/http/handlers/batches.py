@@ -259,7 +259,8 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
     except PynoriError as error:
         if deferred.recover is None:
             raise
-        return await deferred.recover(error)
+        recovered: Response = await deferred.recover(error)
+        return recovered
     await waits.run(results)
     if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
         return deferred.render(results)
