@@ -1,7 +1,7 @@
 """Keeps reads that wait for the disk off the event loop, once a database is known to be larger than its memory.
 
 A read on the loop cannot tell beforehand that it will wait. So the first ones do, and whoever notices calls
-`note_wait`. When such waits add up, a load has its documents fetched by threads (`bulk/fetching.pyx`) before it runs,
+`note_wait`. When such waits add up, a load or a patch has its documents fetched by threads (`bulk/fetching.pyx`) first,
 unless they are known to be in memory. That ends after a period in which the fetches have hardly needed the disk.
 """
 

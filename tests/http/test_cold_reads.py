@@ -40,6 +40,9 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
             assert not cold.are_likely
             cold.note_wait(10)
             assert cold.are_likely
+            patches = [{"Type": "PATCH", "Id": id, "Patch": {"Script": "this.n = 1"}} for id in ("b", "none")]
+            saved = await api.json("POST", "/databases/db/bulk_docs", {"Commands": patches}, 201)
+            assert [each["PatchStatus"] for each in saved["Results"]] == ["Patched", "DocumentDoesNotExist"]
             fetched = await read_all(api)
             await until(lambda: not cold.are_likely)
             assert fetched == await read_all(api)

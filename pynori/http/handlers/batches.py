@@ -73,8 +73,18 @@ def post_body(request: Request, database: Database, receipt: Receipt | None) -> 
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return post_in_turn(request, database, receipt)
     if (save := read_save(request.body)) is not None:
+        if save.has_patches and database.cold_reads.are_likely:
+            return post_cold(request, database, save, receipt)
         return post_save(request, database, save, receipt)
     return run(request, database, parse(request.body), receipt)
+
+
+async def post_cold(request: Request, database: Database, save: Save, receipt: Receipt | None) -> Answer:
+    """The writer would read the documents from the disk one by one, while all other writes wait."""
+    ids = [each.id for each in parse(request.body).commands if each.id and isinstance(each, Patching)]
+    if fetch := database.cold_reads.fetch(ids, []):
+        await fetch
+    return await settle(post_save(request, database, save, receipt))
 
 
 def post_save(request: Request, database: Database, save: Save, receipt: Receipt | None) -> Reply:
