@@ -1,6 +1,6 @@
 """How long an index takes to build, and to catch up, as the database grows.
 
-    python bench/macro/indexing.py [--only WORD] [100000 1000000]
+    python bench/macro/indexing.py [--only WORD] [--budget-mb 128] [100000 1000000]
 
 A new server takes the people of steps.py and makes one index at a time. Then indexing stops, a random tenth of the
 people get another address and age, and the index catches up. Each step begins on a quiet server. Cells are as in
@@ -65,8 +65,8 @@ def changed(command: str, dice: random.Random) -> str:
     return json.dumps(made)
 
 
-def cells(count: int, names: list[str], folder: Path) -> dict[str, list[str]]:
-    server, commands, dice = Pynori(folder), people(count), random.Random(4)
+def cells(count: int, names: list[str], folder: Path, settings: list[str]) -> dict[str, list[str]]:
+    server, commands, dice = Pynori(folder, *settings), people(count), random.Random(4)
     made = {"index": [f"{count:,}: build", "catch up"], "---": ["---", "---"]}
     try:
         server.call("PUT", "/databases/Shop/docs?id=watched", {})
@@ -90,11 +90,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("counts", nargs="*", type=int, default=[100_000, 1_000_000])
     parser.add_argument("--only", default="", help="indexes with this in their name")
+    parser.add_argument("--budget-mb", type=int, help="Memory.BudgetInMb of the server")
     options = parser.parse_args()
-    columns = []
+    columns, settings = [], [f"--memory-budget-mb={options.budget_mb}"] if options.budget_mb else []
     for count in options.counts:
         with tempfile.TemporaryDirectory() as folder:
-            columns.append(cells(count, [name for name in INDEXES if options.only in name], Path(folder)))
+            columns.append(cells(count, [name for name in INDEXES if options.only in name], Path(folder), settings))
     for name in columns[0]:
         print("|", " | ".join([name, *(cell for each in columns for cell in each[name])]), "|")
 
