@@ -136,3 +136,29 @@ def test_patching(page: Page, stage: Stage, db: str) -> None:
     check_accessibility(page, "background")
     press(page, "Cancel")
     expect(page.get_by_text("The patch was cancelled")).to_be_visible()
+
+
+def test_the_mouse_on_results(page: Page, stage: Stage, db: str) -> None:
+    """A column is resized; the map takes every form of location, and zooms; a query that takes long is cancelled."""
+    places = [{"lat": "59.9", "lng": "10.7"}, {"type": "Point", "coordinates": [12.5, 41.9]}, "POINT (2.35 48.85)", "x"]
+    put_notes(stage, db, [(f"notes/{number}", {"At": each}) for number, each in enumerate(places)])
+    visit(page, stage.url(1), "databases/query", database=db, query="from Notes")
+    title = page.get_by_role("columnheader", name="At", exact=True)
+    title.locator(".grip").hover()
+    page.mouse.down()
+    page.mouse.move(title.bounding_box()["x"] + 100, 0)
+    page.mouse.up()
+    expect(title).to_have_css("width", "100px")
+    click(page, "Map")
+    expect(page.locator("circle")).to_have_count(3)
+    oslo = page.get_by_label("notes/0").locator("circle")
+    expect(oslo).to_have_attribute("cy", re.compile(r"^(30|29\.99)"))  # at the margin
+    press(page, "Zoom in")
+    expect(oslo).to_have_attribute("cy", re.compile("^-"))
+    page.route(re.compile("/queries$"), lambda route: None)  # it never responds
+    press(page, "Run")
+    press(page, "Cancel the query")
+    expect(page.get_by_role("status")).to_have_text("The query was cancelled.")
+    page.unroute_all(behavior="ignoreErrors")
+    press(page, "Run")
+    expect(page.get_by_role("status")).to_contain_text("4 results")

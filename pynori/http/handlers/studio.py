@@ -15,7 +15,7 @@ RULES = b"".join(field(name, value) for name, value in PAGE_FIELDS.items())
 def start(request: Request) -> Response:
     """Redirect a browser to the Studio."""
     # The address is relative, so that it holds behind a proxy that serves the node below a path.
-    folder = request.url.partition("?")[0].rpartition("/")[0]
+    folder = request.url.partition("?")[0].rpartition("/")[0].lower()
     return Response(302, fields=field("Location", START.removeprefix(folder).removeprefix("/")))
 
 

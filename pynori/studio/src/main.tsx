@@ -1,4 +1,5 @@
 // The Studio: chooses the page that the address names. Whatever comes from the server is drawn as text.
+import { effect } from "@preact/signals";
 import { render } from "preact";
 import { useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
 import { isConnected, watchConnection } from "./connection";
@@ -8,7 +9,7 @@ import { NotServed, isServed } from "./pages/start/state";
 import { Notices } from "./parts/actions";
 import { Empty, Heading, KnownCollections, Pending, Problem, Reload, lazy } from "./parts/basics";
 import { route } from "./route";
-import { type Answer, type Collections, type Database, ask, askEarly, databasePath, pathOf, useAnswer } from "./server";
+import { type Answer, type Collections, type Database, ask, askEarly, databasePath, pathOf, refreshes, useAnswer } from "./server";
 import { type Caller, caller, isEmbedded, may } from "./session";
 
 const POLL_MS = 3_000;
@@ -64,17 +65,20 @@ function Studio({ version }: { version?: string }) {
   );
 }
 
+async function identify() {
+  const { value } = await ask<Caller | null>({ path: "certificates/whoami" });
+  if (value?.SecurityClearance) caller.value = value;
+}
+
 /** No page is drawn before it is known what the caller may see. Its code and its first data are fetched meanwhile. */
 async function start() {
   const { page, given } = route.value;
   for (const call of given.database ? [stateCall(given.database)] : page === "databases" ? [{ path: "databases" }, { path: "alerts" }] : []) askEarly(call);
   COMPONENTS.get(entryNow()!)?.preload();
-  const [build, who] = await Promise.all([
-    ask<{ PynoriVersion: string; IsEmbedded?: boolean }>({ path: "build/version" }), ask<Caller | null>({ path: "certificates/whoami" }),
-  ]);
+  const [build] = await Promise.all([ask<{ PynoriVersion: string; IsEmbedded?: boolean }>({ path: "build/version" }), identify()]);
   isEmbedded.value = Boolean(build.value?.IsEmbedded);
-  if (who.value?.SecurityClearance) caller.value = who.value;
   render(<Studio version={build.value?.PynoriVersion} />, document.getElementById("studio")!);
+  effect(() => void (refreshes() && location.protocol === "https:" && identify())); // permissions may have changed
   watchConnection();
 }
 

@@ -30,7 +30,7 @@ function AlertRow({ alert }: { alert: Alert }) {
       <span class={Severity === "hint" ? "badge plain" : "badge warning"}>{Severity}</span>
       <p class="grow">
         {Database && <strong>{Database}: </strong>}{Text}<br />
-        <span class="quiet">{Advice} Since <Moment utc={Since} />.</span>
+        <span class="quiet">{Advice.split("`").map((each, index) => (index % 2 ? <code>{each}</code> : each))} Since <Moment utc={Since} />.</span>
       </p>
       {alertLink(alert) && <a class="button" href={alertLink(alert)}>Show</a>}
       {may(Database ? "admin" : "operator", Database ?? "") && (

@@ -43,7 +43,7 @@ export function NotServed({ name, database }: { name: string; database?: Databas
         : isRemote(database) ? (
           <Empty title="This database is not on this node">
             <p class="bar"><Holders database={database} page={link(page, given)} /></p>
-            <p>Its <a href={link("databases/group", { database: name })}>group</a> can take in this node too.</p>
+            <p>To keep a copy here, add this node to its <a href={link("databases/group", { database: name })}>group</a>.</p>
           </Empty>
         ) : <Problem error={`This database cannot be opened: ${database.LoadError}`} />}
     </>
