@@ -11,14 +11,14 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
-from pynori_core.plans import Plan, ReadyQuery
+from pynori_core.plans import ReadyQuery
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
 from pynori.queries.json_text import METADATA, encode, quoted
-from pynori.queries.match.names import IndexNames
-from pynori.queries.match.native import Compiler, NotNative, require, slot_of
+from pynori.queries.match.native import NotNative, require, slot_of
 from pynori.queries.plan.grouping import grouped_path
 from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
+from pynori.queries.ready_index import IndexPlans
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of, omits_missing, stored_names
 from pynori.queries.service import is_volatile, parsed, unranked_score
@@ -27,14 +27,12 @@ from pynori.rql.ast import Comparison, In, Path, Query, included, is_id
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
-    from pynori_core.index import IndexSnapshot
     from pynori_core.plans import Selected
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
     from pynori.queries.match.index_source import OpenIndex
-    from pynori.queries.ready_results import FacetResults
     from pynori.queries.ready_rows import RowResults
     from pynori.runtime.clock import Clock
 
@@ -57,7 +55,7 @@ class ReadyPlan:
         self._is_distinct = query.select is not None and query.select.distinct
         self.may_be_large = self.has_facets or self._is_distinct  # in memory, which plans do not count
         require(not (query.filter or query.filter_limit))
-        require(not (included(query, "highlight") or included(query, "explanations")))
+        require(not included(query, "explanations"))
 
     def index_among(self, indexes: Indexes) -> Index | None:
         """The index that answers now; None: the query needs none."""
@@ -76,43 +74,43 @@ class ReadyPlan:
         if self._made is None or self._made[0] != state:
             page = slot_of(query.skip), slot_of(query.take)
             native = ReadyQuery(database.store, *page, b"" if score is None else encode(score), QUERY_PIECES_SIZE_BYTES)
-            facets = self._shape_results(native, database, index)
-            if index is None:
+            plans = None if index is None else IndexPlans(query, index)
+            self._shape_results(native, database, plans)
+            if index is None or plans is None:
                 self._read_collection(native)
             elif index.store is not None:
                 once = query.select is None and not self.request.skip_duplicate_checking and not index.is_reduced
-                native.read_index(index.store, index.is_reduced, once, IndexPlans(query, index, facets))
+                native.read_index(index.store, index.is_reduced, once, plans)
             else:
                 raise NotNative
             self._made = state, native
         return self._made[1]
 
-    def _shape_results(self, native: ReadyQuery, database: Database, index: OpenIndex | None) -> FacetResults | None:
+    def _shape_results(self, native: ReadyQuery, database: Database, plans: IndexPlans | None) -> None:
         query = self._query
-        if self.has_facets:
+        if self.has_facets and plans is not None:
             from pynori.queries.ready_results import FacetResults
 
             require(not (query.order_by or query.includes or query.loads or self._is_distinct))
             require(not self.request.metadata_only)
-            facets = FacetResults(query)
+            facets = plans.facets = FacetResults(query)
             native.aggregate_by(facets, tuple(encode(each.name) for each in facets.plain))
-            return facets
+            return
         try:
-            self._shape_natively(native, index)
+            self._shape_natively(native, None if plans is None else plans.index)
         except NotNative:
-            native.finish_by(self._row_results(database, index), True)
+            native.finish_by(self._row_results(database, plans), True)
         else:
             if query.select is not None:
                 with contextlib.suppress(NotNative):
-                    native.finish_by(self._row_results(database, index), False)
-        return None
+                    native.finish_by(self._row_results(database, plans), False)
 
-    def _row_results(self, database: Database, index: OpenIndex | None) -> RowResults:
+    def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
         from pynori.queries.ready_rows import RowResults
 
         text = self.request.text
         require(not (self._is_distinct or is_volatile(text) or GENERAL_WORDS.search(text)))
-        return RowResults(self._query, self.request, database, index, self._clock)
+        return RowResults(self._query, self.request, database, plans, self._clock)
 
     def _shape_natively(self, native: ReadyQuery, index: OpenIndex | None) -> None:
         """Changes nothing if it raises."""
@@ -145,27 +143,6 @@ class ReadyPlan:
             native.read_prefix(slot_of(prefix))
         else:
             require(collection is not None)
-
-
-class IndexPlans:
-    """Gives the plan of a query for each commit of an index."""
-
-    def __init__(self, query: Query, index: OpenIndex, facets: FacetResults | None) -> None:
-        self._query = query
-        self._index = index
-        self._facets = facets
-        self._compiled: tuple[int, Compiler] | None = None  # with the number of fields, which only grows
-
-    def __call__(self, snapshot: IndexSnapshot) -> Plan:
-        compiled, field_count = self._compiled, len(snapshot.fields())
-        if compiled is None or compiled[0] != field_count:
-            view = self._index.view(snapshot)
-            names = IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared)
-            compiled = self._compiled = field_count, Compiler(self._query, names, view)
-            if self._facets is not None:
-                self._facets.names, self._facets.compiler = names, compiled[1]
-        plan = compiled[1].plan(snapshot)
-        return plan if self._facets is None else plan.with_facets(self._facets.plain_fields())
 
 
 def _adds_no_ids(field: Selected, path: str, index: OpenIndex | None) -> bool:

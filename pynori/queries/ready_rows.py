@@ -1,6 +1,6 @@
 """Makes the results of a prepared query from the rows of its page, with the projectors of the general path.
 
-It serves whatever the engine cannot cut out of documents: `load`, scripts, counters, other includes than plain paths.
+It serves whatever the engine cannot cut out of documents: `load`, scripts, counters, highlights and other includes.
 The engine has matched, ordered and counted before.
 """
 
@@ -13,7 +13,7 @@ import msgspec
 
 from pynori.limits import QUERY_LOOP_MS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
-from pynori.queries.match.native import NotNative, require
+from pynori.queries.match.native import Compiler, NotNative, require
 from pynori.queries.match.rows import Row, load_documents
 from pynori.queries.ready_results import NEVER
 from pynori.queries.request import QueryRequest, names_passed_on
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
-    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.ready_index import IndexPlans
     from pynori.queries.results.projection import ScriptRunner
     from pynori.runtime.clock import Clock
 
@@ -45,9 +45,11 @@ class RowResults:
     """Of one shape and one index. Any thread may call it. Raises one of DECLINED, and ScriptWouldBlock."""
 
     def __init__(
-        self, query: Query, request: QueryRequest, database: Database, index: OpenIndex | None, clock: Clock
+        self, query: Query, request: QueryRequest, database: Database, plans: IndexPlans | None, clock: Clock
     ) -> None:
         self._query, self._request, self._database, self._clock = query, request, database, clock
+        index = None if plans is None else plans.index
+        self._highlighted = plans if included(query, "highlight") else None
         self._are_groups = index is not None and index.is_reduced
         self._keeps = index is not None and not index.is_auto and request.projection not in FROM_DOCUMENTS
         self._omits = index is not None and self._keeps and omits_missing(query, index.stores)
@@ -98,12 +100,24 @@ class RowResults:
                 require((size := size + len(piece)) <= QUERY_PIECES_SIZE_BYTES)
                 pieces.append(piece)
             more = includes.extension_members(documents)
+        if self._highlighted is not None:
+            shown = [row for row, result in zip(rows, rendered, strict=True) if result is not None]
+            more["Highlightings"] = self._highlights(self._highlighted.compiler, values, shown)
         if timings is not None:
             more["Timings"] = timings.as_json()
         pieces.append(b"}," + encode(more)[1:-1] if more else b"}")
         made = b"".join(pieces)
         require(len(made) <= QUERY_PIECES_SIZE_BYTES)
         return made, len(rows) - len(results)
+
+    def _highlights(self, compiler: Compiler, values: Values, rows: list[Row]) -> dict[str, dict[str, list[str]]]:
+        from pynori.queries.results.highlights import highlightings_of
+
+        highlights = highlightings_of(self._query, values, compiler.analyzer, compiler.searched(values))
+        for row in rows:
+            jobs.check()
+            highlights.add(row.id, row.values_at)
+        return highlights.found
 
     def _projector_for(self, values: Values, scripts: QueryScripts | None) -> Projector:
         runner: Callable[[str], ScriptRunner] = _no_scripts

@@ -169,7 +169,7 @@ class Prepared:
             if included(reading.plan.query, "highlight"):
                 from pynori.queries.results.highlights import highlightings_of
 
-                highlights = highlightings_of(reading)
+                highlights = highlightings_of(query, self.values, view.analyzer, reading.words.searched)
         facts = Facts(run.index_name, self._database.options.node_tag, self.result_etag)
         facts.is_stale = view is not None and view.is_stale
         if projector is None and "timeseries" in request.text.lower():

@@ -55,9 +55,10 @@ class Stage:
             found, projector = through_terms(reading)
         else:
             found, projector = reading.found(planned.page), WholeDocuments()
+        highlights = highlightings_of(planned.query, values, view.analyzer, reading.words.searched)
         execution = Execution(
             planned, found, projector, Facts("I", "A", 1), documents, values, ManualClock(),
-            close=snapshot.close, highlights=highlightings_of(reading),
+            close=snapshot.close, highlights=highlights if highlights.found else None,
         )  # fmt: skip
         answer = json.loads(b"".join(execution.pieces()))
         execution.close()

@@ -51,6 +51,9 @@ TEXTS = [
     "from Users where Age != $a select facet(Age) as Ages, facet(Kind)",
     "from Users select facet(Kind), facet(Age) limit $take",
     "from Users where B = $a or search(Words, 'gr*') select facet(A)",
+    "from Users where search(Words, $a) and not search(Words, 'blue') include highlight(Words, 18, 2) limit 5",
+    "from Users u where boost(search(u.Words, 'GR*'), 2) or search(u.Words, $a, and) or u.A = $a select u.Age "
+    "include highlight(u.Words, 30, 1), highlight(u.A, 18, 1) limit $skip, $take",
     "from Users where id() in ($a, 'users/7', 'ORDERS/1', 'users/30', $b) limit $skip, $take",
     "from @all_docs where id() in ($a, 'users/7', 'ORDERS/1') select id() include Friend",
     "from Users where startsWith(id(), $a) limit $skip, $take",

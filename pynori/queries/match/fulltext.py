@@ -509,6 +509,12 @@ def pieces_of(text: str) -> Iterator[tuple[str, bool]]:
             yield plain, False
 
 
+def plain_words(text: str, analyzer: Analyzer) -> Iterator[str]:
+    """What `FullText.searched` gets of a search that has only words, phrases and prefixes, without escapes."""
+    for piece, quoted in pieces_of(text):
+        yield from (term for term, _ in analyzer.terms(piece)) if quoted or not _is_pattern(piece) else (lower(piece),)
+
+
 def value_text(value: object) -> str:
     """A value of a query as the text that is searched for."""
     if isinstance(value, bool):

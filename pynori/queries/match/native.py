@@ -15,13 +15,13 @@ from pynori_core.plans import Plan
 from pynori.errors import PynoriError
 from pynori.indexes.entries import BOOST
 from pynori.queries.match.digits import written_number
-from pynori.queries.match.fulltext import needs_every_word
+from pynori.queries.match.fulltext import needs_every_word, plain_words
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import keys_of
 from pynori.queries.match.written import long_number, written_as
 from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.requirements import spatial_name
-from pynori.queries.values import Scalar
+from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import (
     And,
     Between,
@@ -36,6 +36,8 @@ from pynori.rql.ast import (
     Parameter,
     Path,
     Query,
+    as_path,
+    children,
     is_call,
     is_id,
 )
@@ -75,9 +77,10 @@ class Compiler:
 
     def __init__(self, query: Query, names: IndexNames, view: IndexView) -> None:
         self._names = names
-        self._analyzer, self._spatial, self._is_reduced = view.analyzer, view.spatial, view.reduced
+        self.analyzer, self._spatial, self._is_reduced = view.analyzer, view.spatial, view.reduced
         self._orders = order_of(query)
         where, self._values_first = (None, 0) if query.where is None else self._in_scoring_order(query.where)
+        self._where = where  # in the order of scores
         self._condition = None if where is None else self._of(where, False)
 
     def plan(self, snapshot: IndexSnapshot) -> Plan:
@@ -92,6 +95,21 @@ class Compiler:
         keys = keys_of(orders, self._names, snapshot)
         require(keys is not None)
         return Plan(self._condition, _written_as, self._values_first, keys)
+
+    def searched(self, values: Values) -> dict[str, list[str]]:
+        """As in FullText, for values that a plan has taken."""
+        found: dict[str, list[str]] = {}
+        waiting = [] if self._where is None else [(self._where, False)]
+        while waiting:
+            node, exact = waiting.pop()
+            if not is_call(node, "search"):
+                inner = () if isinstance(node, Not) else children(node)
+                waiting += [(each, exact or is_call(node, "exact")) for each in reversed(inner)]
+            elif (path := as_path(node.arguments[0])) is not None:
+                analyzer = self.analyzer(self._field(path, exact, search=True).name)
+                noted = found.setdefault(path.without(self._names.alias).text, [])
+                noted += plain_words(values.text(node.arguments[1], "a search"), analyzer)
+        return found
 
     def unordered(self, condition: Expression) -> Plan:
         """The plan of another condition."""
@@ -167,7 +185,7 @@ class Compiler:
 
     def _words(self, kind: str, field: IndexField, value: Slot, every: bool) -> Condition:
         require(field.text and not self._names.has(field.name + BOOST) and not self._is_reduced)
-        require((analyzer := self._analyzer(field.name).native) is not None)
+        require((analyzer := self.analyzer(field.name).native) is not None)
         return "search", field.number, analyzer, value, every, kind
 
     def _field(self, path: Expression, exact: bool, search: bool = False) -> IndexField:

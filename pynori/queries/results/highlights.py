@@ -15,7 +15,6 @@ from pynori.errors import InvalidQuery
 from pynori.lazy import frozen
 from pynori.limits import QUERY_HIGHLIGHT_FRAGMENTS_MAX, QUERY_HIGHLIGHT_SIZE_MAX
 from pynori.queries import memory
-from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.options import Options
 from pynori.queries.values import Values
 from pynori.rql.ast import (
@@ -191,18 +190,16 @@ def _tagged(text: str, start: int, end: int, marks: Sequence[WordMark], highligh
     return "".join(pieces).strip()
 
 
-def highlightings_of(reading: IndexedQuery) -> Highlightings | None:
-    """What marks the words of a search, once matching is done; None when the query asks for no highlights."""
-    asked = highlights_of(reading.plan.query, reading.values)
-    if not asked:
-        return None
-    query, alias = reading.plan.query, reading.plan.query.source.alias
-    wanted = {}
+def highlightings_of(
+    query: Query, values: Values, analyzer_of: Callable[[str], Analyzer], searched: Mapping[str, Sequence[str]]
+) -> Highlightings:
+    """What marks the words of a search. searched: as in FullText, once matching is done."""
+    asked, alias, wanted = highlights_of(query, values), query.source.alias, {}
     for name in {each.path.text for each in asked}:
-        analyzer = reading.view.analyzer(name)
-        compared = [] if query.where is None else compared_words(query.where, name, alias, reading.values, analyzer)
-        wanted[name] = Wanted([*reading.words.searched.get(name, ()), *compared])
-    return Highlightings(asked, wanted, lambda name: reading.view.analyzer(name).tokens)
+        analyzer = analyzer_of(name)
+        compared = [] if query.where is None else compared_words(query.where, name, alias, values, analyzer)
+        wanted[name] = Wanted([*searched.get(name, ()), *compared])
+    return Highlightings(asked, wanted, lambda name: analyzer_of(name).tokens)
 
 
 def compared_words(where: Expression, name: str, alias: str | None, values: Values, analyzer: Analyzer) -> list[str]:
