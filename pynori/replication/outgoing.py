@@ -84,6 +84,7 @@ class OutgoingLink:
         self._failing: tuple[float, str] | None = None  # since when its tries have failed, and the last reason
         self._settled_at = NEVER  # from when on the present connection counts as a recovery
         self.connected_at: datetime | None = None
+        self.confirmed_at: datetime | None = None  # when the receiver last told its position, on any connection
         self.sent_items = 0
         self.sent_batches = 0
         self.sent_bytes = 0
@@ -190,7 +191,7 @@ class OutgoingLink:
             self.sent = start.position
             self._failure = ""
             self._told = ""
-            self.connected_at = self._clock.now()
+            self.connected_at = self.confirmed_at = self._clock.now()
             self._settled_at = self._loop.time() + limits.REPLICATION_SETTLED_MS / 1_000
             self._note(sender)
             log.info("replication", f"linked to {self.destination.name} at {url} from etag {start.position} on",
@@ -229,6 +230,7 @@ class OutgoingLink:
                 for accepted in connection.replies:
                     sender.accept(accepted)
                 connection.replies.clear()
+                self.confirmed_at = self._clock.now()
                 self._note(sender)
             now = self._loop.time()
             step = sender.next_step(database.change_vector, database.last_etag, now)
@@ -398,7 +400,7 @@ async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | Non
         try:
             return await asyncio.get_running_loop().run_in_executor(None, _ask, url, database, tls)
         except (RequestFailed, ServerNotReachable, Unavailable) as error:
-            failures.append(f"{url}: {error}")
+            failures.append(str(error) if str(error).startswith(url) else f"{url}: {error}")
     raise Unavailable(f"database '{database}' was not found: {'; '.join(failures) or 'no address is known'}")
 
 

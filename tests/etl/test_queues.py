@@ -34,6 +34,16 @@ def to_kafka(db, servers, script, **options):
     db.define({"Type": "Queue", "BrokerType": "Kafka", "KafkaConnectionSettings": settings}, script, BrokerType="Kafka")
 
 
+def test_a_connection_string_is_tested(db, rabbit):
+    def test(url):
+        string = {"Type": "Queue", "BrokerType": "RabbitMq", "RabbitMqConnectionSettings": {"ConnectionString": url}}
+        return db.call("POST", "/admin/connection-strings/test", string)
+
+    assert test(rabbit.url)["Success"]
+    refusal = test(f"amqp://guest:hush@{rabbit.url.removeprefix('amqp://').rpartition('@')[2]}")
+    assert "ACCESS_REFUSED" in refusal["Error"] and "hush" not in refusal["Error"]
+
+
 def test_rabbitmq_gets_durable_events_in_order(db, rabbit):
     db.put_all({"orders/1": {"N": 1}, "orders/2": {"N": "x" * MESSAGE_SIZE_BYTES_MAX}, "orders/3": {"N": 3}})
     to_rabbit(db, rabbit.url, "loadToOrders({ n: this.N }); loadTo('', { id: id(this) }, 'ids', { Type: 'order' })")

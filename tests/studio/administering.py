@@ -4,7 +4,7 @@ import re
 
 from playwright.sync_api import Locator, Page
 
-from tests.studio.conftest import check_accessibility, click, confirm, press
+from tests.studio.conftest import click, confirm, press
 
 
 def main(page: Page) -> Locator:
@@ -41,7 +41,3 @@ def new_connection(page: Page, **values: str) -> None:
     press(page, "New connection string")
     fill(page.get_by_role("dialog"), **values)
     confirm(page, "Save")
-
-
-def check_page(page: Page, name: str) -> None:
-    check_accessibility(page, name, ("dark", "light"))

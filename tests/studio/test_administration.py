@@ -14,8 +14,8 @@ from playwright.sync_api import Page, expect
 
 from pynori.backup.destinations import Bucket
 from tests.etl.test_queues import kafka  # noqa: F401  (a fixture)
-from tests.studio.administering import check_page, fill, main, new_connection, new_task, row
-from tests.studio.conftest import click, confirm, press, visit, write
+from tests.studio.administering import fill, main, new_connection, new_task, row
+from tests.studio.conftest import check_accessibility, click, confirm, press, visit, write
 from tests.waiting import wait_until
 from tests.walk.stage import Stage, free_port
 
@@ -50,9 +50,9 @@ def database(stage: Stage, request: pytest.FixtureRequest) -> str:
 def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
     """An encrypted backup is scheduled, fails, is corrected, runs and is restored."""
     (tmp_path / "file").touch()
-    visit(page, stage.url(1), "databases/backups", database=database)
+    visit(page, stage.url(1), "databases/tasks", database=database)
     expect(main(page)).to_contain_text("A replica is not a backup")
-    check_page(page, "tasks-empty")
+    check_accessibility(page, "tasks-empty")
     click(page, "Schedule a backup")
     fill(
         page,
@@ -69,7 +69,7 @@ def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> Non
     key = page.get_by_label("Key", exact=True).input_value()
     press(page, "Save")
     expect(main(page).get_by_role("alert")).to_contain_text("must be a duration")
-    check_page(page, "backup-editor")
+    check_accessibility(page, "backup-editor")
     fill(page, Keep_backups_for="3d", Name="Nightly")
     press(page, "Save")
     expect(row(page, "Nightly")).to_contain_text("next in")
@@ -93,7 +93,7 @@ def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> Non
     fill(page, Key_of_the_backup=key)
     confirm(page, "Restore")
     expect(main(page)).to_contain_text("backups-restored was restored")
-    check_page(page, "restore")
+    check_accessibility(page, "restore")
     assert stage.field(1, "backups-restored", "users/1", "Name") == "N1"
 
 
@@ -112,10 +112,10 @@ def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, stage: Stage,
     press(page, "Test the destination")
     expect(main(page)).to_contain_text("This node can write to s3://")
     assert Bucket(s3_settings).list() == []
-    check_page(page, "bucket")
+    check_accessibility(page, "bucket")
     press(page, "Save")
     expect(row(page, "All")).to_contain_text("Every day at 02:00")
-    check_page(page, "server-backups")
+    check_accessibility(page, "server-backups")
     visit(page, stage.url(1), "databases/tasks", database=database)
     expect(row(page, "All").get_by_role("button")).to_have_text(["Back up now"])
     click(row(page, "All"), "All")
@@ -146,10 +146,10 @@ def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
         expect(page.get_by_label("Test with the document")).to_have_attribute("placeholder", "users/4")
         press(page, "Test script")
         expect(main(page)).to_contain_text("INSERT INTO")
-        check_page(page, "etl-editor")
+        check_accessibility(page, "etl-editor")
         press(page, "Save")
         expect(row(page, "reports")).to_contain_text("users/3")
-        check_page(page, "tasks")
+        check_accessibility(page, "tasks")
         assert sql.execute("SELECT count(*) FROM Users").fetchone() == (3,)
         click(page, "SQL ETL to reports")
         write(page, "Script", "loadToUsers({ Name: this.Name + '!' })")
@@ -201,7 +201,7 @@ def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
     expect(main(page)).to_contain_text("The source can be captured")
     press(page, "Test the last table")
     expect(main(page)).to_contain_text("spade")
-    check_page(page, "capture-editor")
+    check_accessibility(page, "capture-editor")
     press(page, "Save")
     expect(row(page, "legacy")).to_contain_text("active")
     wait_until(lambda: stage.field(1, database, "Items/1", "UnitName") == "spade")
@@ -228,7 +228,7 @@ def test_activity(page: Page, stage: Stage, database: str) -> None:
     stage.ask(1, "POST", f"/databases/{database}/queries", {"Query": slow})
     click(page, "Slow queries")
     expect(row(page, "Date.now")).to_contain_text("retrieve")
-    check_page(page, "slow-queries")
+    check_accessibility(page, "slow-queries")
     click(page, "Requests")
     wait_until(lambda: stage.get(1, database, "users/2") and row(page, "docs?id=users/2").count())
     click(page, "Storage")
@@ -236,7 +236,7 @@ def test_activity(page: Page, stage: Stage, database: str) -> None:
     press(page, "Compact")
     confirm(page, "Compact")
     expect(main(page)).to_contain_text("The compaction is complete")
-    check_page(page, "storage")
+    check_accessibility(page, "storage")
 
 
 def test_settings(page: Page, stage: Stage, database: str) -> None:
@@ -251,7 +251,7 @@ def test_settings(page: Page, stage: Stage, database: str) -> None:
     page.get_by_label("Delete documents after their @expires").check()
     press(page.get_by_role("region", name="Expiration"), "Save")
     expect(page.get_by_label("Notices")).to_contain_text("Expiration was saved")
-    check_page(page, "database-settings")
+    check_accessibility(page, "database-settings")
     click(page, "Limits")
     page.get_by_label("Size, in MB").fill("500")
     press(page, "Save")
@@ -274,14 +274,14 @@ def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
     stage.ask(1, "POST", f"/databases/{database}/admin/tasks/external-replication", task)
     visit(page, stage.url(1), "dashboard")
     expect(page.get_by_role("img", name="Requests per second")).to_be_visible()
-    check_page(page, "dashboard")
+    check_accessibility(page, "dashboard")
     page.get_by_role("link", name="Server", exact=True).click()
     click(page, "Logs")
     press(page, "Log level: info")
     page.get_by_label("Write lines from").select_option("debug")
     confirm(page, "Save")
     expect(main(page)).to_contain_text("Log level: debug")
-    check_page(page, "logs")
+    check_accessibility(page, "logs")
     click(page, "Settings")
     fill(page, Filter="slowquery")
     expect(row(page, "SlowQueryInMs")).to_contain_text("the command line")
@@ -294,13 +294,13 @@ def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
     expect(row(page, database)).to_contain_text("Auto/Users/ByName")
     click(page, "Threads")
     expect(row(page, "MainThread")).to_be_visible()
-    check_page(page, "threads")
+    check_accessibility(page, "threads")
     with page.expect_download() as download:
         click(page, "Download debug package")
     assert zipfile.ZipFile(download.value.path()).namelist()
     click(page, "Alerts")
     expect(row(page, "gone")).to_be_visible()
-    check_page(page, "alerts")
+    check_accessibility(page, "alerts")
     press(row(page, "gone"), "Dismiss")
     expect(row(page, "gone")).to_have_count(0)
 
@@ -319,7 +319,7 @@ def test_keys(page: Page, stage: Stage) -> None:
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("the condition does not hold")
     press(page, "Close")
     expect(row(page, "a/b ?%")).to_contain_text("theirs")
-    check_page(page, "keys")
+    check_accessibility(page, "keys")
     press(row(page, "%ff"), "Delete")
     confirm(page, "Delete")
     expect(row(page, "%ff")).to_have_count(0)
@@ -328,7 +328,7 @@ def test_keys(page: Page, stage: Stage) -> None:
     press(page, "Move")
     confirm(page, "Move")
     expect(main(page)).to_contain_text("The transfer is complete")
-    check_page(page, "shards")
+    check_accessibility(page, "shards")
 
 
 def test_snapshots_of_keys(page: Page, stage: Stage, tmp_path: Path) -> None:
@@ -343,7 +343,7 @@ def test_snapshots_of_keys(page: Page, stage: Stage, tmp_path: Path) -> None:
     confirm(page, "Take a snapshot")
     expect(main(page)).to_contain_text(re.compile("The snapshot of .* is complete"))
     assert len(list(tmp_path.iterdir())) == 1
-    check_page(page, "snapshots")
+    check_accessibility(page, "snapshots")
     stage.ask(1, "PUT", "/kv/kept", 2)
     press(page, "Restore")
     confirm(page, "Restore")

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.studio.administering import check_page, fill, main, menu, node_row, row
-from tests.studio.conftest import click, confirm, press
+from tests.studio.administering import fill, main, menu, node_row, row
+from tests.studio.conftest import check_accessibility, click, confirm, press
 from tests.studio.walking import TAGS, Nodes, until
 from tests.walk.stage import Stage
 
@@ -129,7 +129,7 @@ def test_behind_a_proxy(page: Page, cluster: Stage, database: str, proxy: str, t
     click(page, "Raft log")
     page.get_by_label("Node").select_option("B")
     expect(page.get_by_label("Latest entries")).to_contain_text("new leader")
-    check_page(page, "raft")
+    check_accessibility(page, "raft")
 
     click(page, "Database groups")
     press(page, "Balance")
@@ -210,13 +210,11 @@ def test_everyday_jobs(page: Page, cluster: Stage, database: str, outsider: str,
     assert keys.uses == 2
 
     keys.begin(start)
-    keys.use("link", database, card)
-    keys.use("link", "Tasks")
-    keys.use("link", "Schedule a backup")
+    keys.use("link", "No backup yet", card)
     keys.type("Folder", str(tmp_path))
     keys.use("button", "Save")
     expect(row(page, "Backup to Local")).to_contain_text("next")
-    assert keys.uses == 4
+    assert keys.uses == 2
 
     make_conflict(cluster, database)
     keys.begin(start)

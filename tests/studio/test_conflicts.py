@@ -10,8 +10,8 @@ from collections.abc import Callable
 from playwright.sync_api import expect
 from pynori_core.documents import compare_vectors
 
-from tests.studio.administering import check_page, fill, main, menu, row
-from tests.studio.conftest import click, confirm, press, write
+from tests.studio.administering import fill, main, menu, row
+from tests.studio.conftest import check_accessibility, click, confirm, press, write
 from tests.studio.walking import Person, person, until  # noqa: F401  (a fixture)
 from tests.walk.stage import Stage
 from tests.walk.w09 import CART_SCRIPT, TRIAL, cart, conflict_count, content, line, split, vector
@@ -59,7 +59,7 @@ def by_hand(me: Person) -> None:
         me.enter(node, TRIAL, "Conflicts")
         expect(page.get_by_role("region", name="Conflicts").get_by_role("link")).to_have_text(["users/1"])
         expect(page.get_by_role("link", name="Users 1")).to_have_count(0)
-    check_page(page, "conflicts")
+    check_accessibility(page, "conflicts")
     versions = stage.ask(1, "GET", f"/databases/{TRIAL}/replication/conflicts?docId=users/1")["Results"]
 
     click(main(page), "users/1")
@@ -111,7 +111,7 @@ def without_rules(me: Person) -> None:
     press(page, '"John"')
     press(page, str(2**62 + 1))
     press(row(page, "Doe").filter(has_text="no such field"), "no such field")
-    check_page(page, "conflict")
+    check_accessibility(page, "conflict")
     press(page, "Resolve and save")
     has_name(stage, "users/6", "John")
     merged = stage.get(2, TRIAL, "users/6") or {}
@@ -132,7 +132,7 @@ def by_script(me: Person) -> None:
     write(page, "Script", CART_SCRIPT)
     press(page, "Test")
     expect(page.get_by_role("region", name="JSON")).to_contain_text(re.compile("Milk.*Bread.*Eggs", re.DOTALL))
-    check_page(page, "script")
+    check_accessibility(page, "script")
     assert conflict_count(stage, 1) == 3
     press(page, "Save the script")
     on_both(lambda node: content(stage, node) == MERGED)
@@ -142,7 +142,7 @@ def by_script(me: Person) -> None:
     write(page, "Script", "throw new Error('undecided')")
     press(page, "Save the script")
     expect(page.get_by_role("region", name="Merge scripts").get_by_text(re.compile("Error: undecided"))).to_be_visible()
-    check_page(page, "rules")
+    check_accessibility(page, "rules")
     menu(page, "Server")
     click(row(page, "undecided"), TRIAL)
     press(row(page, "Notes"), "Delete")

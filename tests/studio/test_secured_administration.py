@@ -8,8 +8,8 @@ import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.access.conftest import Client, Node, node, patient_door  # noqa: F401  (fixtures)
-from tests.studio.administering import check_page, fill, main, row
-from tests.studio.conftest import click, confirm, press, visit, watched_page
+from tests.studio.administering import fill, main, row
+from tests.studio.conftest import check_accessibility, click, confirm, press, visit, watched_page
 
 LINQ = {
     "Name": "Notes/ByPlace",
@@ -38,7 +38,7 @@ def test_certificates(browser: Browser, node: Node) -> None:  # noqa: F811
         fill(page, Databases_to_read="other", Databases_to_administer="own")
         confirm(page, "Save")
         expect(row(page, "billing")).to_contain_text("own: Admin")
-        check_page(page, "certificates")
+        check_accessibility(page, "certificates")
         press(row(page, "billing"), "Delete")
         fill(page, Type_billing_to_confirm="billing")
         confirm(page, "Delete")

@@ -6,8 +6,8 @@ from urllib.parse import unquote
 
 from playwright.sync_api import expect
 
-from tests.studio.administering import check_page, fill, main, menu, new_task, node_row, row
-from tests.studio.conftest import click, press, write
+from tests.studio.administering import fill, main, menu, new_task, node_row, row
+from tests.studio.conftest import check_accessibility, click, press, write
 from tests.studio.walking import TAGS, Person, person, until  # noqa: F401  (a fixture)
 from tests.walk.subscribers import Subscriber
 
@@ -120,12 +120,12 @@ def lose_one_of_two(me: Person) -> None:
     expect(node_row(page, "A")).to_contain_text("unreachable")
     expect(main(page).get_by_role("alert")).to_contain_text(re.compile("no leader: a majority is 2.*Start node A"))
     expect(page.get_by_role("cell", name="leader", exact=True)).to_have_count(0)
-    check_page(page, "cluster-broken")
+    check_accessibility(page, "cluster-broken")
 
     me.enter(2, SPADE)
     me.put("users/3", "Users", FirstName="Jim", LastName="Poe")
     menu(page, "Query")
-    write(page, "RQL", "from Users where FirstName = 'Jim'")
+    write(page, "RQL", "from Users")  # a new automatic index would need the majority
     main(page).get_by_role("button", name="Run").click()
     expect(row(page, "users/3")).to_contain_text("Poe")
 
@@ -169,7 +169,7 @@ def grow_to_five(me: Person) -> None:
     me.add_node(5)
     expect(main(page)).to_contain_text("3 of 5 members")
     expect(page.get_by_role("cell", name="leader", exact=True)).to_have_count(1)
-    check_page(page, "cluster")
+    check_accessibility(page, "cluster")
 
     me.create(PITCHFORK, factor=3)
     menu(page, "Cluster")
@@ -193,4 +193,4 @@ def grow_to_five(me: Person) -> None:
     until(lambda: all(stage.field(node, PITCHFORK, "tools/1", "Name") == "fork" for node in holders))
     menu(page, "Dashboard")
     expect(page.get_by_role("img", name="Memory")).to_contain_text(re.compile("A.*B.*C.*D.*E"))
-    check_page(page, "dashboard-cluster")
+    check_accessibility(page, "dashboard-cluster")

@@ -10,8 +10,8 @@ import pytest
 from playwright.sync_api import expect
 from ravendb import DocumentStore
 
-from tests.studio.administering import check_page, fill, main, menu, new_task, node_row, row
-from tests.studio.conftest import confirm, press
+from tests.studio.administering import fill, main, menu, new_task, node_row, row
+from tests.studio.conftest import check_accessibility, confirm, press
 from tests.studio.walking import TAGS, Person, person, until  # noqa: F401  (a fixture)
 from tests.walk.w04 import save, store_of, title, written_at
 
@@ -113,7 +113,7 @@ def test_majorities_and_watchers(person: Person) -> None:  # noqa: F811
     expect(main(page)).to_contain_text("One more failure stops decisions")
     stage.kill(3)
     expect(main(page).get_by_role("alert")).to_contain_text("a majority is 3 of its 5 members")
-    check_page(page, "watchers-broken")
+    check_accessibility(page, "watchers-broken")
     menu(page, "Databases")
     press(page, "Create database")
     fill(page, Name="WithTwo")
@@ -134,7 +134,7 @@ def test_majorities_and_watchers(person: Person) -> None:  # noqa: F811
     expect(main(page)).to_contain_text("3 of 4 members")
     press(node_row(page, "F"), "Promote")
     expect(main(page)).to_contain_text("3 of 5 members")
-    check_page(page, "watchers")
+    check_accessibility(page, "watchers")
     replace_and_remove(me)
 
 

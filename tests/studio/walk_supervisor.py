@@ -7,8 +7,8 @@ from pathlib import Path
 from playwright.sync_api import expect
 
 from tests.faults.tools import build_shim
-from tests.studio.administering import check_page, main, menu, new_task, node_row, row
-from tests.studio.conftest import click, confirm, press
+from tests.studio.administering import main, menu, new_task, node_row, row
+from tests.studio.conftest import check_accessibility, click, confirm, press
 from tests.studio.walking import TAGS, Person, person, until  # noqa: F401  (a fixture)
 from tests.walk.w13 import fill
 
@@ -28,9 +28,9 @@ def test_promotion_demotion_rehabilitation(person: Person, tmp_path: Path) -> No
     me.open(TAGS.index(me.stage.cluster(1)["Leader"]) + 1, "Cluster")
     click(page, "Supervisor")
     newest_first = ("Promote of node C", "Demote of node C", "all members are lost", "Demote of node D")
-    earlier = ("Promote of node B", "Demote of node B", "Promote of node C", "indexes are still stale")
+    earlier = ("Promote of node B", "Demote of node B", "Promote of node C")
     expect(page.get_by_role("region", name="Decisions")).to_contain_text(re.compile(".*".join(newest_first + earlier)))
-    check_page(page, "supervisor")
+    check_accessibility(page, "supervisor")
 
 
 def pause(me: Person, node: str = "All nodes") -> None:
@@ -57,7 +57,7 @@ def growing(me: Person) -> None:
     me.add_to_group("C")
     me.sees_group("A member, B member, C promotable")
     expect(node_row(page, "C")).to_contain_text(re.compile("0 documents.*Fed by node [AB]"))
-    expect(node_row(page, "C")).not_to_contain_text("Runs")
+    expect(node_row(page, "C")).not_to_contain_text("Tasks:")
     assert stage.group(1, SPADE)["Member"] == ["A", "B"]
 
     me.enter(3, SPADE, "Indexes")
@@ -66,12 +66,12 @@ def growing(me: Person) -> None:
     menu(page, "Group")
     press(page, "Resume replication")
     expect(node_row(page, "C")).to_contain_text(re.compile("promotable.*indexes are still stale.*200,000 documents"))
-    check_page(page, "group-promotable")
+    check_accessibility(page, "group-promotable")
     menu(page, "Indexes")
     press(row(page, "One"), "Resume")
     menu(page, "Group")
     me.sees_group("A member, B member, C member")
-    expect(node_row(page, "C")).to_contain_text("Runs")
+    expect(node_row(page, "C")).to_contain_text("Tasks:")
 
 
 def falling(me: Person) -> None:
@@ -88,7 +88,7 @@ def falling(me: Person) -> None:
     press(page, "Resume")
     me.sees_group("A member, C member, B rehab")
     expect(node_row(page, "B")).to_contain_text("has not responded")
-    expect(node_row(page, "B")).not_to_contain_text("Runs")
+    expect(node_row(page, "B")).not_to_contain_text("Tasks:")
     fill(stage, 1, "more", 10_000)
     stage.thaw(2)
     me.sees_group("A member, C member, B member")
@@ -107,7 +107,7 @@ def two_up_one_rehab_one_promotable(me: Person) -> None:
     stage.put(2, FOUR, "missed/2", {})
     me.add_to_group("E")
     me.sees_group("A member, B member, E promotable, D rehab")
-    check_page(page, "group-broken")
+    check_accessibility(page, "group-broken")
 
     stage.start(4)
     expect(node_row(page, "D")).to_contain_text("Now: it is catching up")

@@ -10,8 +10,8 @@ from typing import Any
 from playwright.sync_api import Locator, expect
 from ravendb.documents.subscriptions.options import SubscriptionOpeningStrategy, SubscriptionWorkerOptions
 
-from tests.studio.administering import check_page, fill, main, menu, new_connection, new_task, row
-from tests.studio.conftest import click, confirm, press, write
+from tests.studio.administering import fill, main, menu, new_connection, new_task, row
+from tests.studio.conftest import check_accessibility, click, confirm, press, write
 from tests.studio.walking import TAGS, Person, person, until  # noqa: F401  (a fixture)
 from tests.walk import w13, w14
 from tests.walk.w04 import store_of
@@ -64,7 +64,7 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     until(lambda: stage.get(target, COPY, "users/2") is None)
     me.group(4, database)
     expect(page.get_by_role("region", name="Replication links").get_by_text(f"→ To {COPY}")).to_have_count(1)
-    check_page(page, "group-external")
+    check_accessibility(page, "group-external")
     menu(page, "Tasks")
     task = row(page, f"To {COPY}")
     expect(task).to_contain_text(re.compile("active.*none"))
@@ -81,8 +81,8 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     stage.kill(*targets)
     w13.fill(stage, left, "late", 50, database)
     me.enter(left, database, "Tasks")
-    expect(task).to_contain_text(re.compile("cannot be reached.*failing.*etags"))
-    check_page(page, "tasks-broken")
+    expect(task).to_contain_text(re.compile("cannot be reached.*failing.*etags.*(just now|ago)"))
+    check_accessibility(page, "tasks-broken")
     stage.start(*targets)
     expect(task).to_contain_text(re.compile("active.*none"))
     until(lambda: w13.documents(stage, target) == 152)
@@ -123,7 +123,7 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
     me.enter(1, SPADE)
     me.put("users/1", "Users", minute=0)
     table = define_tasks(me)
-    seen = [work(me, name) for name in ("one", "two")]
+    seen = [work(me, name) for name in ("first", "second")]
 
     def is_even() -> bool:
         return sorted(Counter(map(responsible, row(page, "on node").all())).values()) == [1, 2, 2]
@@ -132,16 +132,16 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
         stage.put(node, SPADE, "users/1", {"minute": minute, "@metadata": {"@collection": "Users"}})
         until(lambda: len(w14.files(stage)) > minute)
 
-    expect(row(page, "one")).to_contain_text("active")
+    expect(row(page, "first")).to_contain_text("active")
     until(is_even)
-    check_page(page, "tasks-full")
+    check_accessibility(page, "tasks-full")
     until(lambda: w14.files(stage))
     lost = responsible(row(page, "Nightly"))
     left = lost % 3 + 1
     next_minute(lost, 1)
 
     me.enter(left, SPADE, "Tasks")
-    for name in ("one", "two"):
+    for name in ("first", "second"):
         page.get_by_role("link", name=name, exact=True).click()
         page.get_by_label("Preferred node").select_option(TAGS[lost - 1])
         me.save_task()
@@ -154,7 +154,7 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
         until(lambda: sql.execute("SELECT Minute FROM Users").fetchall() == [(2,)])
 
     stage.start(lost)
-    for name in ("one", "two"):
+    for name in ("first", "second"):
         page.get_by_role("link", name=name, exact=True).click()
         page.get_by_label("Preferred node").select_option("Any")
         me.save_task()
@@ -176,7 +176,7 @@ def define_tasks(me: Person) -> str:
     me.save_task()
     me.fill_replication(COPY, 1, 2, 3)
     me.save_task()
-    for name in ("one", "two"):
+    for name in ("first", "second"):
         new_task(page, "Subscription")
         fill(page, Name=name)
         me.save_task()

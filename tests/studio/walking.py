@@ -178,5 +178,5 @@ def person(browser: Browser) -> Iterator[Person]:
             yield made
     finally:
         stage.end()
-    assert made.errors == []
-    assert stage.failures == []
+    assert not made.errors, made.errors
+    assert not stage.failures, stage.failures

@@ -238,7 +238,7 @@ class Driver:
         StorageFailed; OutcomeNotKnown when it is not known whether the command will be applied.
         """
         self._check_open()
-        self._check_leader()
+        self._check_leader_is_heard()
         number = self._proposals.add(name, version, fields)
         self._take_soon()
         return await self._proposals.result(number)
@@ -251,7 +251,7 @@ class Driver:
         self._check_open()
         if self.is_alone:
             return  # nothing is agreed on that is not applied here
-        self._check_leader()
+        self._check_leader_is_heard()
         future: asyncio.Future[int] = self._loop.create_future()
         self._reads.add(future)
         self._take_soon()
@@ -293,6 +293,16 @@ class Driver:
     def _check_leader(self) -> None:
         """Raise NoLeader when there has been none for a while."""
         self.leaders.check(self._loop.time(), len(self._node.membership.voters))
+
+    def _check_leader_is_heard(self) -> None:
+        """As `_check_leader`, before something new. The core of a node without a vote never forgets a lost leader."""
+        self._check_leader()
+        voters = self._node.membership.voters
+        if self._node.leader and self.node_id not in voters and self.is_cut_off:
+            raise NoLeader(
+                f"this node does not hear from a leader. Check that a majority of the {len(voters)} voting members "
+                "is running and reachable."
+            )
 
     def _give_up_without_leader(self) -> None:
         """Answer those who wait, as soon as it is clear that nobody leads."""

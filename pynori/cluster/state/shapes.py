@@ -41,8 +41,10 @@ class Shapes:
             found = topology.urls(known, *roles)
             return {tag: mine.get(tag, found[tag]) for tag in found}
 
+        # A node without a vote stands for no election, so its Raft core never forgets a leader that is gone.
+        has_lost_leader = replica.node_tag not in having(topology.MEMBER) and replica.driver.is_cut_off
         return {
-            "Leader": None if replica.is_passive else replica.leader_tag or None,
+            "Leader": None if replica.is_passive or has_lost_leader else replica.leader_tag or None,
             "LeaderShipDuration": int(self._clock.monotonic_ms() - replica.leader_since_ms),
             "CurrentState": replica.role,
             "NodeTag": replica.node_tag,

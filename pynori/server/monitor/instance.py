@@ -51,8 +51,8 @@ def _replications(monitor: Monitor, found: DatabaseLag) -> Iterator[dict[str, An
     for link, etags, seconds in found.links:
         if id := link.destination.task_id:
             state, failure = found.opened.tasks.status(id) or ("NotActive", None)
-            success = wire_time(monitor.clock.now()) if link.is_connected and not etags else None
-            yield _task(id, state, failure, etags, seconds, success)
+            success = monitor.clock.now() if link.is_connected and not etags else link.confirmed_at
+            yield _task(id, state, failure, etags, seconds, success and wire_time(success))
 
 
 def _pipelines(found: DatabaseLag) -> Iterator[dict[str, Any]]:

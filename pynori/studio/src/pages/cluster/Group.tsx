@@ -92,7 +92,7 @@ function Topology({ group, instances, isDown }: { group: GroupInfo; instances: I
         {documents != null && <small>{node.role !== "Member" && most > 0 && <progress aria-label={`Progress of node ${node.NodeTag}`} max={most} value={documents} />} {counted(documents, "document")}</small>}
         {node.role !== "Member" && node.ResponsibleNode && <small>Fed by node {node.ResponsibleNode}</small>}
         {stale.length > 0 && <small>Stale indexes: {stale.join(", ")}</small>}
-        {tasksOf(node.NodeTag).length > 0 && <small>Runs {tasksOf(node.NodeTag).join(", ")}</small>}
+        {tasksOf(node.NodeTag).length > 0 && <small>Tasks: {tasksOf(node.NodeTag).join(", ")}</small>}
       </>
     );
   }

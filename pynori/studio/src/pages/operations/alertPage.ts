@@ -11,7 +11,8 @@ const OF_SERVER: [RegExp, string, Arguments?][] = [
   [/^certificate/, "server", { view: "Certificates" }], [/disk$/, "server", { view: "Storage" }], [/^memory/, "dashboard"],
 ];
 
-export function alertLink({ Kind: kind, Database: database }: { Kind: string; Database?: string | null }): string | undefined {
+export function alertLink({ Kind, Database: database, Text }: { Kind: string; Database?: string | null; Text: string }): string | undefined {
+  const kind = Kind === "link" && Text.includes("external replication") ? "task" : Kind;
   const [, page, given] = (database ? OF_DATABASE : OF_SERVER).find(([pattern]) => pattern.test(kind)) ?? [];
   return database ? link(`databases/${page ?? "documents"}`, { database, ...given }) : page && link(page, given ?? {});
 }

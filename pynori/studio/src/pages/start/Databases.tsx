@@ -95,7 +95,7 @@ function Card({ database, alerts }: { database: Database; alerts: number }) {
       </p>
       {may("server") && (
         <p class="bar quiet">
-          <a href={link("databases/tasks", { database: Name })} title={backup?.LastBackup} class="quiet">{backup ? `Backed up ${age} ago` : "No backup yet"}</a>
+          <a href={link("databases/backups", { database: Name })} title={backup?.LastBackup} class="quiet">{backup ? `Backed up ${age} ago` : "No backup yet"}</a>
           <span class="grow" />
           {alerts > 0 && <span class="badge warning">{counted(alerts, "alert")}</span>}
           <Holders database={database} page={page} />

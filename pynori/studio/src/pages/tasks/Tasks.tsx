@@ -1,10 +1,10 @@
 // All tasks of a database in one list, with its connection strings and the restore of backups.
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { count, counted, size } from "../../format";
 import { Action } from "../../parts/actions";
 import { Empty, Heading, Tabs, chosenTab, lazy } from "../../parts/basics";
 import { List } from "../../parts/List";
-import { link, linkWithin } from "../../route";
+import { link, linkWithin, replace, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { Ago, Badge, type Instance, Loaded, POLL_MS, type TaskStatus, post, seconds, timespanOf } from "../operations/shared";
@@ -84,6 +84,9 @@ function Buttons({ database, row }: { database: string; row: Row }) {
 function TaskList({ database }: { database: string }) {
   const answer = useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(database, "tasks") }, POLL_MS);
   const instances = useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value?.Nodes;
+  // Who comes for the backups of a database that has none wants to schedule one.
+  const wantsBackup = route.value.page === "databases/backups" && may("admin") && answer.value?.OngoingTasks.every((each) => each.TaskType !== "Backup");
+  useEffect(() => void (wantsBackup && replace(linkWithin("databases/tasks/edit", { type: "Backup" }))), [wantsBackup]);
   function rowOf(task: Task): Row {
     const instance = instances?.find((each) => each.Tag === task.ResponsibleNode.NodeTag);
     return { ...task, nodeError: instance?.Error ?? undefined, statuses: instance?.Tasks?.filter((each) => each.TaskId === task.TaskId) ?? [] };

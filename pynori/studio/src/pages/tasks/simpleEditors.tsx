@@ -31,8 +31,9 @@ export function SubscriptionEditor({ stored, ...props }: EditorProps<Common & { 
   const collection = useFirstCollection();
   const [draft, change] = useDraft({ Name: "", Query: queryOf(collection), ...stored, ChangeVector: stored ? "DoNotChange" : "BeginningOfTime" });
   const { TaskId: Id, Name, Query, ChangeVector, MentorNode, PinToMentorNode, Disabled, IncludeDeletions, ArchivedDataProcessingBehavior } = draft;
+  // In an update, null would keep the preferred node.
   const body = {
-    Name: Name.trim() || null, Query, ChangeVector, MentorNode: MentorNode ?? null, PinToMentorNode: Boolean(PinToMentorNode), Disabled: Boolean(Disabled),
+    Name: Name.trim() || null, Query, ChangeVector, MentorNode: MentorNode ?? "", PinToMentorNode: Boolean(PinToMentorNode), Disabled: Boolean(Disabled),
     IncludeDeletions: Boolean(IncludeDeletions), ArchivedDataProcessingBehavior: ArchivedDataProcessingBehavior ?? null,
   };
   const call = () => (Id ? { ...post(databasePath(props.database, "subscriptions/update"), { ...body, Id }), alsoAnswers: 304 }
