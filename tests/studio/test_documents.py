@@ -211,7 +211,10 @@ def test_extensions(page: Page, stage: Stage, db: str) -> None:
     expect(page.get_by_role("navigation", name="View")).to_contain_text("Attachments 2Counters 1Time series 1")
     assert page.get_by_role("heading").inner_text() != "notes/1"
 
-    click(page, "Compare-exchange")
+
+def test_compare_exchange(page: Page, stage: Stage, db: str) -> None:
+    """A value keeps its digits and gets an expiration; a change that comes second is refused."""
+    visit(page, stage.url(1), "databases/cmpxchg", database=db)
     press(page, "New value")
     page.get_by_label("Key", exact=True).fill("locks/a")
     write(page, "Value", str(LARGE))

@@ -23,8 +23,8 @@ from tests.walk.stage import Stage
 pytestmark = pytest.mark.usefixtures("refusals")
 
 
-def test_querying(page: Page, stage: Stage, shop: str, refusals: set[int]) -> None:
-    """Completion, every view, export and history; results survive a reload, and an error is marked in place."""
+def test_querying(page: Page, stage: Stage, shop: str) -> None:
+    """Completion, every view, paging and export; results survive a reload."""
 
     def found(query: str) -> list[dict[str, Any]]:
         return stage.ask(1, "POST", f"/databases/{shop}/queries", {"Query": query})["Results"]
@@ -82,6 +82,12 @@ def test_querying(page: Page, stage: Stage, shop: str, refusals: set[int]) -> No
         click(page, "Export JSON")
     assert "products/1-A" in download.value.path().read_text()
     expect(page.get_by_role("region", name="JSON")).to_contain_text('"@collection": "Categories"')
+
+
+def test_errors_and_history(page: Page, stage: Stage, shop: str, refusals: set[int]) -> None:
+    """An error is marked in place, while typing or after a run. A query with a star outlasts the clearing."""
+    visit(page, stage.url(1), "databases/query", database=shop)
+    run_query(page, "from Companies where Address.Country != 'Spain'")
     run_query(page, "from Orders", "{n}")
     expect(page.get_by_role("alert")).to_contain_text("not JSON")
     write(page, "RQL", "from Orders\nwhere Name = '😀' ordr by Freight")
