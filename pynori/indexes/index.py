@@ -196,14 +196,20 @@ class Index:
 
     # ------------------------------------------------------------ reading
 
+    @property
+    def latest(self) -> Index:
+        """The last of its successors, or itself."""
+        index: Index = self
+        while index.successor is not None:
+            index = index.successor
+        return index
+
     def read(self) -> IndexSnapshot:
         """The index as of its last commit, to be closed soon. From any thread.
 
         Raises: OperationFailed for an index that has failed; IndexDoesNotExist when it was deleted meanwhile.
         """
-        index: Index = self
-        while index.successor is not None:
-            index = index.successor
+        index = self.latest
         index.check_usable()
         assert index.store is not None
         try:
@@ -254,6 +260,10 @@ class Index:
         self.queried_ms = self._clock.monotonic_ms()
 
     # ------------------------------------------------------------ how far it has come
+
+    def cutoffs(self) -> tuple[int, int]:
+        """The arguments of `is_stale` for all that is written now."""
+        return self._database.last_etag, self._database.value_changes
 
     def is_stale(self, cutoff_etag: int | None = None, value_changes: int | None = None) -> bool:
         """Whether documents up to an etag (None: all) may be missing.
@@ -345,12 +355,10 @@ class Index:
         """
         cutoff = self._database.last_etag if cutoff_etag is None else cutoff_etag
         value_changes = self._database.value_changes
-        index: Index = self
         try:
             async with asyncio.timeout(min(timeout_s, limits.INDEX_WAIT_MS_MAX / 1_000)):
                 while True:
-                    while index.successor is not None:
-                        index = index.successor
+                    index = self.latest
                     if not index.is_stale(cutoff, value_changes):
                         return True
                     if index.state == "Error":

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from typing import Any
 
+import pytest
+
+from pynori.queries.request import QueryRequest
+from pynori.queries.service import prepare
 from tests.queries.conftest import Desk
 
 Run = Any
@@ -37,6 +42,29 @@ def test_indexes_that_are_made_while_indexing_is_stopped(desk: Run) -> None:
         assert status == {"Status": "Paused", "Indexes": [{"Name": "Users/ByName", "Status": "Paused"}]}
         await desk.api.json("POST", "/databases/db/admin/indexes/start", None, 204)
         assert await desk.ids("from index 'Users/ByName'", WaitForNonStaleResults=True) == ["users/1"]
+
+    desk(test)
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_an_index_that_is_reset_before_the_query_runs_does_not_pass_for_current(desk: Run, is_rebuilt: bool) -> None:
+    async def test(desk: Desk) -> None:
+        server = desk.api.server
+        opened = server.databases.find("db")
+        await desk.put("users/1", "Users", name="Ada")
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        prepared = await prepare(
+            opened.database, opened.indexes, QueryRequest("from index ByName", wait_ms=30_000), server.scripts,
+            server.clock, lambda key: None, 0, opened.running_queries,
+        )  # fmt: skip
+        if not is_rebuilt:
+            await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
+        await opened.indexes.reset("ByName")
+        await desk.ask("from index ByName", WaitForNonStaleResults=is_rebuilt)
+        await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
+        await desk.put("users/2", "Users", name="Bob")  # the query need not see it
+        with closing(prepared.begin()) as execution:
+            assert execution.facts.is_stale is not is_rebuilt
 
     desk(test)
 

@@ -29,11 +29,13 @@ if TYPE_CHECKING:
 class OpenIndex:
     """An index that a query may read now. is_stale: it lacks writes that the query should see."""
 
-    __slots__ = ("_index", "_is_stale")
+    __slots__ = ("_cutoffs", "_index", "_is_stale")
 
-    def __init__(self, index: Index, is_stale: bool) -> None:
+    def __init__(self, index: Index, is_stale: bool, cutoffs: tuple[int, ...] = ()) -> None:
+        """cutoffs: what a successor of the index must have, as `Index.is_stale` takes it."""
         self._index = index
         self._is_stale = is_stale
+        self._cutoffs = cutoffs
 
     @property
     def etag(self) -> tuple[object, ...]:
@@ -72,18 +74,29 @@ class OpenIndex:
     def view(self, snapshot: IndexSnapshot | None = None) -> IndexView:
         """Of a snapshot of it, which is opened unless it is given. From any thread."""
         index = self._index
+        snapshot, is_stale = self._read() if snapshot is None else (snapshot, self._is_stale)
         return IndexView(
             index.name,
-            snapshot or index.read(),
+            snapshot,
             index.is_auto,
             index.stores_results,
             _declared(index),
             self._analyzer,
             self._spatial,
-            self._is_stale,
+            is_stale,
             index.embedder,
             index.settings.vector_defaults,
         )
+
+    def _read(self) -> tuple[IndexSnapshot, bool]:
+        """A snapshot, and whether it is stale. The index may have been reset while the query waited for a thread."""
+        while True:
+            latest = self._index.latest
+            is_stale = self._is_stale or (latest is not self._index and latest.is_stale(*self._cutoffs))
+            snapshot = latest.read()
+            if latest.successor is None:
+                return snapshot, is_stale
+            snapshot.close()
 
     def _analyzer(self, field: str) -> Analyzer:
         return analyzer_of(field, self._index.options_of(field)) or STANDARD
@@ -104,16 +117,17 @@ async def open_index(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenI
     index = await _find(indexes, plan)
     index.check_usable()
     index.note_query()
+    cutoffs = index.cutoffs()
     if wait_ms is None:
         if not index.is_auto or index.was_current:
-            return OpenIndex(index, index.is_stale())
+            return OpenIndex(index, index.is_stale(), cutoffs)
         wait_ms = QUERY_WAIT_MS_DEFAULT
     is_current = await index.wait_non_stale(None, wait_ms / 1_000)
     if not is_current and index.batch_failure and index.definition.may_embed:
         raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}")
     if index.is_auto and is_current:
         index.was_current = True
-    return OpenIndex(index, not is_current)
+    return OpenIndex(index, not is_current, cutoffs)
 
 
 def _declared(index: Index) -> frozenset[str] | None:
