@@ -52,6 +52,7 @@ def by_hand(me: Person) -> None:
     def rename(node: int, text: str) -> None:
         me.enter(node, TRIAL)
         me.change("users/1", "Users", Name=text)
+        menu(page, "Databases")  # an open document is read again, and would get the status 409
 
     split(stage, TRIAL, lambda: rename(1, "John"), lambda: rename(2, "Doe"))
     on_both(lambda node: conflict_count(stage, node) == 1)
@@ -65,7 +66,7 @@ def by_hand(me: Person) -> None:
     click(main(page), "users/1")
     expect(page.get_by_role("region", name="Differences")).to_contain_text(re.compile("John.*Doe"))
     expect(main(page)).to_contain_text(re.compile("on node A.*on node B"))
-    expect(page.locator("mark")).to_have_text("Name")
+    expect(page.locator("p mark")).to_have_text("Name")
     write(page, "Merged document", json.dumps({"Name": "John Doe", "@metadata": {"@collection": "Users"}}))
     press(page, "Resolve and save")
     expect(main(page)).to_contain_text("There are no conflicts")

@@ -105,6 +105,7 @@ def two_up_one_rehab_one_promotable(me: Person) -> None:
     stage.kill(4)
     stage.put(1, FOUR, "missed/1", {})
     stage.put(2, FOUR, "missed/2", {})
+    me.sees_group("A member, B member, D rehab")
     me.add_to_group("E")
     me.sees_group("A member, B member, E promotable, D rehab")
     check_accessibility(page, "group-broken")
