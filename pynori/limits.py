@@ -254,6 +254,7 @@ QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a
 LOOP_EXTENSIONS_MAX: Final = 256  # time series entries or revisions in a response; a thread takes more
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more
 COLD_READS_MS: Final = 1_000  # the period over which the waits of a database's loads for the disk are added up
+COLD_WAIT_MS_MAX: Final = 1  # counted of one request on the loop, which may have waited for a module's file instead
 COLD_WAITS_MS_MIN: Final = 5  # in one period, from which threads fetch the pages of loads
 GIL_STEP_ITEMS: Final = 1_024  # of a long list, for one native call that keeps the GIL
 GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # the same of long bytes

@@ -55,7 +55,7 @@ def read_pages(file: Path, end_s: float, seed: int) -> int:
 
 
 def disk_rate(file: Path, seconds: float) -> float:
-    with multiprocessing.get_context("fork").Pool(CONNECTIONS) as pool:
+    with multiprocessing.get_context("fork").Pool(CONNECTIONS, signal.signal, (signal.SIGTERM, signal.SIG_DFL)) as pool:
         return sum(pool.map(partial(read_pages, file, time.monotonic() + seconds), range(CONNECTIONS), 1)) / seconds
 
 

@@ -19,6 +19,7 @@ READS = [
     "startsWith=",
     "id=" + "x" * 600,
 ]
+QUERIES = ["from @empty where id() = 'a' include next", "from @all_docs filter next = 'b' select next"]
 
 
 def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -28,7 +29,10 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
         answers = await asyncio.gather(
             *(api.call(*each) for each in [*calls, ("POST", "/databases/db/multi_get", lazy)])
         )
-        return [(each.status, each.body, each.fields.get("etag")) for each in answers]
+        results = [
+            (await api.json("POST", "/databases/db/queries", {"Query": each}))["Results"] for each in QUERIES * 3
+        ]
+        return [*((each.status, each.body, each.fields.get("etag")) for each in answers), results]
 
     async def main() -> None:
         async with open_api() as api:

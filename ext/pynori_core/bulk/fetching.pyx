@@ -14,11 +14,11 @@ from pynori_core.base cimport (
     mutex_destroy, mutex_init, mutex_lock, mutex_unlock, slice_shorten, thread_join, thread_start,
 )
 from pynori_core.documents cimport (
-    INDEX_ID, Hint, IncludePath, IncludeSet, hints_find, include_add, include_collect, include_parse, include_set_init,
-    include_set_release, monotonic_ns, snapshot_find,
+    INDEX_ID, DocumentStore, Hint, IncludePath, IncludeSet, hints_find, include_add, include_collect, include_parse,
+    include_set_init, include_set_release, monotonic_ns, snapshot_begin, snapshot_end, snapshot_find,
+    store_enter_or_raise, store_leave,
 )
-from pynori_core.documents cimport DocumentStore, snapshot_begin, snapshot_end, store_enter_or_raise, store_leave
-from pynori_core.storage cimport PAGE_SIZE, txn_prefetch
+from pynori_core.storage cimport PAGE_SIZE, SLOT_CHUNKS_MAX, txn_prefetch
 from pynori_core.trees cimport IndexEntry, table_find
 
 cdef extern from *:
@@ -59,6 +59,8 @@ cdef enum:
     TOUCH_STEP_BYTES = 4096
     LOOKUP_BYTES = 512                 # counted for each id, found or not
     TOUCHED_BYTES_MAX = 4194304        # of one fetch; a larger response is streamed
+
+cdef void** no_slots[SLOT_CHUNKS_MAX]   # a directory of pages that stays empty
 
 cdef struct Fetch:
     Fetch* next
@@ -344,12 +346,20 @@ cdef void group_run(Fetcher fetcher, Fetch* first) noexcept nogil:
     fetch_end(fetcher, fetch)
 
 
+cdef int sparse_begin(Fetcher fetcher, Snapshot* snapshot) noexcept nogil:
+    """A snapshot that reads no page but those that it needs (`page_ask` of storage/txn.pyx)."""
+    cdef int code = snapshot_begin(fetcher.store, snapshot)
+    if code == OK:
+        snapshot.txn.slots = no_slots
+    return code
+
+
 cdef void fetch_ask(Fetcher fetcher, Fetch* fetch) noexcept nogil:
-    """Have the disk read the rows of the ids so far, without waiting. A fault of the map would read many pages."""
+    """Have the disk read the rows of the ids so far, without waiting."""
     cdef IncludeSet* ids = &fetch.ids
     cdef Snapshot snapshot
     cdef IndexEntry entry
-    if snapshot_begin(fetcher.store, &snapshot) != OK:
+    if sparse_begin(fetcher, &snapshot) != OK:
         return
     while fetch.asked_count < min(ids.count, <uint32_t>(TOUCHED_BYTES_MAX // PAGE_SIZE)):
         if table_find(&snapshot.tables.items, INDEX_ID, ids.keys.data + ids.entries[fetch.asked_count].key_offset,
@@ -367,7 +377,7 @@ cdef void fetch_run(Fetcher fetcher, Fetch* fetch) noexcept nogil:
     cdef Snapshot snapshot
     cdef Item item
     cdef Span key
-    if snapshot_begin(fetcher.store, &snapshot) != OK:
+    if sparse_begin(fetcher, &snapshot) != OK:
         return
     while index < ids.count and touched_bytes < TOUCHED_BYTES_MAX:
         if index == fetch.asked_count:     # the first of those that are included

@@ -52,10 +52,10 @@ class Response:
 @final
 class Deferred:
     future: asyncio.Future[Any]
-    render: Callable[[Any], Response]
+    render: Callable[[Any], Any]
     recover: Callable[[BaseException], Coroutine[Any, Any, Any]] | None
     def __init__(
-        self, future: asyncio.Future[Any], render: Callable[[Any], Response],
+        self, future: asyncio.Future[Any], render: Callable[[Any], Any],
         recover: Callable[[BaseException], Coroutine[Any, Any, Any]] | None = None,
     ) -> None: ...  # fmt: skip
 

@@ -38,7 +38,7 @@ cdef class Response:
 
 @cython.final
 cdef class Deferred:
-    """A response that `render` makes of the future's result. A failed future becomes the error's response.
+    """A reply that `render` makes of the future's result. A failed future becomes the error's response.
 
     recover: a coroutine function that gets the error of a failed future instead, and gives the response.
     """

@@ -203,6 +203,9 @@ cdef class Wire:
             response = deferred.render(future.result())
         except (Exception, CancelledError) as error:
             response = self.failure(request, error)
+        if type(response) is not Response:
+            self.follow(request, response)
+            return
         self.current = None
         wire_respond(self, request, response)
         if self.queue or self.last_request or self.in_body or self.reading_paused:

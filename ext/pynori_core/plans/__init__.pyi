@@ -179,7 +179,10 @@ class ReadyRequests:
 
         cached: the `If-None-Match` of the request. If that is the etag, the answer is empty.
         """
-    def defer(self, body: bytes, metadata_only: bool = False) -> Call | None:
-        """What `run` takes, for a body that `answer` has left because it is slow; else None."""
+    def defer(self, body: bytes, metadata_only: bool = False, is_cold: bool = False) -> Call | None:
+        """What `run` takes, for a body that `answer` has left because it is slow; else None.
+
+        is_cold: it may wait for the disk, so `answer` was not asked.
+        """
     def run(self, call: Call, index: IndexSnapshot | None, documents: DocumentSnapshot) -> tuple[bytes, int]:
         """As `answer`, from any thread. Raises one of `unanswered`."""

@@ -116,8 +116,8 @@ cdef class ReadyRequests:
             self.ended_ns = monotonic_ns()
         return found
 
-    def defer(self, bytes body not None, bint metadata_only=False):
-        cdef bint has_overrun = body == self.overrun
+    def defer(self, bytes body not None, bint metadata_only=False, bint is_cold=False):
+        cdef bint has_overrun = is_cold or body == self.overrun
         self.overrun = None
         cdef Call call = call_of(self, body, metadata_only)
         if call is None or not ((<Known>call.known).is_slow or has_overrun):

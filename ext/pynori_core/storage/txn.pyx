@@ -11,12 +11,29 @@ from libc.stdlib cimport realloc
 from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport (
-    E_ASSERTION, E_CORRUPT, E_DISK_FULL, E_INVALID, E_NO_MEMORY, E_TOO_LARGE, OK, atomic_load32, atomic_or32,
-    atomic_store_pointer, compare_swap_pointer, error_clear, error_set,
+    E_ASSERTION, E_CORRUPT, E_DISK_FULL, E_INVALID, E_NO_MEMORY, E_TOO_LARGE, OK, atomic_load32, atomic_load64,
+    atomic_or32, atomic_store64, atomic_store_pointer, compare_swap_pointer, error_clear, error_set,
 )
 
 
 # Reading.
+
+cdef enum:
+    ASKED_PAGES = 1024
+
+cdef uint64_t asked_pages[ASKED_PAGES]     # addresses of those that page_ask has had last; atomic
+
+
+cdef void page_ask(Txn* txn, uint64_t page) noexcept nogil:
+    """Have the disk read this page alone. A fault would read the device's whole read-ahead around it.
+
+    For a reader of scattered pages, which brings every page here by an empty directory in `txn.slots`.
+    """
+    cdef uint64_t address = <uint64_t>(txn.map_base + (page << PAGE_SHIFT))
+    if atomic_load64(&asked_pages[page % ASKED_PAGES]) != address:
+        txn_prefetch(txn, page, 1)
+        atomic_store64(&asked_pages[page % ASKED_PAGES], address)
+
 
 cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
     cdef Env* env = <Env*>txn.env
@@ -33,6 +50,8 @@ cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
         return NULL
     version = <PageVersion*>atomic_load_pointer(slot)
     if <uint64_t>version <= SLOT_VERIFIED:
+        if txn.slots != env.scratch.slots:
+            page_ask(txn, page)
         if version == <PageVersion*>SLOT_UNVERIFIED:
             if pager_prepare(&env.pager, page, &txn.error) != OK:
                 return NULL

@@ -37,7 +37,7 @@ from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
-from pynori.limits import BUDGET_PARTS, COMPRESSED_SIZE_BYTES_MIN, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
+from pynori.limits import BUDGET_PARTS, COLD_WAIT_MS_MAX, COMPRESSED_SIZE_BYTES_MIN, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.metrics import DURATION_BOUNDS_MS
 from pynori.runtime.net import sockets
@@ -230,7 +230,7 @@ class Listener:
 
     def note_disk_wait(self, request: Request, duration_ms: float) -> None:
         if opened := self.server.databases.look_up(request.database_name.lower())[0]:
-            opened.database.cold_reads.note_wait(duration_ms)
+            opened.database.cold_reads.note_wait(min(duration_ms, COLD_WAIT_MS_MAX))
 
     def _tick(self) -> None:
         self.shared.now = now = self.loop.time()

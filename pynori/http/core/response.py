@@ -81,7 +81,7 @@ async def rendered(deferred: Deferred) -> Answer:
             raise
         recovered: Answer = await deferred.recover(error)
         return recovered
-    return deferred.render(result)
+    return await settle(deferred.render(result))
 
 
 async def as_async(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:

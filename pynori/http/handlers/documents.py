@@ -36,7 +36,6 @@ from pynori.http.core.response import (
     encode_json,
     etag_field,
     json_response,
-    settle,
     tagged_response,
 )
 from pynori.http.core.shapes import humane_size
@@ -96,7 +95,7 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
     if len(ids) > LOOP_ITEMS_MAX:
         return load_large(request, database, ids)
     if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch(ids, includes)):
-        return after(fetch, partial(load, request, database, ids, True))
+        return Deferred(fetch, lambda _: load(request, database, ids, True))
     try:
         loaded = database.bounded.load(ids, includes, metadata_only)
     except TooLarge:
@@ -130,11 +129,6 @@ def with_extensions(request: Request, database: Database, ids: list[str], loaded
     finally:
         snapshot.close()
     return tagged_response(request, b"%b%b}" % (loaded.body[:-1], members), f"{loaded.etag}-{xxh3_64_of(members):x}")
-
-
-async def after(fetch: asyncio.Future[None], read: Callable[[], Reply]) -> Answer:
-    await fetch
-    return await settle(read())
 
 
 async def load_large(request: Request, database: Database, ids: list[str]) -> Answer:
@@ -263,7 +257,7 @@ def head(request: Request, is_fetched: bool = False) -> Reply:
     """Tell whether a document exists, and return its etag."""
     database, id = request.open_database().database, request.required("id")
     if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch([id], [])):
-        return after(fetch, partial(head, request, True))
+        return Deferred(fetch, lambda _: head(request, True))
     found = database.head(id)
     if found is None:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)

@@ -59,15 +59,17 @@ def post(request: Request) -> Reply:
     """Run the query in the request body."""
     metadata_only = is_metadata_only(request.query_text)
     if metadata_only is not None:
-        queries, threads = request.open_database().ready_queries, request.listener.server.query_threads
+        opened, threads = request.open_database(), request.listener.server.query_threads
+        queries, is_cold = opened.ready_queries, opened.database.cold_reads.are_likely
         if queries.turns is None:
             queries.turns = threads.shares.turns
-        ready = queries.answer(request.body, metadata_only, threads.workers, request.fields.get(b"if-none-match"))
+        cached = request.fields.get(b"if-none-match")
+        ready = None if is_cold else queries.answer(request.body, metadata_only, threads.workers, cached)
         if type(ready) is tuple:
             return tagged_response(request, ready[0], str(ready[1]))
         if isinstance(ready, asyncio.Future):
             return Deferred(ready, partial(ready_response, request), partial(answer_again, request))
-        if (call := queries.defer(request.body, metadata_only)) is not None:
+        if (call := queries.defer(request.body, metadata_only, is_cold)) is not None:
             return answer_deferred(request, call, metadata_only)
     return answer(request, of_body(request))
 
@@ -158,7 +160,7 @@ async def answer(request: Request, asked: QueryRequest) -> Answer:
         pieces = execution.pieces()
         return execution, pieces, *gathered(execution, pieces)
 
-    if asked.is_long:  # however short other answers to its text were
+    if asked.is_long or request.open_database().database.cold_reads.are_likely:  # however short it was before
         execution, pieces, first, ended = await threads.run(begin, prepared.job)
     else:
         execution, pieces, first, ended = await threads.answer(asked.text, request.server.clock, begin, prepared.job)
