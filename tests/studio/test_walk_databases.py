@@ -1,10 +1,10 @@
 """W3, the garden shed, by mouse: eight databases on five nodes, as the start page tells of them while nodes fail."""
 
 from playwright.sync_api import expect
-from tests.studio.administering import node_row
-from tests.studio.walking import Person, person, until  # noqa: F401  (a fixture)
 
+from tests.studio.administering import node_row
 from tests.studio.conftest import WAIT_MS, check_accessibility, click, press
+from tests.studio.walking import Person, person, until  # noqa: F401  (a fixture)
 from tests.walk.w03 import NODES, works
 
 BIG = [f"Big{number}" for number in range(5)]
