@@ -68,7 +68,7 @@ def test_an_unfinished_write_is_told_that_its_outcome_is_unknown(
             with monkeypatch.context() as patched:
                 patched.setattr(opened.database, "submit", lambda _: stuck)
                 patched.setattr(opened.database, "prepare", lambda _: stuck)
-                patched.setattr(opened.transactions, "catch_up", lambda: stuck)
+                patched.setattr(opened.transactions, "catch_up", lambda *_: stuck)
                 call = asyncio.ensure_future(api.call(method, DB + target, body))
                 connections = api.door.listener.connections
                 response = await stopped_during(api, call, lambda: any(each.current for each in connections))

@@ -12,6 +12,7 @@ from pynori.config import Settings
 from pynori.errors import ClusterTransactionConcurrency, NoLeader
 from pynori.server.parts.cluster_transactions import POSITION
 from pynori.server.server import Server
+from tests.waiting import until
 
 
 def document(id: str, collection: str, guard: int = 0, **fields: Any) -> dict[str, Any]:
@@ -63,6 +64,32 @@ def test_a_document_of_another_collection_makes_room(tmp_path: Path) -> None:
         ]  # fmt: skip
         assert found.database.collections() == {"Users": 2}
         await server.stop()
+
+    uvloop.run(main())
+
+
+def test_a_transaction_whose_client_has_left_does_not_undo_later_writes(tmp_path: Path) -> None:
+    """The request is cancelled just as the cluster agrees."""
+
+    async def main() -> None:
+        server = await started(tmp_path)
+        await server.databases.create({"DatabaseName": "db"}, 1)
+        found, propose = server.databases.find("db"), server.state.transactions.propose
+
+        async def proposal() -> int:
+            index = await propose("db", [], [document("users/1", "Users", n=1)], False)
+            request.cancel()
+            await asyncio.sleep(0)
+            return index
+
+        request = asyncio.create_task(found.transactions.run(proposal()))
+        await asyncio.wait([request])
+        await until(lambda: not found.transactions.is_busy())
+        await found.database.put("users/1", b'{"n":2,"@metadata":{"@collection":"Users"}}')
+        await found.transactions.run(propose("db", [], [document("users/2", "Users")], False))
+        stored = found.database.get("users/1").json
+        await server.stop()
+        assert b'"n":2' in stored
 
     uvloop.run(main())
 

@@ -53,8 +53,14 @@ class ClusterTransactions(Part):
     async def run(self, proposal: Awaitable[int]) -> tuple[int, list[CommandResult | Seen]]:
         """Apply the transaction that is being proposed; returns its raft index and a result for each of its commands.
 
-        proposal: gives the raft index once the cluster has agreed.
+        proposal: gives the raft index once the cluster has agreed. The work outlasts a cancelled caller, or else
+        the next one would apply this transaction over what was written meanwhile.
         """
+        task = asyncio.create_task(self._run(proposal))
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())  # perhaps nobody is left to be told
+        return await asyncio.shield(task)
+
+    async def _run(self, proposal: Awaitable[int]) -> tuple[int, list[CommandResult | Seen]]:
         self._waiting += 1
         try:
             index = await proposal
