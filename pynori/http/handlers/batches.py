@@ -272,9 +272,10 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
         recovered: Response = await deferred.recover(error)
         return recovered
     await waits.run(results)
+    render: Callable[[Any], Response] = deferred.render
     if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
-        return deferred.render(results)
-    response = await asyncio.to_thread(deferred.render, results)
+        return render(results)
+    response = await asyncio.to_thread(render, results)
     await asyncio.to_thread(let_go, results)
     return response
 
