@@ -1,5 +1,6 @@
 """Each procedure of docs/disasters.md, followed as it is written, recovers a real cluster."""
 
+import asyncio
 import contextlib
 import os
 import re
@@ -7,10 +8,17 @@ import socket
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from pynori.cli.main import cli
+from pynori.cluster.model.records import group_id
+from pynori.cluster.model.shard_table import is_stranded
+from pynori.config import Settings
+from pynori.errors import Forbidden
 from pynori.kv.values import shard_of
+from pynori.replication.outgoing import INTERNAL
+from pynori.server.server import Server
 from tests.e2e.test_manual import page, perform
 from tests.kv_service.nodes import KeyValueStage
 from tests.recovery.pages import follow
@@ -159,6 +167,30 @@ def test_shards_go_on_after_their_majority_is_replaced_by_force(tmp_path: Path) 
     finally:
         stage.end()
     assert not stage.failures
+
+
+def test_a_shard_that_began_to_move_after_its_loss_is_stranded_too() -> None:
+    nodes = {1: {}, 2: {}, 3: {}}
+    for replicas, new, expected in [
+        ([1, 8], [2], True), ([1, 8, 9], [2], True), ([8], [], True), ([1], [8], True),
+        ([1, 2, 8], [3], False), ([1, 2], [8], False), ([1], [2], False), ([1], [], False),
+    ]:  # fmt: skip
+        assert is_stranded({"replicas": replicas, "holders": replicas + new}, nodes) == expected, replicas
+
+
+def test_a_node_that_has_turned_passive_cannot_replicate() -> None:
+    async def main() -> None:
+        server = await Server.start(Settings(run_in_memory=True))
+        try:
+            await server.databases.create({"DatabaseName": "db"}, 1)
+            opened = server.databases.find("db")
+            hello = {"kind": INTERNAL, "group": group_id(opened.record), "node": "?", "url": "http://b:8080"}
+            with pytest.raises(Forbidden, match="was removed"):
+                opened.replication.accept(hello)
+        finally:
+            await server.stop()
+
+    asyncio.run(main())
 
 
 def test_only_the_owner_of_the_files_re_forms_a_node(tmp_path: Path, monkeypatch) -> None:

@@ -86,7 +86,7 @@ MUTANTS = {
     ),
     "place in the transactions is not kept with the documents": one(
         "pynori.server.parts.cluster_transactions",
-        "        batch.set_position(POSITION, transaction.index)\n", "",
+        "        batch.set_position(POSITION, group[-1].index)\n", "",
         missed="applied twice in one order comes to the same; tests/server/test_cluster_transactions.py finds it",
     ),
     "proposal is repeated as a new one": one(

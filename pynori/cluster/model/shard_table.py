@@ -69,9 +69,12 @@ def eligible(nodes: Mapping[int, Value], factor: int) -> dict[int, str]:
 
 
 def is_stranded(entry: Value, nodes: Mapping[int, Value]) -> bool:
-    """Whether holders of a shard were removed from the cluster by force, and at most one is left."""
-    left = sum(each in nodes for each in entry["holders"])
-    return left <= 1 and left < len(entry["holders"])
+    """Whether replicas or holders of a shard were removed from the cluster by force, and at most one is left.
+
+    A move that began before the loss was noticed adds a holder, which cannot vote yet.
+    """
+    groups = entry["replicas"], entry["holders"]
+    return any(sum(each in nodes for each in group) < min(2, len(group)) for group in groups)
 
 
 def held_by(table: Mapping[str, Any], node_id: int) -> int:

@@ -16,6 +16,7 @@ from pynori.cluster.model.database_topology import ALL_NODES, destinations, paus
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.high_water import HighWater
+from pynori.cluster.state.replica import PASSIVE_TAG
 from pynori.documents.database import Database
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part
@@ -134,7 +135,9 @@ class DatabaseReplication(Replication, Part):
         """Raises: Forbidden, for a sender that has left the cluster and may not know."""
         known, node, url = self._state.topology, str(hello.get("node")), hello.get("url")
         # Its tag may be another node's by now. A node that has just started does not know its address yet.
-        if any(each["tag"] == node for each in topology.removed(known)) and topology.urls(known).get(node) != url:
+        # One that has heard of its removal is passive, and may dial once more before its databases are closed.
+        is_removed = node == PASSIVE_TAG or any(each["tag"] == node for each in topology.removed(known))
+        if is_removed and topology.urls(known).get(node) != url:
             raise Forbidden(f"node {node} was removed from the cluster, or has not told its address yet")
 
     # ------------------------------------------------------------ being fed again
