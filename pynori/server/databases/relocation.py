@@ -158,7 +158,7 @@ async def _remove_lost(state: ClusterState, nodes: Nodes, tag: str, force: bool)
     for name in sorted(name for name, each in held.items() if len(each) > 1):
         await state.records.change_topology(name, partial(groups.remove, tag=tag, shrinks=False))
     await nodes.remove(tag, drain=False)
-    return sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["holders"]))
+    return sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["replicas"]))
 
 
 def check_moved_off(state: ClusterState, tag: str) -> None:

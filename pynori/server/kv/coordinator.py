@@ -92,7 +92,7 @@ class Coordinator:
     async def _revive(self) -> None:
         table = self._table
         if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
-            empty = [each for each in stranded if table.nodes.keys().isdisjoint(table.started[each]["holders"])]
+            empty = [each for each in stranded if table.nodes.keys().isdisjoint(table.started[each]["replicas"])]
             await self._state.driver.propose("shards.revive", {"shards": stranded})
             log.warn("shards", f"{len(stranded)} shards have lost their majority, and go on; these are empty: {empty}")
 
