@@ -151,7 +151,7 @@ def test_ravendb_settings_without_meaning_are_noted() -> None:
         [
             "--Etl.MaxBatchSizeInMb=64",
             "--PublicServerUrl.Tcp=tcp://a:1",
-            "--Cluster.OperationTimeoutInSec=30",
+            "--Cluster.TcpTimeoutInMs=30000",
             "--License.Eula.Accepted=true",
         ],
         {"RAVEN_Setup_Mode": "None", "RAVEN_ARGS": "x", "PYNORI_SETTINGS": '{"Setup.Mode": "None"}'},

@@ -45,6 +45,7 @@ class Settings:
     scrub_megabytes_per_second: int = 4
     features_availability: str = "Stable"
     election_timeout_ms: int = limits.RAFT_ELECTION_MS
+    operation_timeout_seconds: int = limits.PROPOSAL_WAIT_MS // 1_000
     probe_period_ms: int = limits.SWIM_PERIOD_MS
     rotate_after_seconds: int = 5
     rehab_after_seconds: int = 60
@@ -460,6 +461,15 @@ OPTIONS: tuple[Option, ...] = (
         "time of up to twice this. Use several times the latency between the nodes: 600 on one site, 3000 between "
         "regions.",
         "milliseconds",
+    ),
+    Option(
+        "Cluster.OperationTimeoutInSec",
+        "operation_timeout_seconds",
+        _integer(1, 1_000_000),
+        ("operation-timeout",),
+        "How long a request waits for the cluster to agree on a change, such as a new database or index, or to confirm "
+        "a read. A change waits for at least six election timeouts. Raise it on machines that are short of CPU time.",
+        "seconds",
     ),
     Option(
         "Cluster.ProbePeriodInMs",

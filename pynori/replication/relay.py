@@ -15,7 +15,7 @@ async def relay(url: str, tls: ClientTls | None, path: str, query: Mapping[str, 
     """The answer to a POST without a body; None: the node does not answer. Raises: OperationFailed when it refuses."""
 
     def post() -> bytes:
-        with HttpClient(url, limits.PROPOSAL_WAIT_MS, only_nodes(tls)) as client:
+        with HttpClient(url, limits.PEER_RESPONSE_WAIT_MS, only_nodes(tls)) as client:
             return client.request("POST", with_query(path, **query))
 
     try:

@@ -251,6 +251,7 @@ class Server:
                 settings.election_timeout_ms,
                 settings.probe_period_ms,
                 None if ring is None else ring.system,
+                settings.operation_timeout_seconds * 1_000,
             )
             if settings.node_id is not None and not settings.seed_nodes:
                 await state.found()  # settings that name the node ask for a cluster

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from pynori import limits
+from pynori.cluster.commands.table import COMMANDS
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.store import Store
 from pynori.cluster.model import database_topology, records, topology
@@ -483,6 +485,20 @@ def test_a_change_that_is_on_its_way_when_the_node_stops_is_not_called_refused(t
             await change
 
     run(tmp_path, steps)
+
+
+def test_a_change_waits_for_the_cluster_as_long_as_the_setting_says(tmp_path: Path) -> None:
+    """The command is never applied. Its caller gives up after the configured time, and is told of the setting."""
+
+    async def steps(cluster: Cluster) -> None:
+        (node,) = await cluster.of(1)
+        proposals = node.state.driver._proposals
+        number = proposals.add(*next(iter(COMMANDS)), {})
+        proposals.taken(math.inf)  # so it is never sent
+        with pytest.raises(RequestTimeout, match=r"within 1 s \(Cluster.OperationTimeoutInSec\)"):
+            await proposals.result(number)
+
+    run(tmp_path, steps, operation_timeout_seconds=1, election_timeout_ms=100)
 
 
 def test_a_node_that_is_removed_while_it_changes_the_nodes_does_not_go_on_alone(tmp_path: Path, dead_url: str) -> None:

@@ -71,7 +71,7 @@ MUTANTS = {
     ),
     "read does not wait until this node is as far as the leader": one(
         "pynori.cluster.consensus.driver",
-        "                await self.wait_for_index(index, limits.PROPOSAL_WAIT_MS / 1_000)\n",
+        "                await self.wait_for_index(index, self.operation_s)\n",
         "",
     ),
     "change on its way when its node stops is called refused": one(

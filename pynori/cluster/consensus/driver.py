@@ -99,7 +99,10 @@ class Leaders:
 class Driver:
     """This node's part in the cluster's agreement. Belongs to one event loop."""
 
-    def __init__(self, store: Store, loaded: Loaded, node_id: int, rand: Rand, election_ms: int) -> None:
+    def __init__(
+        self, store: Store, loaded: Loaded, node_id: int, rand: Rand, election_ms: int, operation_ms: int
+    ) -> None:
+        self.operation_s = operation_ms / 1_000  # how long a caller waits for the cluster
         self._tick_s = election_ms / limits.RAFT_ELECTION_TICKS / 1_000
         self.leaders = Leaders(max(limits.LEADERLESS_WAIT_MS, 4 * election_ms) / 1_000)
         self.applied_index = loaded.applied
@@ -128,7 +131,7 @@ class Driver:
             store, self.transport.hello, self.transport.url, self._state_sent, lambda: self.transport.tls
         )
         process = int.from_bytes(rand.random_bytes(7), "big")
-        self._proposals = Proposals(process, max(limits.PROPOSAL_WAIT_MS, 6 * election_ms) / 1_000)
+        self._proposals = Proposals(process, max(operation_ms, 6 * election_ms) / 1_000)
         self._state_machine = StateMachine(loaded, store, process, self._change_membership)
         self._taking = False
         self._orders = StorageOrders()
@@ -256,9 +259,9 @@ class Driver:
         self._reads.add(future)
         self._take_soon()
         try:
-            async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
+            async with asyncio.timeout(self.operation_s):
                 index = await future
-                await self.wait_for_index(index, limits.PROPOSAL_WAIT_MS / 1_000)
+                await self.wait_for_index(index, self.operation_s)
         except TimeoutError:
             raise RequestTimeout("the cluster's leader did not confirm the read in time. Try again.") from None
 

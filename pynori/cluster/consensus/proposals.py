@@ -92,8 +92,8 @@ class Proposals:
                     "Check that a majority of its voting members can reach each other."
                 ) from None
             raise OutcomeNotKnown(
-                f"the cluster did not agree on '{waiting.proposal.name}' within {seconds}; "
-                "it is not known whether it will"
+                f"the cluster did not agree on '{waiting.proposal.name}' within {seconds} "
+                "(Cluster.OperationTimeoutInSec); it is not known whether it will"
             ) from None
         finally:
             self._waiting.pop(number, None)

@@ -82,9 +82,11 @@ class _Position(msgspec.Struct):
 class ClusterState(Replica):
     """The state of the cluster on this node. Open with `open`; belongs to one event loop."""
 
-    def __init__(self, store: Store, loaded: Loaded, clock: Clock, rand: Rand, election_ms: int, probe_ms: int) -> None:
+    def __init__(
+        self, store: Store, loaded: Loaded, clock: Clock, rand: Rand, election_ms: int, probe_ms: int, operation_ms: int
+    ) -> None:
         assert loaded.node is not None
-        driver = Driver(store, loaded, loaded.node["id"], rand, election_ms)
+        driver = Driver(store, loaded, loaded.node["id"], rand, election_ms, operation_ms)
         super().__init__(store, driver, loaded.node, loaded.tables, clock.monotonic_ms())
         self.tls: ClientTls | None = None  # what a secured node dials with
         self.gossip = Gossip(clock, rand, probe_ms)
@@ -108,6 +110,7 @@ class ClusterState(Replica):
         self._clock = clock
         self._rand = rand
         self._election_ms = election_ms
+        self._operation_ms = operation_ms
         self._tasks = Tasks()
         self._levels: dict[str, object] = {}  # of the other nodes, by tag, as each has last said
         self._directory: Path | None = None
@@ -119,20 +122,21 @@ class ClusterState(Replica):
     @classmethod
     async def open(
         cls, directory: Path | None, clock: Clock, rand: Rand, election_ms: int = limits.RAFT_ELECTION_MS,
-        probe_ms: int = limits.SWIM_PERIOD_MS, key: Key | None = None,
+        probe_ms: int = limits.SWIM_PERIOD_MS, key: Key | None = None, operation_ms: int = limits.PROPOSAL_WAIT_MS,
     ) -> ClusterState:  # fmt: skip
         """Open the state in `directory`, made when it is not there; None: in memory."""
         store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
-        return await cls.over(store, clock, rand, election_ms, probe_ms, directory)
+        return await cls.over(store, clock, rand, election_ms, probe_ms, directory, operation_ms)
 
     @classmethod
     async def over(
         cls, store: Store, clock: Clock, rand: Rand, election_ms: int = limits.RAFT_ELECTION_MS,
         probe_ms: int = limits.SWIM_PERIOD_MS, directory: Path | None = None,
+        operation_ms: int = limits.PROPOSAL_WAIT_MS,
     ) -> ClusterState:  # fmt: skip
         """The state that `store` holds, whose folder is `directory`. The state closes the store."""
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
-        state = cls(store, loaded, clock, rand, election_ms, probe_ms)
+        state = cls(store, loaded, clock, rand, election_ms, probe_ms, operation_ms)
         state._directory = directory
         await state._read_mark()
         state._take_part()
@@ -398,7 +402,7 @@ class ClusterState(Replica):
             table.update(loaded.tables[name])
         loaded.tables = self.tables
         self._node, earlier = loaded.node, self.driver
-        self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms)
+        self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms, self._operation_ms)
         if earlier.guard.is_active and earlier.node_id == self.driver.node_id:
             self.driver.guard.begin(earlier.guard.until)
         self._take_part()

@@ -202,7 +202,7 @@ class Nodes:
         """
         driver = self._state.driver
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + limits.PROPOSAL_WAIT_MS / 1_000
+        deadline = loop.time() + driver.operation_s
         next_try = 0.0
         while not done():
             now = loop.time()
@@ -285,7 +285,7 @@ async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientT
 
     channel = await connect(url, operation, hello, receive, lost, tls)
     try:
-        async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
+        async with asyncio.timeout(limits.PEER_RESPONSE_WAIT_MS / 1_000):
             return await answered
     except TimeoutError:
         raise RequestTimeout(f"the node at {url} did not respond in time") from None

@@ -107,7 +107,7 @@ class Databases(OpenDatabases):
             return False
         before = self._followed(name)
         try:
-            async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
+            async with asyncio.timeout(driver.operation_s):
                 await driver.read_barrier()
                 async with self.turn(name):  # it may be on its way to be opened or closed
                     opened, _ = self.look_up(name.lower())
