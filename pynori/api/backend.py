@@ -35,6 +35,7 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.runtime.scheduling.threads import run_aside
+from pynori.runtime.weak_set import SharedWeakSet
 
 if TYPE_CHECKING:
     from pynori_core.documents import Batch
@@ -357,6 +358,15 @@ class Backend(ABC):
     def checkpoint(self) -> None: ...
 
 
+class Closable(Protocol):
+    def close(self) -> None: ...
+
+
+def _close_all(links: SharedWeakSet[Closable]) -> None:
+    for link in links.members():
+        link.close()
+
+
 class Connected:
     """A backend in use. Whatever needs the backend keeps this, and the last one to drop it closes the backend."""
 
@@ -365,10 +375,12 @@ class Connected:
         self.unique: dict[Declaration, bool] = {}  # those of this program, and whether each is stored yet
         self._has_declared = True
         self.reopen: Callable[[], Backend] | None = None  # gives the backend for the child of a fork
-        self.users: weakref.WeakSet[Any] = weakref.WeakSet()  # each has an attribute `read` of the backend
+        self.users: SharedWeakSet[Any] = SharedWeakSet()  # each has an attribute `read` of the backend
         self.closers = ExitStack()
+        self.links: SharedWeakSet[Closable] = SharedWeakSet()  # of subscription workers; they end with the database
         self._expires = False
         self._use(backend)
+        self.closers.callback(_close_all, self.links)
         self._finalizer = weakref.finalize(self, run_aside, self.closers.close)
         self._finalizer.atexit = False
         _in_use.add(self)
@@ -377,7 +389,7 @@ class Connected:
         self.backend = backend
         self.read = backend.reader(None)
         self.closers.callback(backend.close)
-        for each in self.users:
+        for each in self.users.members():
             each.read = backend.reader(self)
 
     def close(self) -> None:
@@ -436,7 +448,7 @@ class Connected:
             self.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 1})
 
 
-_in_use: weakref.WeakSet[Connected] = weakref.WeakSet()
+_in_use: SharedWeakSet[Connected] = SharedWeakSet()
 _unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
 
 
@@ -448,7 +460,7 @@ def _reconnected(location: str, options: Options, unique: list[Declaration]) -> 
 
 
 def _rejoin_all() -> None:
-    for each in list(_in_use):
+    for each in _in_use.members():
         if each.reopen is not None:
             each._use(each.reopen())
 
@@ -458,5 +470,5 @@ os.register_at_fork(after_in_child=_rejoin_all)
 
 @atexit.register
 def _release_all() -> None:
-    for each in list(_in_use):
+    for each in _in_use.members():
         each.backend.release()

@@ -25,6 +25,7 @@ from pynori.api.mapping.survival import loss_of
 from pynori.api.names import NAMES_CACHED, folded, plural
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
+from pynori.runtime.cache import LruCache
 
 if TYPE_CHECKING:
     from pynori.api.records import Stored
@@ -361,14 +362,14 @@ def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
     return f"{owner} has no field '{name}'. {advice}"
 
 
-_field_loaders: dict[int, tuple[FieldShape, codec.Loader]] = {}  # by the id of the field, whose type may have no hash
+# By the id of the field, whose type may have no hash.
+_field_loaders: LruCache[int, tuple[FieldShape, codec.Loader]] = LruCache(shapes.CLASSES_CACHED)
 
 
 def _field_loader(field: FieldShape) -> codec.Loader:
     if (found := _field_loaders.get(id(field))) is None:
-        if len(_field_loaders) >= shapes.CLASSES_CACHED:
-            _field_loaders.clear()
-        found = _field_loaders[id(field)] = field, codec.loader_of(field.kind)
+        found = field, codec.loader_of(field.kind)
+        _field_loaders.put(id(field), found)
     return found[1]
 
 

@@ -8,7 +8,6 @@ import os
 import socket
 import threading
 from typing import Any
-from weakref import WeakKeyDictionary, WeakSet
 
 import msgspec
 
@@ -63,9 +62,7 @@ class Link:
         self._turn = 0  # chooses the node
         self._closed = threading.Event()
         self._process_id = os.getpid()
-        if database not in _links:
-            database.closers.callback(_close_all, _links.setdefault(database, WeakSet()))
-        _links[database].add(self)
+        database.links.add(self)
 
     def close(self) -> None:
         self._closed.set()
@@ -162,14 +159,6 @@ class Link:
         if not data:
             raise ConnectionResetError("the server has closed the connection")
         self._received, self._start = self._received[self._start :] + data, 0
-
-
-_links: WeakKeyDictionary[Connected, WeakSet[Link]] = WeakKeyDictionary()  # they end with their database
-
-
-def _close_all(links: WeakSet[Link]) -> None:
-    for link in list(links):
-        link.close()
 
 
 def _reason_in(message: Message) -> Exception:

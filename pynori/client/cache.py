@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections import OrderedDict
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -17,6 +16,7 @@ from pynori.client.node import Call, Reply
 from pynori.client.router import Router
 from pynori.documents.wire import ChangePage
 from pynori.errors import PynoriError
+from pynori.runtime.cache import LruCache
 from pynori.runtime.scheduling import threads
 
 ENTRY_SIZE_BYTES = 1_000  # beside its texts
@@ -25,7 +25,6 @@ ENTRY_SIZE_BYTES = 1_000  # beside its texts
 class Entry(NamedTuple):
     reply: Reply
     era: object  # in which it was asked for
-    size_bytes: int
 
 
 class Cache:
@@ -37,9 +36,8 @@ class Cache:
         self._router = router
         self._mode = mode
         self._changes_after = changes_after
-        self._lock = threading.Lock()
-        self._entries: OrderedDict[Call, Entry] = OrderedDict()
-        self._size_bytes = 0
+        self._lock = threading.Lock()  # guards _watcher
+        self._entries: LruCache[Call, Entry] = LruCache(limits.CLIENT_CACHE_SIZE_BYTES)
         self._era = object()  # another one after each change
         self._watcher: threading.Thread | None = None
 
@@ -72,14 +70,7 @@ class Cache:
             + len(reply.body)
             + ENTRY_SIZE_BYTES
         )
-        with self._lock:
-            if call in self._entries:
-                self._size_bytes -= self._entries.pop(call).size_bytes
-            if size_bytes <= limits.CLIENT_CACHE_SIZE_BYTES:
-                self._entries[call] = Entry(reply, era, size_bytes)
-                self._size_bytes += size_bytes
-            while self._size_bytes > limits.CLIENT_CACHE_SIZE_BYTES:
-                self._size_bytes -= self._entries.popitem(last=False)[1].size_bytes
+        self._entries.put(call, Entry(reply, era), size_bytes)
 
     def _watch(self) -> bool:
         """Begin to watch unless a thread does; returns whether one does now."""

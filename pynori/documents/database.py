@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
-from weakref import WeakSet
 
 from pynori_core.base import EngineError
 from pynori_core.documents import (
@@ -62,6 +61,7 @@ from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.replacement import finish_replacement
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.query_memory import QueryMemory
+from pynori.runtime.weak_set import SharedWeakSet
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
@@ -122,8 +122,8 @@ class Database:
         self._loop = asyncio.get_running_loop()
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
         self.cold_reads = ColdReads(store)
-        self._streams: WeakSet[DocumentStream] = WeakSet()
-        self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
+        self._streams: SharedWeakSet[DocumentStream] = SharedWeakSet()
+        self._snapshots: SharedWeakSet[DocumentSnapshot] = SharedWeakSet()
         self._clock = clock
         self._scripts = options.scripts or Scripts()
         self._patches = self._new_patches() if self._owns_store else None  # a program imports it when it patches
@@ -194,9 +194,9 @@ class Database:
             await _in_thread(self._writer.close)
         self._dispatcher.drain()
         self._dispatcher.release()
-        for stream in list(self._streams):
+        for stream in self._streams.members():
             stream.close()
-        for snapshot in list(self._snapshots):
+        for snapshot in self._snapshots.members():
             snapshot.close()
         while self._owns_store:
             try:

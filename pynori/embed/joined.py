@@ -11,7 +11,6 @@ from functools import partial
 from itertools import chain, count
 from pathlib import Path
 from typing import Any, TypeVar, cast
-from weakref import WeakSet
 
 import msgspec
 
@@ -46,6 +45,7 @@ from pynori.runtime.folders import sync_directory
 from pynori.runtime.net import local_sockets
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
+from pynori.runtime.weak_set import SharedWeakSet
 from pynori.security.keys import check_value
 
 T = TypeVar("T")
@@ -141,14 +141,14 @@ class Joined(Backend):
         self._is_closed = False
         self._idle = [] if channel is None else [channel]
         self._slots: list[tuple[int, local_sockets.FileLock]] = []  # that no write uses now
-        self._snapshots: WeakSet[JoinedSnapshot] = WeakSet()
+        self._snapshots: SharedWeakSet[JoinedSnapshot] = SharedWeakSet()
 
     def close(self) -> None:
         if os.getpid() != self._process_id:
             return
         with self._connecting:
             self._is_closed = True
-            for snapshot in list(self._snapshots):
+            for snapshot in self._snapshots.members():
                 snapshot.close()
         self._idle.clear()
         self._slots.clear()

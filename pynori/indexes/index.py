@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import math
-import threading
 from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import closing
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
-from weakref import WeakSet
 
 from pynori_core.base import Closed, CorruptError
 from pynori_core.index import IndexSnapshot, IndexStore
@@ -34,6 +32,7 @@ from pynori.indexes.settings import WorkSettings
 from pynori.indexes.tables import Definition
 from pynori.lazy import frozen
 from pynori.runtime import log
+from pynori.runtime.weak_set import SharedWeakSet
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -113,8 +112,7 @@ class Index:
         self._clock = clock
         self._moved = asyncio.Event()
         self._covered: tuple[int, IndexProgress, float] | None = None  # at a last etag and a progress
-        self._snapshots: WeakSet[IndexSnapshot] = WeakSet()  # handed out
-        self._snapshots_lock = threading.Lock()  # of the set: any thread may add to it
+        self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # handed out
         self.progress = IndexProgress()
         self.values_seen = -1  # as in BatchOutcome; what has changed while the index was closed is still to be found
         self.errors: list[IndexingError] = []
@@ -215,8 +213,7 @@ class Index:
         try:
             snapshot = index.store.read()
             snapshot.on_damage = index.isolate
-            with index._snapshots_lock:
-                index._snapshots.add(snapshot)
+            index._snapshots.add(snapshot)
             return snapshot
         except CorruptError as error:
             index.isolate(error)
@@ -241,10 +238,8 @@ class Index:
 
     def end_reading(self) -> None:
         """Close every snapshot that was handed out, since the database closes."""
-        with self._snapshots_lock:
-            snapshots = list(self._snapshots)
-        for each in snapshots:
-            each.close()
+        for snapshot in self._snapshots.members():
+            snapshot.close()
 
     def check_usable(self) -> None:
         """Raises OperationFailed, with the reason, when the index cannot answer queries."""

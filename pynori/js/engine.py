@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import re
 import sys
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -35,6 +34,7 @@ from pynori.limits import (
     SCRIPT_TIME_MS_MAX,
     SCRIPT_WRITES_MAX,
 )
+from pynori.runtime.cache import LruCache
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
 
@@ -295,14 +295,13 @@ class ScriptEngine:
 
     def __init__(self, limits: ScriptLimits | None = None, contexts_max: int = SCRIPT_CONTEXTS_MAX) -> None:
         self.limits = limits or ScriptLimits()
-        self._contexts_max = contexts_max
-        # Taken out while in use, so that no two threads meet in a context; each step is one operation of a dictionary.
-        self._idle: OrderedDict[Program, ScriptContext] = OrderedDict()
+        # A context is taken out while it is in use, so that no two threads meet in it.
+        self._idle: LruCache[Program, ScriptContext] = LruCache(contexts_max)
 
     def define(self, program: Program) -> Any:
         """Compile; returns what the program says of itself. Raises JavaScriptError."""
         script = self._take(program)
-        self._give_back(program, script)
+        self._idle.put(program, script)
         return script.described
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
@@ -322,7 +321,7 @@ class ScriptEngine:
                         script = ScriptContext(program, self.limits)
         finally:
             if not script.spoilt:
-                self._give_back(program, script)
+                self._idle.put(program, script)
         return answers
 
     def _call(self, script: ScriptContext, call: ProgramCall) -> str:
@@ -336,10 +335,5 @@ class ScriptEngine:
             script.allow(self.limits)
 
     def _take(self, program: Program) -> ScriptContext:
-        script = self._idle.pop(program, None)
+        script = self._idle.pop(program)
         return ScriptContext(program, self.limits) if script is None else script
-
-    def _give_back(self, program: Program, script: ScriptContext) -> None:
-        self._idle[program] = script
-        if len(self._idle) > self._contexts_max:
-            self._idle.popitem(last=False)

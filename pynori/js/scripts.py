@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import OrderedDict
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
@@ -31,6 +30,7 @@ from pynori.limits import (
     SCRIPT_THREADS_MAX,
     SCRIPT_WORKERS_MAX,
 )
+from pynori.runtime.cache import LruCache
 from pynori.runtime.scheduling.jobs import Job
 
 RUNNING_KINDS = ("map", "reduce")  # their sources run when they are compiled; those of other kinds do not
@@ -46,7 +46,7 @@ class Scripts:
     def __init__(self, server_time_ms: int = SCRIPT_SERVER_TIME_MS_MAX, limits: ScriptLimits | None = None) -> None:
         self.engine = ScriptEngine(ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, is_guarded=True))
         self.workers = ScriptWorkers(limits)
-        self._short: OrderedDict[Program, bool] = OrderedDict()  # what is known of programs
+        self._short: LruCache[Program, bool] = LruCache(SCRIPT_CONTEXTS_MAX)  # what is known of programs
         self._threads = ThreadPoolExecutor(SCRIPT_THREADS_MAX, "pynori-script")
 
     def define(self, program: Program) -> Any:
@@ -68,7 +68,7 @@ class Scripts:
         answers = self.engine.run(program, calls)
         slow = [position for position, answer in enumerate(answers) if isinstance(answer, ScriptTooSlow)]
         if slow:
-            self._know(program, False)
+            self._short.put(program, False)
             again = self._run_long(program, [calls[position] for position in slow])
             for position, answer in zip(slow, again, strict=True):
                 answers[position] = answer
@@ -128,13 +128,10 @@ class Scripts:
         return outcome
 
     def _is_short(self, program: Program) -> bool:
-        known = self._short.get(program)
-        return self._know(program, is_short(program)) if known is None else known
-
-    def _know(self, program: Program, short: bool) -> bool:
-        self._short[program] = short
-        if len(self._short) > SCRIPT_CONTEXTS_MAX:
-            self._short.popitem(last=False)
+        short = self._short.get(program)
+        if short is None:
+            short = is_short(program)
+            self._short.put(program, short)
         return short
 
     def close(self) -> None:

@@ -7,7 +7,6 @@ again for one text. After any other failure an index tries again.
 from __future__ import annotations
 
 import threading
-from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
@@ -22,6 +21,7 @@ from pynori.limits import (
     EMBEDDING_TEXT_TRIES_MAX,
     EMBEDDING_UNWRITTEN_KEPT,
 )
+from pynori.runtime.cache import LruCache
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.scheduling import jobs
 from pynori.vectors.values import SINGLE, Vector, read_vector
@@ -65,9 +65,8 @@ class Embedder:
         self.model = model
         self._embed = embed
         self._turn: AbstractContextManager[Any] = nullcontext() if parallel else threading.Lock()
-        self._questions: OrderedDict[str, Vector] = OrderedDict()
-        self._unwritten: OrderedDict[int, Vector] = OrderedDict()  # by the hash of their text
-        self._lock = threading.Lock()  # of both
+        self._questions: LruCache[str, Vector] = LruCache(EMBEDDING_QUESTIONS_KEPT)
+        self._unwritten: LruCache[int, Vector] = LruCache(EMBEDDING_UNWRITTEN_KEPT)  # by the hash of their text
 
     def vectors(self, texts: Sequence[str]) -> dict[str, Vector | ValueError]:
         """The vector of each text, or why it was refused. Raises: OperationFailed.
@@ -75,20 +74,18 @@ class Embedder:
         Vectors that were made before a failure wait for the next try. Else a rate limit would stop each try at the
         same text, and the user would pay for the texts before it again and again.
         """
-        with self._lock:
-            found: dict[str, Vector | ValueError] = {
-                text: vector for text in texts if (vector := self._unwritten.pop(_hash(text), None))
-            }
+        found: dict[str, Vector | ValueError] = {
+            text: vector for text in texts if (vector := self._unwritten.pop(_hash(text)))
+        }
         missing = [text for text in texts if text not in found]
         try:
             while part := missing[: int(self._call_size)]:
                 self._add(part, found)
                 del missing[: len(part)]
         except OperationFailed:
-            with self._lock:
-                self._unwritten.update((_hash(text), each) for text, each in found.items() if isinstance(each, Vector))
-                while len(self._unwritten) > EMBEDDING_UNWRITTEN_KEPT:
-                    self._unwritten.popitem(last=False)
+            for text, outcome in found.items():
+                if isinstance(outcome, Vector):
+                    self._unwritten.put(_hash(text), outcome)
             raise
         return found
 
@@ -96,10 +93,7 @@ class Embedder:
         """The vector of a query's text, which is kept for its next pages. Raises: ValueError, OperationFailed."""
         vector = self._questions.get(text) or self._call([text])[0]
         if len(text) <= len(vector.data):  # so the memory is bounded
-            with self._lock:
-                self._questions[text] = vector
-                if len(self._questions) > EMBEDDING_QUESTIONS_KEPT:
-                    self._questions.popitem(last=False)
+            self._questions.put(text, vector)
         return vector
 
     def _add(self, texts: Sequence[str], found: dict[str, Vector | ValueError], tries: int = 1) -> None:

@@ -7,7 +7,6 @@ for it. requirements.py says what that one must hold.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from dataclasses import field
 from enum import Enum
 
@@ -22,6 +21,7 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, is_call, is_id
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
+from pynori.runtime.cache import LruCache
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
@@ -119,7 +119,7 @@ def way(plan: Plan) -> str:
 
 
 # By the identity of a query's tree, which the parser keeps for texts that come again.
-_known_needs: OrderedDict[int, tuple[Query, Query, AutoIndexDefinition | None, tuple[str, ...]]] = OrderedDict()
+_known_needs = LruCache[int, tuple[Query, Query, AutoIndexDefinition | None, tuple[str, ...]]](RQL_CACHED_QUERIES)
 
 
 def _needs_of(query: Query) -> tuple[Query, AutoIndexDefinition | None, tuple[str, ...]]:
@@ -134,9 +134,8 @@ def _needs_of(query: Query) -> tuple[Query, AutoIndexDefinition | None, tuple[st
         if query.source.kind is not SourceKind.INDEX and needs_index(query):
             needs = requirements_of(query, _collection(query))
         reasons = () if needs is None else reasons_of(needs)
-        known = _known_needs[id(query)] = query, with_group_fields(query), needs, reasons
-        if len(_known_needs) > RQL_CACHED_QUERIES:
-            _known_needs.popitem(last=False)
+        known = query, with_group_fields(query), needs, reasons
+        _known_needs.put(id(query), known)
     return known[1:]
 
 

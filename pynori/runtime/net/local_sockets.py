@@ -11,9 +11,9 @@ import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
-from weakref import WeakSet
 
 from pynori.limits import LISTEN_BACKLOG
+from pynori.runtime.weak_set import SharedWeakSet
 
 PATH_SIZE_MAX = 107  # of a socket's address
 
@@ -42,11 +42,11 @@ class FileLock:
     __del__ = close
 
 
-_open: WeakSet[socket.socket | FileLock] = WeakSet()
+_open: SharedWeakSet[socket.socket | FileLock] = SharedWeakSet()
 
 
 def _close_in_child() -> None:
-    for each in list(_open):
+    for each in _open.members():
         each.close()
 
 
