@@ -1,7 +1,8 @@
 """Plant a bug in a Python module while it is imported; the file stays as it is.
 
 Tables give each bug its module and edits. A process of its own plants it and runs what must find it. `test_planting`
-checks that every edit still fits its source. Bugs of the engine, which has to be built, are in tests/mutants.
+checks that every edit still fits its source. A bug in a part of an extension has to be built, by the `Copy` of
+tests/mutants, which also has the bugs of the storage engine.
 """
 
 from __future__ import annotations
@@ -20,15 +21,22 @@ class Mutant(NamedTuple):
     """A planted bug: in which module, what each edit replaces, and by what.
 
     missed: why the table's own hunt does not find it, and which test does; empty when the hunt must.
+    test: the test that must fail, as pytest names it, in a table that has one for each bug.
     """
 
     module: str
     edits: tuple[tuple[str, str], ...]
     missed: str = ""
+    test: str = ""
+
+    @property
+    def is_compiled(self) -> bool:
+        return self.module.startswith("pynori_core.")
 
     @property
     def path(self) -> Path:
-        return ROOT / f"{self.module.replace('.', '/')}.py"
+        name = self.module.replace(".", "/")
+        return ROOT / (f"ext/{name}.pyx" if self.is_compiled else f"{name}.py")
 
     def source(self) -> str:
         """The module's source with the bug. Raises: AssertionError when an edit does not fit it once."""

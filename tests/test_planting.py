@@ -1,16 +1,18 @@
-"""The tables of bugs that are planted in Python modules stay true to the sources."""
+"""The tables of bugs that `tests/planting.py` describes stay true to the sources."""
 
 import pytest
 
 from tests.cluster import raft_mutants, swim_mutants
-from tests.kv_service import mutants as shard_mutants
-from tests.planting import Mutant
+from tests.kv_service import mutants as kv_mutants
+from tests.planting import ROOT, Mutant
+from tests.shards import mutants as shard_mutants
 from tests.simulation import mutants
 
 TABLES = {
     "raft": raft_mutants.MUTANTS,
     "swim": swim_mutants.MUTANTS,
     "nodes": mutants.MUTANTS,
+    "key-value": kv_mutants.MUTANTS,
     "shards": shard_mutants.MUTANTS,
 }
 
@@ -20,5 +22,16 @@ TABLES = {
     [pytest.param(each, id=f"{table}: {name}") for table, found in TABLES.items() for name, each in found.items()],
 )
 def test_each_edit_has_its_place(mutant: Mutant) -> None:
-    """What a mutant replaces is in its module once, and the module with the bug is Python still."""
-    compile(mutant.source(), str(mutant.path), "exec")
+    """What a mutant replaces is in its module once, a Python module is Python still, and its test exists."""
+    source = mutant.source()
+    if not mutant.is_compiled:
+        compile(source, str(mutant.path), "exec")
+    if mutant.test:
+        file, function = mutant.test.split("::")
+        assert f"def {function}(" in (ROOT / file).read_text()
+
+
+def test_each_bug_of_the_core_is_planted_in_the_shards_or_cannot_occur_there() -> None:
+    planted, excluded = shard_mutants.MUTANTS.keys(), shard_mutants.NOT_APPLICABLE.keys()
+    assert raft_mutants.MUTANTS.keys() - planted == excluded
+    assert all(mutant.test for mutant in shard_mutants.MUTANTS.values())

@@ -1,8 +1,9 @@
 """The shards of the key-value service: many Raft groups on one host, and the state machine of keys.
 
-From the bottom up: `types`, `messages`; `node` (what all parts share), `replicas` (files), `routing` (calls without a
-leader), `roles`, `snapshots`, `doubts`, `elections`, `moves`, `deadlines`; `commands`, `machine`, `watches`, `scans`,
+From the bottom up: `types`, `messages`, `callbacks` (what the engine asks of Python);
+`node` (what all parts share), `replicas` (files), `routing` (calls without a leader), `roles`,
+`snapshots`, `doubts`, `elections`, `moves`, `deadlines`; `commands`, `machine`, `watches`, `scans`,
 `exports`, `keys`; `control` (the engine's slow path), `host`; and what a host is given: `disk` or `memory_disk`, and
 `links`. `reforming` changes the files while no host has them.
-The steady path is `pynori_core.shards`. FORMAT.md has the bytes.
+The steady path is `pynori_core.shards`. DESIGN.md has the rules of Raft, and FORMAT.md the bytes.
 """

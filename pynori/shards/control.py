@@ -10,13 +10,14 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
-from pynori_core.base import CorruptError, EngineError, Poisoned, UnknownOutcome
+from pynori_core.base import EngineError, Poisoned, UnknownOutcome
 from pynori_core.shards import IS_EAGER, IS_LOW, IS_UNFIT, Call, Follower, Group, Peer
 
 from pynori import limits
 from pynori.errors import Overloaded, Unavailable, from_engine
 from pynori.runtime import log
 from pynori.shards import messages
+from pynori.shards.callbacks import Callbacks
 from pynori.shards.deadlines import Deadlines
 from pynori.shards.doubts import Doubts
 from pynori.shards.elections import Elections
@@ -33,8 +34,8 @@ _STOPPING = "the key-value service of this node is stopping"
 _SESSIONS_MAX = 8  # earlier processes of a peer whose frames are still recognised
 
 
-class Control:
-    """The engine calls the methods of the first section, and those that `start` takes from the parts."""
+class Control(Callbacks):
+    """Connects the parts of a host. `Callbacks` documents the methods that the engine calls."""
 
     def start(self, node: Node) -> None:
         self.node, self._engine = node, node.engine
@@ -47,10 +48,6 @@ class Control:
         self.moves = Moves(node, replicas, roles, self.snapshots)
         self.deadlines = Deadlines(node)
         self.watches = Watches(node, self.flags_changed)
-        self.park, self.redirect, self.admit, self.fail = routing.park, routing.redirect, routing.admit, routing.fail
-        self.defer, self.query_failed, self.seek = routing.defer, routing.query_failed, node.seek
-        self.follow, self.refuse, self.halt, self.cut = roles.follow, roles.refuse, roles.halt, replicas.cut
-        self.change, self.inspect, self.applied = self.moves.apply, self.moves.inspect, self.watches.applied
         self.on_leaders: Callable[[], object] = lambda: None
         self.is_closed = False
         self.is_broken = False  # the disk must be opened again
@@ -60,7 +57,6 @@ class Control:
         self._sweep_s = limits.SHARD_SWEEP_MS / 1_000
         self._sessions: dict[int, dict[int, int]] = {}
         self._dropped: dict[Peer, None] = {}  # whose entries were dropped
-        self._unloaded: set[int] = set()
         self._early: dict[int, dict[tuple[Peer, type], bytes]] = {}  # messages that came before their shard's founders
         self._must_sync_again = False
         node.disk.listen(self._synced)
@@ -76,22 +72,59 @@ class Control:
 
     # ------------------------------------------------------------ for the engine
 
-    def open(self, shard: int) -> Group:
+    def open_group(self, shard: int) -> Group:
         group = self.replicas.open(shard)
-        self._load(group)
+        try:
+            self.replicas.load(group)
+        except EngineError as error:
+            self.roles.halt(group, error)
+        if group.applied < group.commit:
+            self.node.loop.call_soon(lambda: self.is_closed or self._engine.apply(group))
         if (hint := self.node.hints.pop(shard, None)) is not None:
             self.routing.take_hint(None, shard, hint)
         return group
 
-    def _load(self, group: Group) -> None:
-        try:
-            self.replicas.load(group)
-        except EngineError as error:
-            self._unloaded.add(group.shard)
-            self.roles.halt(group, error)
+    def follow(self, group: Group, peer: Peer, term: int) -> bool:
+        return self.roles.follow(group, peer, term)
 
-    def missing(self, group: Group, index: int) -> EngineError:
-        return CorruptError(f"the log of shard {group.shard} lacks entry {index}")
+    def reject_append(self, group: Group, previous_index: int, previous_term: int) -> None:
+        self.roles.reject_append(group, previous_index, previous_term)
+
+    def cut_log(self, group: Group, index: int) -> None:
+        self.replicas.cut(group, index)
+
+    def apply_change(self, group: Group, entry: bytes) -> None:
+        self.moves.apply(group, entry)
+
+    def applied(self, groups: list[Group]) -> None:
+        self.watches.applied(groups)
+
+    def halt(self, group: Group, error: EngineError) -> None:
+        self.roles.halt(group, error)
+
+    def park(self, group: Group, call: Call) -> None:
+        self.routing.park(group, call)
+
+    def seek_leader(self, group: Group) -> None:
+        self.node.seek(group)
+
+    def admit(self, group: Group, call: Call) -> bool:
+        return self.routing.admit(group, call)
+
+    def redirect(self, group: Group, call: Call, is_void: bool) -> None:
+        self.routing.redirect(group, call, is_void)
+
+    def defer(self, group: Group, call: Call) -> None:
+        self.routing.defer(group, call)
+
+    def inspect(self, group: Group, query: bytes) -> bytes:
+        return self.moves.inspect(group, query)
+
+    def query_failed(self, group: Group, call: Call, error: Exception) -> None:
+        self.routing.query_failed(group, call, error)
+
+    def fail(self, call: Call, error: Exception) -> None:
+        self.routing.fail(call, error)
 
     def turn_away(self, call: Call) -> None:
         overloaded = Overloaded("too many key-value calls are waiting on this node. Try again later.")
@@ -103,7 +136,7 @@ class Control:
     def needs_snapshot(self, follower: Follower) -> None:
         self.snapshots.want(follower)
 
-    def dropped(self, peer: Peer) -> None:
+    def entries_dropped(self, peer: Peer) -> None:
         self._dropped[peer] = None
 
     def write_failed(self, error: EngineError) -> None:
@@ -174,19 +207,19 @@ class Control:
         if must_probe or follower.match < group.last or follower.is_paused:
             self.roles.probe(follower)
         else:
-            self._engine.beat(follower, 0)
+            self._engine.send_heartbeat(follower, 0)
         if group.reads:
             self._engine.ask_all(group)
 
-    def take(self, peer: Peer, shard: int, data: bytes) -> None:
-        """A message from the host of a peer. Raises: ValueError."""
+    def take_message(self, peer: Peer, shard: int, data: bytes) -> None:
         if shard >= len(self._engine.groups):
             raise ValueError(f"a shard must be below {len(self._engine.groups)}, got {shard}")
         match message := messages.decode(data):
             case messages.Hint():
-                self._take_hint(peer, shard, message)
+                self.roles.take_hint(peer, shard, message)
             case messages.Redirect():
-                self.routing.take_redirect(peer, shard, message)
+                self.roles.take_hint(peer, shard, message.hint)
+                self.routing.take_redirect(peer, message)
             case messages.Failure():
                 self.routing.take_failure(peer, message)
             case messages.Wake() | messages.Ballot() if self._is_unknown(shard):
@@ -231,13 +264,7 @@ class Control:
         """Other nodes may have heard of the founders a moment earlier, and should not have to ask again."""
         for shard in [each for each in self._early if not self._is_unknown(each)]:
             for (peer, _), data in self._early.pop(shard).items():
-                self.take(peer, shard, data)
-
-    def _take_hint(self, peer: Peer, shard: int, hint: messages.Hint) -> None:
-        group = self.node.groups.get(shard)
-        if group is not None and group.is_leader and hint.leader and hint.term > group.term:
-            self.roles.enter_term(group, hint.term)
-        self.routing.take_hint(peer, shard, hint)
+                self.take_message(peer, shard, data)
 
     def wake(self) -> None:
         """There is work, so the timer runs at its fast rate."""
@@ -269,7 +296,7 @@ class Control:
         node.hints = {shard: hint for shard, hint in node.hints.items() if hint.leader != peer.id}
         for group in list(node.groups.values()):
             if group.route is peer:
-                self.routing.take_hint(peer, group.shard, messages.Hint(0, group.term, 0))
+                self.roles.take_hint(peer, group.shard, messages.Hint(0, group.term, 0))
 
     def _ask_again(self) -> None:
         for group in self.node.groups.values():
@@ -394,15 +421,8 @@ class Control:
                 node.disk.sync()
         elif node.failure is not None:
             self._engine.after_sync(lambda: None)
-        for shard in list(self.roles.halted) if node.failure is None else ():
-            group = node.groups[shard]
-            if not group.is_halted:
-                del self.roles.halted[shard]
-            elif shard not in self._unloaded:
-                group.is_halted = False
-                self._engine.apply(group)
-                if not group.is_halted and group.route is not None:
-                    node.tell(group.route, shard, messages.Wake(False))
+        if node.failure is None:
+            self.roles.resume_halted()
 
     def close(self) -> None:
         self.is_closed = True

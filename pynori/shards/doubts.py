@@ -47,9 +47,7 @@ class Doubts:
             group = self._engine.group(shard)
             guard = self.guards[shard] = VoteGuard(LogView(self._engine, group), math.inf)
             guard.begin(math.inf if wait_ms is None else node.loop.time() + wait_ms / 1_000)
-            group.is_silent, group.leader, group.sender = True, None, None
-            if group.is_leader:
-                self._roles.resign(group)
+            self._roles.silence(group)
         self.sweep()
 
     def end(self) -> None:
@@ -113,13 +111,11 @@ class Doubts:
             group, guard = node.groups[shard], self.guards[shard]
             members = placement.nodes & {*group.membership.members(), *placement.replicas[shard]}
             guard.look(node.id, members | {node.id}, now)
-            was_silent, group.is_silent = group.is_silent, guard.is_silent
-            if (floor := guard.floor) is not None:
-                if was_silent and floor.term >= max(group.term, 1):
-                    # It may have voted in that term. A vote for itself stands for that.
-                    self._roles.enter_term(group, floor.term, node.id)
-                if not group.is_member and shard not in self._named:
-                    guard.end()
+            was_silent = group.is_silent
+            if was_silent and not guard.is_silent:
+                self._roles.end_silence(group, 0 if guard.floor is None else guard.floor.term)
+            if guard.floor is not None and not group.is_member and shard not in self._named:
+                guard.end()
             if not guard.is_active:
                 del self.guards[shard]
             if was_silent and not group.is_silent and group.term:

@@ -112,7 +112,7 @@ class Elections:
             return
         node.tell(peer, shard, hint)
         if hint.leader == peer.id:  # a leader would not ask
-            self._routing.take_hint(peer, shard, Hint(0, hint.term, 0))
+            self._roles.take_hint(peer, shard, Hint(0, hint.term, 0))
         elif hint.leader and wake.needs_leader:
             node.tell(node.peer(hint.leader), shard, Wake(False))
             self._bridge(peer, shard)
@@ -136,7 +136,7 @@ class Elections:
         self._node.tell(peer, group.shard, self._node.hint(group.shard))
         follower = self._roles.follower(group, peer.id)
         if follower is not None and not follower.is_paused:
-            self._engine.append_to(follower, 0)  # which it refuses if it has missed something
+            self._engine.send_append(follower, 0)  # which it refuses if it has missed something
         elif follower is not None and not self._snapshots.has(follower):
             self._roles.probe(follower)
 
@@ -203,14 +203,14 @@ class Elections:
         if (raft.term, raft.vote) != (group.term, group.vote):
             self._take_term(group, raft)
         if raft.log.committed > group.commit:  # a refusal says what is committed, which may change the voters
-            group.commit = raft.log.committed
-            self._engine.apply(group)
+            self._roles.learn_commit(group, raft.log.committed)
         if raft.role == Role.LEADER:
             self._campaigns.pop(shard, None)
             node.counters["elections"] += 1
             self._roles.lead(group)
         elif raft.role != Role.FOLLOWER:
-            self._campaigns[shard], group.leader = raft, None
+            self._campaigns[shard] = raft
+            self._roles.forget_leader(group)
         elif self._campaigns.get(shard) is raft:
             del self._campaigns[shard]
         if promises := [each for each in outgoing if each.kind in _PROMISES]:
@@ -222,8 +222,7 @@ class Elections:
         if raft.term != group.term:
             self._roles.enter_term(group, raft.term, raft.vote)
         else:
-            group.vote = raft.vote
-            self._replicas.save(group)
+            self._roles.cast_vote(group, raft.vote)
         if raft.vote:
             node.postpone(group)
         else:

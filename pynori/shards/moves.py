@@ -78,7 +78,7 @@ class Moves:
             return
         if self._node.id not in group.membership.voters:  # it was elected with its own removal in its log
             for each in group.followers:
-                self._engine.beat(each, 0)
+                self._engine.send_heartbeat(each, 0)
             self._roles.resign(group)
             return
         self._roles.set_followers(group)
@@ -191,7 +191,6 @@ class Moves:
         if group.is_member and not (group.is_leader or is_newer or node.id in node.placement.replicas[shard]):
             self._snapshots.forget(group)
             self._replicas.delete(group)
-            group.leader = None
             self.look(shard)
 
 

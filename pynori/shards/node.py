@@ -15,6 +15,7 @@ from pynori.cluster.raft.types import Membership
 from pynori.errors import PynoriError
 from pynori.runtime.rand import Rand
 from pynori.shards import messages
+from pynori.shards.callbacks import Callbacks
 from pynori.shards.messages import AnyMessage, Hint
 from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler
 
@@ -50,7 +51,7 @@ class Node:
 
     def __init__(
         self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
-        wall_ms: Callable[[], int], options: HostOptions, machine: Machine, control: object,
+        wall_ms: Callable[[], int], options: HostOptions, machine: Machine, control: Callbacks,
     ) -> None:  # fmt: skip
         self.id, self.placement, self.disk, self.loop, self.rand = node_id, placement, disk, loop, rand
         self.wall_ms, self.options, self.machine = wall_ms, options, machine
@@ -97,7 +98,7 @@ class Node:
         return [self.peer(each) for each in sorted(self.placement.nodes) if each != self.id]
 
     def tell(self, peer: Peer, shard: int, message: AnyMessage) -> None:
-        self.engine.tell(peer, shard, messages.encode(message))
+        self.engine.send_message(peer, shard, messages.encode(message))
 
     def members(
         self, shard: int, done: Callable[[Members | PynoriError], object], timeout_s: float, leader: int = 0

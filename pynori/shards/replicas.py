@@ -1,5 +1,7 @@
 """The files of the replicas on one node: opening, truncating, replacing and deleting them. See FORMAT.md.
 
+Besides the engine, which appends, commits and applies, only this module moves the bounds of a log.
+
 A start reads one small record for each replica. A group is opened when something first touches it.
 
 A founder without a record has an empty log and the founders as its voters, as all founders had in the beginning. Any
@@ -14,7 +16,7 @@ from contextlib import closing
 
 import msgspec
 from pynori_core.base import CorruptError
-from pynori_core.shards import Group
+from pynori_core.shards import CHANGE, Group
 
 from pynori import limits
 from pynori.cluster.raft.types import Membership
@@ -57,6 +59,7 @@ class Replicas:
         self._check_identity()
         with closing(self._disk.scan(NODE_STORE, RECORD_PREFIX, b"s")) as cursor:
             self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
+        self.unloaded: set[int] = set()  # open shards whose log and progress could not be read
         self._applied_closed: dict[int, int] = {}
         self._rounds_then = 0  # at the last sweep
         self._applied_then: dict[int, int] = {}
@@ -110,6 +113,7 @@ class Replicas:
         """Read where the log and the state of a group that was just opened stand."""
         if group.shard not in self.records:
             return
+        self.unloaded.add(group.shard)
         group.applied, group.stamp, now, group.stopped_wall_ms, group.log_bytes = self._progress(group.shard)
         group.commit, group.last, group.last_term = group.applied, group.before, group.before_term
         with closing(self._disk.scan(group.log_store, b"", b"", reverse=True)) as cursor:
@@ -124,6 +128,20 @@ class Replicas:
         group.clock_offset += now
         if not group.before <= group.applied <= group.last:
             raise CorruptError(f"shard {group.shard} has applied entry {group.applied}, which is not in its log")
+        self._recover_commit(group)
+        self.unloaded.remove(group.shard)
+
+    def _recover_commit(self, group: Group) -> None:
+        """Commit all changes of the membership in the log but the last.
+
+        A crash can keep entries and lose the applied index that was written just after them. The membership may then be
+        several changes old, and its majority need not overlap with the current one. A leader proposes a change only
+        when the one before it is committed, so the later change proves that.
+        """
+        with closing(self._disk.scan(group.log_store, log_key(group.applied + 1), b"")) as cursor:
+            changes = [key for key, entry, _ in cursor if len(key) == 8 and ENTRY.unpack_from(entry)[3] == CHANGE]
+        if len(changes) > 1:
+            group.commit = int.from_bytes(changes[-2], "big")
 
     def set_membership(self, group: Group, membership: Membership) -> None:
         node = self._node
@@ -144,10 +162,13 @@ class Replicas:
             sorted(membership.voters), sorted(membership.learners),
         )  # fmt: skip
         self._disk.batch.put(NODE_STORE, RECORD_PREFIX + group.shard.to_bytes(2, "big"), _encode(record))
-        self._engine.touch(group)
+        # The progress of a group that could not be loaded is not known, and must not replace the stored one.
+        self._engine.touch(None if group.shard in self.unloaded else group)
 
     def cut(self, group: Group, index: int) -> None:
         """Remove the entries from `index` on, which another leader has replaced."""
+        self._engine.require(group, index > group.commit, "a committed entry is never replaced")
+        self._engine.require(group, not group.is_leader, "a leader only appends to its log")
         term = self._engine.term_at(group, index - 1)
         del group.tail[max(0, len(group.tail) - (group.last - index + 1)) :]
         self._disk.batch.delete_range(group.log_store, log_key(index), b"")
@@ -156,6 +177,13 @@ class Replicas:
 
     def replace(self, group: Group, position: Position) -> None:
         """Let the snapshot in the spare store take the place of the state and the log."""
+        self._engine.require(group, position.index >= group.commit, "a snapshot takes back nothing that is committed")
+        self._engine.require(group, position.term <= group.term, "the terms in a log rise up to the current one")
+        self._install(group, position)
+
+    def _install(self, group: Group, position: Position) -> None:
+        self._engine.require(group, not group.is_leader, "a leader only appends to its log")
+        self.unloaded.discard(group.shard)
         for store in (group.store, group.log_store):
             self._disk.batch.delete_range(store, b"", b"")
         group.store, group.state, group.tail, group.log_bytes = spare_store(group), None, [], 0
@@ -170,8 +198,8 @@ class Replicas:
     def delete(self, group: Group) -> None:
         """Make a replica blank."""
         self._disk.batch.delete_range(spare_store(group), b"", b"")
-        group.sender = None
-        self.replace(group, Position(0, 0, 0, 0, [], []))
+        group.leader = group.sender = None
+        self._install(group, Position(0, 0, 0, 0, [], []))
 
     def sweep(self, held: dict[int, int]) -> None:
         """Keep the logs within their budget. held: by shard, the index of a snapshot that is being sent."""
@@ -199,6 +227,7 @@ class Replicas:
                 self._truncate(group, index)
 
     def _truncate(self, group: Group, index: int) -> None:
+        self._engine.require(group, group.before < index <= group.applied, "only applied entries are truncated")
         group.before_term = self._engine.term_at(group, index)
         group.log_bytes = group.log_bytes * (group.last - index) // (group.last - group.before)
         group.before = index

@@ -1,13 +1,17 @@
-"""Leading and following: the changes of role, and the repair of a follower whose log differs from the leader's."""
+"""Leading and following: the changes of role, and the repair of a follower whose log differs from the leader's.
+
+Only this module changes the term, the vote and the role of an open group. Each change of term or vote is put into the
+batch at once; whoever promises something on its strength waits for the sync.
+"""
 
 from __future__ import annotations
 
-from pynori_core.base import EngineError
+from pynori_core.base import EngineError, InvariantError
 from pynori_core.shards import EMPTY, Follower, Group, Peer
 
 from pynori import limits
 from pynori.runtime import log
-from pynori.shards.messages import Lost, Refusal, Stand
+from pynori.shards.messages import Hint, Lost, Refusal, Stand, Wake
 from pynori.shards.node import ENTRY, Node
 from pynori.shards.replicas import Replicas
 from pynori.shards.routing import Routing
@@ -17,16 +21,60 @@ class Roles:
     def __init__(self, node: Node, replicas: Replicas, routing: Routing) -> None:
         self._node, self._engine, self._replicas, self._routing = node, node.engine, replicas, routing
         self.halted: dict[int, str] = {}  # by shard, why its files cannot be used
+        self._broken: set[int] = set()  # halted shards that have broken an invariant, and are not tried again
         self.transfers: dict[int, float] = {}  # by shard, when a transfer of the lead is given up
         self.kept_until: dict[int, float] = {}  # by shard, until when this node does not give the lead away
 
     def enter_term(self, group: Group, term: int, vote: int = 0) -> None:
         """Go to a later term, without a leader."""
-        group.term, group.vote, group.leader, group.sender = term, vote, None, None
+        self._engine.require(group, term > group.term, "the term only rises")
+        group.term, group.vote = term, vote
+        group.leader = group.sender = None
         self._replicas.save(group)
         self.step_down(group)
         if group.route_term < term and group.route is not None:
             self._routing.set_route(group, None, group.route_term)
+
+    def cast_vote(self, group: Group, candidate: int) -> None:
+        """Give the vote of the current term."""
+        self._engine.require(group, not group.vote, "a node votes once in a term")
+        group.vote = candidate
+        self._replicas.save(group)
+
+    def learn_commit(self, group: Group, index: int) -> None:
+        """Commit up to an entry that a voter has named as committed in its rejection."""
+        self._engine.require(group, group.commit < index <= group.last, "the commit index rises within the log")
+        group.commit = index
+        self._engine.apply(group)
+
+    def forget_leader(self, group: Group) -> None:
+        """Stop counting on the leader. What was promised to it is still acknowledged."""
+        group.leader = None
+
+    def take_hint(self, sender: Peer, shard: int, hint: Hint) -> None:
+        """Hear what a peer knows of the leader. That may end this node's lead, or show that the peer's has ended."""
+        group = self._node.groups.get(shard)
+        if group is not None and group.is_leader and hint.leader and hint.term > group.term:
+            self.enter_term(group, hint.term)
+        elif group is not None and group.leader is sender and hint.leader != sender.id and hint.term >= group.term:
+            self.forget_leader(group)
+        self._routing.take_hint(sender, shard, hint)
+
+    def silence(self, group: Group) -> None:
+        """Take no part in a group, because this node may have forgotten its promises."""
+        group.is_silent = True
+        group.leader = group.sender = None
+        if group.is_leader:
+            self.resign(group)
+
+    def end_silence(self, group: Group, forgotten_term: int) -> None:
+        """Follow leaders again. The node may have voted up to `forgotten_term`; a vote for itself stands for that."""
+        group.is_silent = False
+        if forgotten_term > group.term:
+            self.enter_term(group, forgotten_term, self._node.id)
+        elif forgotten_term and forgotten_term == group.term:
+            group.vote = self._node.id
+            self._replicas.save(group)
 
     def follow(self, group: Group, peer: Peer, term: int) -> bool:
         """A peer speaks as the leader of a term; returns whether it is that of this node's."""
@@ -38,8 +86,7 @@ class Roles:
             return False
         if term > group.term:
             self.enter_term(group, term)
-        elif group.is_leader:
-            raise ValueError(f"term {term} of shard {group.shard} cannot have two leaders")
+        self._engine.require(group, not group.is_leader and group.sender in (None, peer), "a term has one leader")
         group.leader = group.sender = peer
         self._routing.set_route(group, peer, term)
         return True
@@ -47,6 +94,9 @@ class Roles:
     def lead(self, group: Group) -> None:
         """The election is won."""
         node = self._node
+        self._engine.require(group, group.vote == node.id and not group.is_leader, "a leader was a candidate")
+        self._engine.require(group, node.id in group.membership.voters, "a leader is a voter")
+        self._engine.require(group, group.last_term < group.term, "a term has one leader")
         self._resume_clock(group)
         group.is_leader, group.leader, group.sender, group.route = True, None, None, None
         group.route_term = max(group.route_term, group.term)
@@ -121,13 +171,29 @@ class Roles:
             self._node.groups[shard].transferee = 0
 
     def halt(self, group: Group, error: EngineError) -> None:
-        """The files of a group cannot be read, or not written. It takes no part until `Control` tries again."""
+        """Let a group take no part, because its files cannot be used or it has broken an invariant."""
+        if group.shard in self._broken:
+            return
+        if isinstance(error, InvariantError):
+            self._broken.add(group.shard)
         if self.halted.get(group.shard) != str(error):
             log.error("shards", f"shard {group.shard} has stopped on this node: {error}")
         self.halted[group.shard] = str(error)
         group.is_halted, group.leader = True, None
         if group.is_leader:
             self.resign(group)
+
+    def resume_halted(self) -> None:
+        """Try the files of halted groups again. Each is reported until it has lasted from one try to the next."""
+        for shard in list(self.halted):
+            group = self._node.groups[shard]
+            if not group.is_halted:
+                del self.halted[shard]
+            elif shard not in self._broken and shard not in self._replicas.unloaded:
+                group.is_halted = False
+                self._engine.apply(group)
+                if not group.is_halted and group.route is not None:
+                    self._node.tell(group.route, shard, Wake(False))
 
     # ------------------------------------------------------------ logs that differ
 
@@ -141,11 +207,11 @@ class Roles:
         follower.next = max(group.last if before is None else before, follower.match) + 1
         follower.is_paused = True
         try:
-            self._engine.append_to(follower, 0)
+            self._engine.send_append(follower, 0)
         except EngineError as error:
             self.halt(group, error)
 
-    def refuse(self, group: Group, index: int, term: int) -> None:
+    def reject_append(self, group: Group, index: int, term: int) -> None:
         """Tell the leader that the entry before its append is not here, and where the logs may still agree."""
         assert group.leader is not None
         hint, hint_term = self._highest_at_most(group, min(index, group.last), term)

@@ -87,18 +87,15 @@ class Routing:
         group.route_commit = max(group.route_commit, hint.commit)
         if group.is_leader:
             return
-        if sender is not None and hint.leader != sender.id:
-            if group.leader is sender and hint.term >= group.term:
-                group.leader = None
-            if group.route is sender:
-                self.set_route(group, None, group.route_term)
-                node.seek_in_turn(group)
+        if sender is not None and hint.leader != sender.id and group.route is sender:
+            self.set_route(group, None, group.route_term)
+            node.seek_in_turn(group)
         if hint.leader not in (0, node.id):
             self.set_route(group, node.peer(hint.leader), hint.term)
 
-    def take_redirect(self, peer: Peer, shard: int, redirect: Redirect) -> None:
+    def take_redirect(self, peer: Peer, redirect: Redirect) -> None:
+        """Try a call again, after the hint that came with it has been taken."""
         call = self._engine.calls.get(redirect.call)
-        self.take_hint(peer, shard, redirect.hint)
         if call is None or call.target is not peer or call.attempt != redirect.attempt:
             return
         self._node.counters["retried"] += 1

@@ -53,7 +53,8 @@ def rooms(edits: tuple[Edit, ...]) -> list[str]:
 class Copy:
     """A tree with the engine's sources and its built modules, in which one module at a time is replaced."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, optimization: str = "-O1") -> None:
+        self.optimization = optimization
         self.directory = directory
         self.core = directory / "ext" / "pynori_core"
         shutil.copytree(ROOT / "ext", directory / "ext", symlinks=True)
@@ -83,7 +84,7 @@ class Copy:
         compiler = os.environ.get("CC", "cc").split()
         subprocess.run(
             [
-                *compiler, "-shared", "-fPIC", "-O1", "-w", "-std=c11", "-fno-strict-aliasing", "-pthread",
+                *compiler, "-shared", "-fPIC", self.optimization, "-w", "-std=c11", "-fno-strict-aliasing", "-pthread",
                 "-I", sysconfig.get_path("include"), "-I", self.core / "include", source, "-o", self.library(room),
             ],
             check=True,

@@ -135,6 +135,7 @@ class Run:
         cluster.run(4)
         self.is_calling = False
         cluster.run(40)
+        cluster.assert_invariants()
         assert not self.wrong, self.wrong
         assert not self.numbers.keys() & set(self.refused), "a refused write was applied"
         for shard, wanted in enumerate(cluster.placement.replicas):

@@ -129,11 +129,17 @@ class Simulation:
 
     def kill(self, node_id: int, is_noticed: bool = True) -> None:
         """is_noticed: its connections are closed, as after the end of a process and not of a machine."""
+        self.assert_invariants()
         self.processes[node_id].is_dead, self.processes[node_id].held = True, None
         del self.hosts[node_id]
         self.disks[node_id] = self.disks[node_id].crash(self.random.choice((0, 0, 1, 2, 1_000)))
         for other, host in self.hosts.items() if is_noticed else ():
             self.processes[other].call_later(0.001, lambda host=host: host.link_lost(node_id))
+
+    def assert_invariants(self) -> None:
+        """Fail if a running host has halted a shard for a broken rule of Raft, which a restart would hide."""
+        failures = [failure for host in self.hosts.values() for failure in host.summary().failures.values()]
+        assert not [failure for failure in failures if "has broken the rule" in failure]
 
     def freeze(self, node_id: int) -> None:
         if self.processes[node_id].held is None:

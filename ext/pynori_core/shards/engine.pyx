@@ -2,7 +2,7 @@
 
 Calls, frames and syncs only change memory. At the end of that turn of the event loop `flush` sends the frames, and
 then starts the sync, so a leader and its followers write at the same time. Whatever is not steady (another term, a log
-that differs, a lost frame, a repeated call) goes to `control`, which is `pynori.shards.control.Control`.
+that differs, a lost frame, a repeated call) goes to `control`, through `pynori.shards.callbacks.Callbacks`.
 
 No group has a timer. Frames are numbered and echoed, so a loss shows as a gap, and both sides then repeat what is open.
 
@@ -62,7 +62,7 @@ cdef class Engine(Frames):
         if shard >= len(self.groups):
             raise ValueError(f"a shard must be below {len(self.groups)}, got {shard}")
         found = self.groups[shard]
-        return self.control.open(shard) if found is None else found
+        return self.control.open_group(shard) if found is None else found
 
     def flush(self):
         """The end of a turn."""
@@ -89,7 +89,7 @@ cdef class Engine(Frames):
         self.round += 1
         peers, self.listed = self.listed, []
         for peer in peers:
-            self.send(peer)
+            self.end_frame(peer)
             peer.is_listed = False
         self.write_round()
         if self.finished or self.changed:
@@ -171,9 +171,12 @@ cdef class Engine(Frames):
                 continue
             if group.is_leader:
                 group.durable = group.syncing
-                self.advance(group)
+                try:
+                    self.advance(group)
+                except EngineError as error:
+                    self.control.halt(group, error)
             elif group.sender is not None:
-                self.emit(group.sender, ACK, group.shard, 2, group.term, group.syncing, 0, 0, 0, 0)
+                self.send_append_ack(group.sender, group.shard, group.term, group.syncing)
         for callback in callbacks:
             callback()
 
@@ -183,6 +186,7 @@ cdef class Engine(Frames):
         """Append an entry to a leader's log; returns its index."""
         cdef bytes entry = PyBytes_FromStringAndSize(NULL, ENTRY_HEAD_SIZE + len(payload))
         cdef uint8_t* at = bytes_of(entry)
+        self.require(group, group.is_leader, "only a leader creates entries")
         store64(at, group.term)
         store64(at + 8, self.shard_time(group))
         store64(at + 16, call_id)
@@ -199,8 +203,9 @@ cdef class Engine(Frames):
         """Commit what a quorum has, if that includes an entry of this term."""
         cdef uint64_t index = quorum_reached(group, group.durable, False)
         cdef Follower follower
-        if index <= group.commit or index < group.lead_start:
+        if not group.is_leader or index <= group.commit or index < group.lead_start:
             return 0
+        self.require(group, self.term_at(group, index) == <int64_t>group.term, "a leader commits in its own term")
         group.commit = index
         for follower in group.followers:
             self.owe(follower)
@@ -212,6 +217,7 @@ cdef class Engine(Frames):
         if group.is_halted or group.applied == group.commit:
             return 0
         try:
+            self.require(group, group.applied < group.commit <= group.last, "applied <= committed <= last index")
             while group.applied < group.commit:
                 self.apply_next(group)
         except EngineError as error:
@@ -239,7 +245,7 @@ cdef class Engine(Frames):
         group.applied, group.stamp = index, load64(head + 8)
         self.touch(group)
         if head[24] == CHANGE_ENTRY:
-            self.control.change(group, entry)
+            self.control.apply_change(group, entry)
         elif group.writes:
             call = group.writes.pop(index, None)
             if call is not None:
@@ -257,7 +263,8 @@ cdef class Engine(Frames):
         """Take a frame. Raises: ValueError if it is malformed."""
         cdef const uint8_t* at = bytes_of(frame)
         cdef const uint8_t* end = at + len(frame)
-        cdef uint64_t numbers[NUMBERS_MAX]
+        cdef const uint8_t* data
+        cdef Record record
         cdef size_t size, count, position
         cdef bint is_current
         if len(frame) < FRAME_HEAD_SIZE or at[0] != FRAME_VERSION:
@@ -273,14 +280,13 @@ cdef class Engine(Frames):
             if count > NUMBERS_MAX or <size_t>(end - at) < RECORD_HEAD_SIZE + 8 * count + size:
                 raise ValueError("a record must end within its frame")
             for position in range(<size_t>NUMBERS_MAX):
-                numbers[position] = load64(at + RECORD_HEAD_SIZE + 8 * position) if position < count else 0
+                record.numbers[position] = load64(at + RECORD_HEAD_SIZE + 8 * position) if position < count else 0
+            data = at + RECORD_HEAD_SIZE + 8 * count
             try:
-                self.take_record(
-                    peer, at[0], load16(at + 2), numbers, at + RECORD_HEAD_SIZE + 8 * count, size, is_current
-                )
+                self.take_record(peer, at[0], load16(at + 2), &record, data, size, is_current)
             except EngineError as error:
                 self.control.halt(self.groups[load16(at + 2)], error)
-            at += RECORD_HEAD_SIZE + 8 * count + size
+            at = data + size
 
     cdef int take_head(self, Peer peer, const uint8_t* head, size_t size) except -1:
         """Returns whether the frame is newer than all before it."""
@@ -319,51 +325,60 @@ cdef class Engine(Frames):
         return True
 
     cdef int take_record(
-        self, Peer peer, uint8_t kind, uint32_t shard, const uint64_t* numbers, const uint8_t* data, size_t size,
+        self, Peer peer, uint8_t kind, uint32_t shard, const Record* record, const uint8_t* data, size_t size,
         bint is_current,
     ) except -1:
+        """Handle one record. `is_current` says that its frame was made for this process."""
         cdef Group group
-        if kind == CONTROL:
-            self.control.take(peer, shard, PyBytes_FromStringAndSize(<char*>data, size))
+        if kind == MESSAGE:
+            self.control.take_message(peer, shard, PyBytes_FromStringAndSize(<char*>data, size))
             return 0
         group = self.group(shard)
-        if kind == APPEND or kind == BEAT:
-            if (group.term != numbers[0] or group.leader is not peer) and not self.control.follow(
-                group, peer, numbers[0]
-            ):
-                return 0
-            return self.take_append(group, numbers, data, size) if kind == APPEND else self.take_beat(group, numbers)
-        if kind == ACK or kind == CONFIRMED:
-            if group.is_leader and group.term == numbers[0]:
-                self.take_acknowledgement(group, peer, kind, numbers[1])
+        if kind == APPEND:
+            if self.accept_leader(group, peer, record.append.term):
+                self.take_append(group, &record.append, data, size)
+        elif kind == APPEND_ACK:
+            self.take_append_ack(group, peer, &record.append_ack)
+        elif kind == HEARTBEAT:
+            if self.accept_leader(group, peer, record.heartbeat.term):
+                self.take_heartbeat(group, &record.heartbeat)
+        elif kind == CONFIRMATION:
+            self.take_confirmation(group, peer, &record.confirmation)
         elif kind == CALL:
-            self.take_call(group, peer, numbers, PyBytes_FromStringAndSize(<char*>data, size), is_current)
-        elif kind == ANSWER:
-            call = self.calls.get(numbers[0])
-            group.route_commit = max64(group.route_commit, numbers[1])
+            self.take_call(group, peer, &record.call, PyBytes_FromStringAndSize(<char*>data, size), is_current)
+        elif kind == RESULT:
+            call = self.calls.get(record.result.call_id)
+            group.route_commit = max64(group.route_commit, record.result.commit)
             if call is not None:
                 self.finish(<Call>call, PyBytes_FromStringAndSize(<char*>data, size))
         else:
             raise ValueError(f"a record has the unknown kind {kind}")
         return 0
 
-    cdef int take_append(self, Group group, const uint64_t* numbers, const uint8_t* at, size_t size) except -1:
-        cdef uint64_t index = numbers[1]
-        cdef const uint8_t* end = at + size
+    cdef int accept_leader(self, Group group, Peer peer, uint64_t term) except -1:
+        """Return whether the group follows this peer in this term, which `control` may have to arrange first."""
+        if group.term == term and group.leader is peer:
+            return True
+        return <bint>self.control.follow(group, peer, term)
+
+    cdef int take_append(self, Group group, const AppendRecord* append, const uint8_t* at, size_t size) except -1:
+        cdef uint64_t index = append.previous_index
         cdef int64_t offset
         if self.is_stalled and size:
-            self.control.dropped(group.leader)
+            self.control.entries_dropped(group.leader)
             return 0
-        if index < group.commit:  # what is committed agrees for certain
-            return self.take_entries(group, index, at, end, numbers[3])
-        if not group.is_member or self.term_at(group, index) != <int64_t>numbers[2]:
-            self.control.refuse(group, index, numbers[2])
+        # Below the commit index the logs agree for certain, and this one may be truncated.
+        if not group.is_member or (
+            index >= group.commit and self.term_at(group, index) != <int64_t>append.previous_term
+        ):
+            self.require(group, not group.is_member or index > group.commit, "a leader has all committed entries")
+            self.control.reject_append(group, index, append.previous_term)
             return 0
-        offset = <int64_t>numbers[4] - <int64_t>(<double>self.time() * 1000)
+        offset = <int64_t>append.shard_time - <int64_t>(<double>self.time() * 1000)
         if offset < group.clock_offset - 100:  # the stored shard time must not be ahead of the leader's
             self.touch(group)
         group.clock_offset, group.stopped_wall_ms = offset, 0
-        return self.take_entries(group, index, at, end, numbers[3])
+        return self.take_entries(group, index, at, at + size, append.commit)
 
     cdef int take_entries(
         self, Group group, uint64_t index, const uint8_t* at, const uint8_t* end, uint64_t commit
@@ -374,8 +389,8 @@ cdef class Engine(Frames):
             if size < ENTRY_HEAD_SIZE or size > <size_t>(end - at - 4):
                 raise ValueError("an entry must have a head, and end within its record")
             index += 1
-            if group.commit < index <= group.last and self.term_at(group, index) != <int64_t>load64(at + 4):
-                self.control.cut(group, index)
+            if group.commit <= index <= group.last and self.term_at(group, index) != <int64_t>load64(at + 4):
+                self.control.cut_log(group, index)
             if index > group.last:
                 self.extend(group, PyBytes_FromStringAndSize(<char*>at + 4, size))
             at += 4 + size
@@ -383,30 +398,40 @@ cdef class Engine(Frames):
         group.commit = max64(group.commit, min64(commit, index))
         return self.apply(group)
 
-    cdef int take_beat(self, Group group, const uint64_t* numbers) except -1:
-        cdef uint64_t index = min64(numbers[1], group.last)
-        if numbers[2]:
-            self.emit(group.leader, CONFIRMED, group.shard, 2, group.term, numbers[2], 0, 0, 0, 0)
+    cdef int take_heartbeat(self, Group group, const HeartbeatRecord* heartbeat) except -1:
+        cdef uint64_t index = min64(heartbeat.commit, group.last)
+        if heartbeat.round:
+            self.send_confirmation(group.leader, group.shard, group.term, heartbeat.round)
         # Only at an entry of the leader's own term is this log sure to be the leader's.
         if index > group.commit and self.term_at(group, index) == <int64_t>group.term:
             group.commit = index
             self.apply(group)
         return 0
 
-    cdef int take_acknowledgement(self, Group group, Peer peer, uint8_t kind, uint64_t number) except -1:
+    cdef Follower responder(self, Group group, Peer peer, uint64_t term):
+        """Return the follower behind a response, or None if this node does not lead it in that term."""
         cdef Follower follower
-        for follower in group.followers:
-            if follower.peer is peer:
-                break
-        else:
+        if group.is_leader and group.term == term:
+            for follower in group.followers:
+                if follower.peer is peer:
+                    return follower
+        return None
+
+    cdef int take_confirmation(self, Group group, Peer peer, const ConfirmationRecord* confirmation) except -1:
+        cdef Follower follower = self.responder(group, peer, confirmation.term)
+        if follower is None:
             return 0
-        if kind == CONFIRMED:
-            follower.confirmed = max64(follower.confirmed, number)
-            return self.release_reads(group)
-        if number > group.last:
+        follower.confirmed = max64(follower.confirmed, confirmation.round)
+        return self.release_reads(group)
+
+    cdef int take_append_ack(self, Group group, Peer peer, const AppendAckRecord* ack) except -1:
+        cdef Follower follower = self.responder(group, peer, ack.term)
+        if follower is None:
+            return 0
+        if ack.match_index > group.last:
             raise ValueError("an acknowledgement must name an entry of the log")
-        follower.match = max64(follower.match, number)
-        if follower.is_paused and number + 1 >= follower.next:
+        follower.match = max64(follower.match, ack.match_index)
+        if follower.is_paused and ack.match_index + 1 >= follower.next:
             follower.is_paused = False
             follower.next = follower.match + 1
             self.feed(follower)
@@ -443,7 +468,7 @@ cdef class Engine(Frames):
             peer = group.route
             if call.kind == STALE_CALL and (group.is_leader or group.is_local) and not group.is_halted:
                 if not group.is_leader and peer is None:
-                    self.control.seek(group)
+                    self.control.seek_leader(group)
                 call.now = self.shard_time(group)
                 return self.answer(group, call)
             if group.is_leader:
@@ -460,28 +485,28 @@ cdef class Engine(Frames):
         if not call.first_term:
             call.after = max64(group.commit, group.route_commit)
         is_vouched = group.term == group.route_term and group.is_member and not group.is_silent
-        memcpy(
-            self.emit(
-                peer, CALL, call.shard, 5, call.id, group.route_term, call.first_term, call.after,
-                call.kind | (VOUCHED if is_vouched else 0) | <uint64_t>call.attempt << 32, len(call.payload),
-            ),
-            bytes_of(call.payload), len(call.payload),
-        )
+        self.send_call(peer, call, group.route_term, is_vouched)
         call.first_term = call.first_term or group.route_term
         self.forwarded += 1
         return 0
 
     cdef int take_call(
-        self, Group group, Peer peer, const uint64_t* numbers, bytes payload, bint is_current
+        self, Group group, Peer peer, const CallRecord* record, bytes payload, bint is_current
     ) except -1:
         cdef Call call = Call.__new__(Call)
         cdef Follower follower
         cdef bint is_vouched = False
-        call.id, call.shard, call.kind, call.attempt = numbers[0], group.shard, numbers[4] & 255, numbers[4] >> 32
-        call.first_term, call.after, call.payload, call.origin = numbers[2], numbers[3], payload, peer
+        call.id = record.id
+        call.kind = record.options & CALL_KIND_MASK
+        call.attempt = record.options >> ATTEMPT_SHIFT
+        call.first_term = record.first_term
+        call.after = record.after
+        call.shard = group.shard
+        call.payload = payload
+        call.origin = peer
         if call.kind > STALE_CALL or not payload:
             raise ValueError("a call must have a known kind and a payload")
-        if not group.is_leader or group.term != numbers[1]:
+        if not group.is_leader or group.term != record.term:
             # An earlier process of this node may have taken a frame that was not made for this one.
             self.control.redirect(group, call, is_current)
         elif call.kind == STALE_CALL:
@@ -490,7 +515,7 @@ cdef class Engine(Frames):
         elif call.kind <= SHRINK_CALL and not call.first_term and call.after < group.recent:
             self.control.redirect(group, call, True)
         else:
-            if numbers[4] & VOUCHED and call.kind > SHRINK_CALL:
+            if record.options & VOUCHED and call.kind > SHRINK_CALL:
                 for follower in group.followers:
                     is_vouched |= follower.peer is peer and follower.is_voter
             self.serve(group, call, is_vouched)
@@ -531,7 +556,7 @@ cdef class Engine(Frames):
         cdef uint32_t count = 1
         for follower in group.followers:
             if follower.is_voter and not follower.peer.is_down and (asks_all or count < group.quorum):
-                self.beat(follower, self.round)
+                self.send_heartbeat(follower, self.round)
                 count += not (follower.peer.is_late or follower.peer.flags & UNFIT)
         return 0
 
@@ -565,7 +590,6 @@ cdef class Engine(Frames):
 
     cpdef int finish(self, Call call, object outcome) except -1:
         """End a call with the bytes of its outcome; a call of this node also with an error."""
-        cdef bytes data
         if call.is_over:
             return 0
         call.is_over = True
@@ -575,12 +599,4 @@ cdef class Engine(Frames):
             call.outcome = outcome
             self.finished.append(call)
             return self.schedule()
-        data = outcome
-        memcpy(
-            self.emit(
-                call.origin, ANSWER, call.shard, 2, call.id, (<Group>self.groups[call.shard]).commit, 0, 0, 0,
-                len(data),
-            ),
-            bytes_of(data), len(data),
-        )
-        return 0
+        return self.send_result(call, (<Group>self.groups[call.shard]).commit, outcome)

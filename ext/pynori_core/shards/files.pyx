@@ -13,10 +13,13 @@ from pynori_core.base cimport (
 )
 from pynori_core.lsm cimport LSM_NO_WAIT, Batch, LsmSnapshot, lsm_batch_reserve, lsm_get
 
+from pynori_core.base import CorruptError, InvariantError
+
 
 @cython.auto_pickle(False)
 cdef class Files:
-    cdef object control, disk, call_soon, time, flush_soon
+    cdef object control                     # a `pynori.shards.callbacks.Callbacks`
+    cdef object disk, call_soon, time, flush_soon
     cdef Batch batch                        # None, as `syncs` is, unless the disk is the engine's
     cdef Syncs syncs
     cdef LsmSnapshot* present               # NULL
@@ -33,6 +36,17 @@ cdef class Files:
 
     def __dealloc__(self):
         output_release(&self.found)
+
+    cpdef int require(self, Group group, bint holds, str rule) except -1:
+        """Halt the group until the node is restarted, and raise InvariantError, unless a rule of Raft holds."""
+        if holds:
+            return 0
+        error = InvariantError(
+            f"shard {group.shard} has broken the rule that {rule} (term {group.term}, log after {group.before} up to"
+            f" {group.last}, committed {group.commit}, applied {group.applied})"
+        )
+        self.control.halt(group, error)
+        raise error
 
     cdef int put(
         self, uint32_t store, const uint8_t* key, size_t key_size, const uint8_t* head, size_t head_size,
@@ -113,12 +127,13 @@ cdef class Files:
     cpdef bytes entry(self, Group group, uint64_t index):
         """An entry of the log: before < index <= last."""
         cdef uint64_t behind = group.last - index
+        self.require(group, group.before < index <= group.last, "only entries within the log are read")
         if behind < <uint64_t>len(group.tail):
             return group.tail[len(group.tail) - 1 - behind]
         self.settle()
         found = self.disk.get(group.log_store, log_key(index))
         if found is None or len(found) < ENTRY_HEAD_SIZE:
-            raise self.control.missing(group, index)
+            raise CorruptError(f"the log of shard {group.shard} lacks entry {index}")
         return found
 
     cpdef int64_t term_at(self, Group group, uint64_t index) except -2:
@@ -134,6 +149,7 @@ cdef class Files:
     cdef int extend(self, Group group, bytes entry) except -1:
         cdef uint64_t term = load64(bytes_of(entry))
         cdef uint8_t key[8]
+        self.require(group, group.last_term <= term <= group.term, "the terms in a log rise up to the current one")
         store64_be(key, group.last + 1)
         self.put(group.log_store, key, 8, bytes_of(entry), len(entry), key, 0)
         group.tail.append(entry)

@@ -27,40 +27,110 @@ cdef class Frames(Files):
         return 0
 
     cdef uint8_t* emit(
-        self, Peer peer, uint8_t kind, uint32_t shard, uint8_t count, uint64_t first, uint64_t second, uint64_t third,
-        uint64_t fourth, uint64_t fifth, size_t size,
+        self, Peer peer, uint8_t kind, uint32_t shard, const void* numbers, size_t numbers_size, size_t size
     ) except NULL:
-        """Add a record of `count` numbers to the next frame; returns where its `size` bytes go."""
-        cdef uint64_t[NUMBERS_MAX] numbers = [first, second, third, fourth, fifth]
+        """Add a record with the numbers of a struct to the next frame; returns where its `size` bytes go."""
         cdef uint8_t* at
         if peer.out.size >= FRAME_SEND_SIZE:
             self.transmit(peer)
-        if not output_reserve(&peer.out, FRAME_HEAD_SIZE + RECORD_HEAD_SIZE + 8 * NUMBERS_MAX + size):
+        if not output_reserve(&peer.out, FRAME_HEAD_SIZE + RECORD_HEAD_SIZE + numbers_size + size):
             peer.out.failure = 0
             raise MemoryError()
         if not peer.out.size:
             peer.out.size = FRAME_HEAD_SIZE
         at = peer.out.data + peer.out.size
-        at[0], at[1] = kind, count
+        at[0], at[1] = kind, numbers_size // 8
         store16(at + 2, shard)
         store32(at + 4, size)
-        memcpy(at + RECORD_HEAD_SIZE, numbers, 8 * NUMBERS_MAX)
-        peer.out.size += RECORD_HEAD_SIZE + 8 * count + size
+        if numbers_size:
+            memcpy(at + RECORD_HEAD_SIZE, numbers, numbers_size)
+        peer.out.size += RECORD_HEAD_SIZE + numbers_size + size
         self.notify(peer, True)
-        return at + RECORD_HEAD_SIZE + 8 * count
+        return at + RECORD_HEAD_SIZE + numbers_size
 
-    def tell(self, Peer peer not None, uint32_t shard, bytes message not None):
+    # ---------------------------------------------------------------- one sender for each kind of record
+
+    cpdef int send_append(self, Follower follower, uint64_t last) except -1:
+        """Send one append of entries up to `last`. Without any, it asks whether the logs agree before `next`."""
+        cdef Group group = follower.group
+        cdef uint64_t previous_index = follower.next - 1, index = previous_index
+        cdef int64_t previous_term = self.term_at(group, previous_index)
+        cdef AppendRecord append
+        cdef size_t size = 0
+        cdef uint8_t* at
+        cdef bytes entry
+        cdef list entries = []
+        if previous_term < 0:
+            follower.is_paused = True
+            self.control.needs_snapshot(follower)
+            return 0
+        while index < last and size < APPEND_SIZE:
+            index += 1
+            entry = self.entry(group, index)
+            entries.append(entry)
+            size += 4 + len(entry)
+        append.term = group.term
+        append.previous_index = previous_index
+        append.previous_term = previous_term
+        append.commit = group.commit
+        append.shard_time = self.shard_time(group)
+        at = self.emit(follower.peer, APPEND, group.shard, &append, sizeof(append), size)
+        for entry in entries:
+            store32(at, len(entry))
+            memcpy(at + 4, bytes_of(entry), len(entry))
+            at += 4 + len(entry)
+        follower.next = index + 1
+        follower.told = min64(group.commit, index)
+        return 0
+
+    cdef int send_append_ack(self, Peer leader, uint32_t shard, uint64_t term, uint64_t match_index) except -1:
+        cdef AppendAckRecord ack = AppendAckRecord(term=term, match_index=match_index)
+        self.emit(leader, APPEND_ACK, shard, &ack, sizeof(ack), 0)
+        return 0
+
+    cpdef int send_heartbeat(self, Follower follower, uint64_t round) except -1:
+        """Send the commit index. With a round, the follower confirms the term."""
+        cdef Group group = follower.group
+        cdef HeartbeatRecord heartbeat = HeartbeatRecord(term=group.term, commit=group.commit, round=round)
+        follower.told = min64(group.commit, follower.next - 1)
+        self.emit(follower.peer, HEARTBEAT, group.shard, &heartbeat, sizeof(heartbeat), 0)
+        return 0
+
+    cdef int send_confirmation(self, Peer leader, uint32_t shard, uint64_t term, uint64_t round) except -1:
+        cdef ConfirmationRecord confirmation = ConfirmationRecord(term=term, round=round)
+        self.emit(leader, CONFIRMATION, shard, &confirmation, sizeof(confirmation), 0)
+        return 0
+
+    cdef int send_call(self, Peer leader, Call call, uint64_t term, bint is_vouched) except -1:
+        cdef size_t size = len(call.payload)
+        cdef uint64_t options = call.kind | (VOUCHED if is_vouched else 0) | <uint64_t>call.attempt << ATTEMPT_SHIFT
+        cdef CallRecord record = CallRecord(
+            id=call.id, term=term, first_term=call.first_term, after=call.after, options=options
+        )
+        memcpy(self.emit(leader, CALL, call.shard, &record, sizeof(record), size), bytes_of(call.payload), size)
+        return 0
+
+    cdef int send_result(self, Call call, uint64_t commit, bytes outcome) except -1:
+        cdef size_t size = len(outcome)
+        cdef ResultRecord result = ResultRecord(call_id=call.id, commit=commit)
+        memcpy(self.emit(call.origin, RESULT, call.shard, &result, sizeof(result), size), bytes_of(outcome), size)
+        return 0
+
+    def send_message(self, Peer peer not None, uint32_t shard, bytes message not None):
         """Send a message to the `control` of a peer."""
-        memcpy(self.emit(peer, CONTROL, shard, 0, 0, 0, 0, 0, 0, len(message)), bytes_of(message), len(message))
+        memcpy(self.emit(peer, MESSAGE, shard, NULL, 0, len(message)), bytes_of(message), len(message))
 
-    cdef int send(self, Peer peer) except -1:
+    # ---------------------------------------------------------------- frames, and what followers are due
+
+    cdef int end_frame(self, Peer peer) except -1:
+        """Add the commit indexes that the peer is owed, and send its frame."""
         cdef Follower follower
         if peer.owed:
             followers, peer.owed = peer.owed, []
             for follower in followers:
                 follower.is_owed = False
                 if not follower.is_retired and follower.told < min64(follower.group.commit, follower.next - 1):
-                    self.beat(follower, 0)
+                    self.send_heartbeat(follower, 0)
         return self.transmit(peer)
 
     cdef int transmit(self, Peer peer) except -1:
@@ -94,13 +164,6 @@ cdef class Frames(Files):
                 self.notify(follower.peer, False)
         return 0
 
-    cpdef int beat(self, Follower follower, uint64_t round) except -1:
-        """Send the commit index. With a round, the follower confirms the term."""
-        cdef Group group = follower.group
-        follower.told = min64(group.commit, follower.next - 1)
-        self.emit(follower.peer, BEAT, group.shard, 3, group.term, group.commit, round, 0, 0, 0)
-        return 0
-
     cpdef int feed(self, Follower follower) except -1:
         """Send a follower the entries that it has not been sent."""
         cdef Group group = follower.group
@@ -112,37 +175,7 @@ cdef class Frames(Files):
                         follower.is_blocked = True
                         peer.blocked.append(follower)
                     break
-                self.append_to(follower, group.last)
+                self.send_append(follower, group.last)
         except EngineError as error:
             self.control.halt(group, error)
-        return 0
-
-    cpdef int append_to(self, Follower follower, uint64_t last) except -1:
-        """One append of entries up to `last`. Without any, it asks whether the logs agree before `next`."""
-        cdef Group group = follower.group
-        cdef uint64_t before = follower.next - 1, index = before
-        cdef int64_t before_term = self.term_at(group, before)
-        cdef size_t size = 0
-        cdef uint8_t* at
-        cdef bytes entry
-        cdef list entries = []
-        if before_term < 0:
-            follower.is_paused = True
-            self.control.needs_snapshot(follower)
-            return 0
-        while index < last and size < APPEND_SIZE:
-            index += 1
-            entry = self.entry(group, index)
-            entries.append(entry)
-            size += 4 + len(entry)
-        at = self.emit(
-            follower.peer, APPEND, group.shard, 5, group.term, before, before_term, group.commit,
-            self.shard_time(group), size,
-        )
-        for entry in entries:
-            store32(at, len(entry))
-            memcpy(at + 4, bytes_of(entry), len(entry))
-            at += 4 + len(entry)
-        follower.next = index + 1
-        follower.told = min64(group.commit, index)
         return 0

@@ -1,6 +1,8 @@
 """What a node knows of its peers, of each group and its followers, and of each call.
 
-The public fields are shared with `pynori.shards`, which changes them for elections, repairs and membership changes.
+The public fields are shared with `pynori.shards`. There, only `Roles` and `Replicas` change the term, vote, role,
+membership and log bounds of a group.
+
 Times are seconds of the event loop, unless they are called shard time: milliseconds of a clock that each group keeps.
 """
 
@@ -18,8 +20,6 @@ cdef enum:
     ECHO_SIZE = 262144              # bytes received, after which the echo does not wait for another frame
     APPEND_SIZE = 262144            # an append ends with the entry that reaches this size
     STUCK_MS = 2000                 # a leader with entries this old that are not committed appends no more writes
-    RECORD_HEAD_SIZE = 8
-    NUMBERS_MAX = 5                 # of one record
     ENTRY_HEAD_SIZE = 25            # term, stamp, call id, kind
 
 cdef enum FrameFlag:
@@ -27,15 +27,6 @@ cdef enum FrameFlag:
     LOW_DISK = 2
     EAGER = 4
     UNFIT = 8
-
-cdef enum RecordKind:
-    APPEND = 1
-    ACK = 2
-    BEAT = 3
-    CONFIRMED = 4
-    CALL = 5
-    ANSWER = 6
-    CONTROL = 7
 
 cdef enum:
     COMMAND_ENTRY = 0
@@ -48,7 +39,6 @@ cdef enum:
     READ_CALL = 2
     INSPECT_CALL = 3
     STALE_CALL = 4
-    VOUCHED = 256                   # the sender of a call is in the term that it names
 
 COMMAND, EMPTY, CHANGE = COMMAND_ENTRY, EMPTY_ENTRY, CHANGE_ENTRY
 GROW, SHRINK, READ, INSPECT, STALE = GROW_CALL, SHRINK_CALL, READ_CALL, INSPECT_CALL, STALE_CALL
