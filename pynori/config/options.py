@@ -88,6 +88,8 @@ class Settings:
     replication_factor: int = 3
     rebalance_shards_per_second: int = 20
     rebalance_megabytes_per_second: int = 64
+    shard_log_size_megabytes: int = limits.SHARD_LOGS_SIZE_BYTES // limits.MIB
+    shard_log_retention_seconds: int | None = None
     lsm_memory_megabytes: int | None = None
     lsm_flush_megabytes: int | None = None
     lsm_runs_throttle: int = 16
@@ -787,6 +789,24 @@ OPTIONS: tuple[Option, ...] = (
         ("rebalance-megabytes-per-second",),
         "How fast this node sends the contents of shards to new and lagging replicas.",
         "MB/s",
+    ),
+    Option(
+        "KeyValue.LogSizeInMb",
+        "shard_log_size_megabytes",
+        _integer(1, 1_000_000),
+        ("shard-log-size-mb",),
+        "The size of the Raft logs of all shards on this node. Watches and lagging replicas resume from them. They "
+        "are kept shorter when disk space is short.",
+        "megabytes",
+    ),
+    Option(
+        "KeyValue.LogRetentionInSec",
+        "shard_log_retention_seconds",
+        _integer(10, 315_360_000),
+        ("shard-log-retention",),
+        "The age at which entries are removed from the Raft logs of the shards. Without this setting only the size "
+        "limits them.",
+        "seconds",
     ),
     Option(
         "Lsm.MemoryInMb",
