@@ -802,7 +802,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "KeyValue.LogRetentionInSec",
         "shard_log_retention_seconds",
-        _integer(10, 315_360_000),
+        _integer(1, 315_360_000),
         ("shard-log-retention",),
         "The age at which entries are removed from the Raft logs of the shards. Without this setting only the size "
         "limits them.",
