@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,6 +17,7 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from pynori import limits
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.tombstones import ETAG_MAX
+from pynori.server.parts.changes import feed
 
 DB = "/databases/db"
 USER = {"Name": "Ada", "@metadata": {"@collection": "Users"}}
@@ -94,6 +96,44 @@ def test_many_documents_in_order(run, open_api) -> None:
                 assert tombstones.etag_max < ETAG_MAX
             while tombstones.etag_max < ETAG_MAX:
                 await asyncio.sleep(0.01)
+
+    run(main())
+
+
+@pytest.mark.parametrize(("seconds_max", "expected"), [(math.inf, ["between", "after"]), (-1, ["after"])])
+def test_a_write_that_overtakes_the_first_watch_is_reported(run, open_api, monkeypatch, seconds_max, expected) -> None:
+    """It is reported once and only to that client, unless the watch comes late. Earlier writes are not."""
+    monkeypatch.setattr(feed, "FIRST_WATCH_SECONDS_MAX", seconds_max)
+
+    async def main() -> None:
+        async with open_api() as api, watching(api, "docs") as other:
+            await store(api, ["before"])
+            async with watching(api) as client:
+                await store(api, ["between"])
+                assert await other.values(2, "Id") == [("before",), ("between",)]
+                await client.socket.send(json.dumps({"CommandId": 1, "Command": "watch-docs"}))
+                ids = []
+                while (message := await client.next())["Type"] != "Confirm":
+                    ids.append(message["Value"]["Id"])
+                await client.command("watch-collection Users")
+                await store(api, ["after"])
+                assert [*ids, (await client.next())["Value"]["Id"]] == expected
+                assert await other.values(1, "Id") == [("after",)]
+
+    run(main())
+
+
+def test_an_increment_that_overtakes_the_only_watch_is_reported(run, open_api, monkeypatch) -> None:
+    """The order in which a program's requests arrive when it does not wait for its watch to be confirmed."""
+    monkeypatch.setattr(feed, "FIRST_WATCH_SECONDS_MAX", math.inf)
+    operation = {"DocumentId": "users/1", "Operations": [{"Type": "Increment", "CounterName": "likes", "Delta": 1}]}
+
+    async def main() -> None:
+        async with open_api() as api, watching(api) as client:
+            await store(api, ["users/1"])
+            await api.json("POST", f"{DB}/counters", {"Documents": [operation]})
+            await client.socket.send(json.dumps({"Command": "watch-document-counters", "Param": "users/1"}))
+            assert await client.values(1, "Type", "Name", "Value") == [("Put", "likes", 1)]
 
     run(main())
 

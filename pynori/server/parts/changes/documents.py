@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,7 +23,7 @@ from pynori.documents.series.rows import Header, RowName
 from pynori.documents.series.times import Range
 from pynori.documents.stream.follower import Follower
 from pynori.documents.stream.readers import Departure, heads, with_departures
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, with_our_errors
 
 Changes = list[StreamItem | Departure]
 
@@ -80,12 +81,22 @@ class DocumentChanges:
         self.reads_items = False  # False: a report is empty, and says only that something has changed
         self.reads_extensions = False  # also counters and time series
         self.collections: Collection[str] = ()  # that are watched as such
+        self._database = database
         self._follower = Follower(database, "changes", database.last_etag)
         self._running = asyncio.create_task(self._run(report, fail), name=f"changes of {database.name}")
 
     def stop(self) -> None:
         self._running.cancel()
         self._follower.close()
+
+    def reported_after(self, etag: int) -> Changes:
+        """Read again what this has passed after an etag, at most the last CHANGES_ITEMS_STEP. Raises: PynoriError."""
+        passed_etag = self._follower.etag
+        if etag >= passed_etag:
+            return []
+        with closing(self._database.snapshot()) as snapshot:
+            changes, _ = with_our_errors(self._read)(snapshot, max(etag, passed_etag - limits.CHANGES_ITEMS_STEP))
+        return [change for change in changes if change.etag <= passed_etag]
 
     async def _run(self, report: Callable[[Changes], None], fail: Callable[[str], None]) -> None:
         while True:

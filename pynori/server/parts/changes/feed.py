@@ -3,12 +3,17 @@
 A topic is a subject, such as `collection`, and a lower-case name; a subject without names has the name "". A watcher
 gets each change once, however many of its topics match. Documents and indexes are followed only while somebody watches
 them, so a database without watchers does no work for this.
+
+RavenDB's clients send their first watch in the background, while the program already writes. So that watch begins at
+the moment of the connection, if it arrives soon after.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
-from typing import Any, Protocol
+from collections.abc import Set
+from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
@@ -36,6 +41,14 @@ NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF
 PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching", *PLAIN_OF_KINDS)
 DOCUMENT_CHANGES = {"DOCUMENT": "Put", "TOMBSTONE": "Delete", "CONFLICT": "Conflict"}  # by the kind of an item
 CACHE_CHANGE = b'{"Type":"AggressiveCacheChange"}'
+FIRST_WATCH_SECONDS_MAX = 1.0  # after the connection; a later one begins when it arrives
+
+
+class Arrival(NamedTuple):
+    """When a watcher has joined, by the event loop's clock, and the last etag then."""
+
+    seconds: float
+    etag: int
 
 
 class Watcher(Protocol):
@@ -61,6 +74,7 @@ class ChangeFeed(Part):
         self._indexes = indexes
         self._state = state
         self._topics: dict[Watcher, set[Topic]] = {}
+        self._arrivals: dict[Watcher, Arrival] = {}  # of those that have not watched anything yet
         self._watchers: dict[str, dict[str, set[Watcher]]] = {each: {} for each in NAMED_SUBJECTS + PLAIN_SUBJECTS}
         self._prefix_lengths = Counter[int]()  # how many watches of a prefix have each length
         self._document_changes: DocumentChanges | None = None
@@ -80,8 +94,10 @@ class ChangeFeed(Part):
             watcher.end("the database is closed")
         else:
             self._topics[watcher] = set()
+            self._arrivals[watcher] = Arrival(asyncio.get_running_loop().time(), self._database.last_etag)
 
     def leave(self, watcher: Watcher) -> None:
+        self._arrivals.pop(watcher, None)
         for topic in self._topics.pop(watcher, ()):
             self._remove(watcher, topic)
         self._follow_watched()
@@ -99,6 +115,15 @@ class ChangeFeed(Part):
         if subject == "prefix":
             self._prefix_lengths[len(name)] += 1
         self._follow_watched()
+        self._report_since_arrival(watcher)
+
+    def _report_since_arrival(self, watcher: Watcher) -> None:
+        """Send what a first watch has missed since its connection was opened."""
+        arrival = self._arrivals.pop(watcher, None)
+        if arrival is None or self._document_changes is None:
+            return
+        if asyncio.get_running_loop().time() - arrival.seconds <= FIRST_WATCH_SECONDS_MAX:
+            self._report(self._document_changes.reported_after(arrival.etag), {watcher})
 
     def unwatch(self, watcher: Watcher, subject: str, name: str | None) -> None:
         """Raises: InvalidArgument."""
@@ -156,20 +181,24 @@ class ChangeFeed(Part):
 
     def _documents_changed(self, items: Changes) -> None:
         self._expire_caches()
+        self._report(items, self._topics.keys())
+
+    def _report(self, items: Changes, audience: Set[Watcher]) -> None:
+        """Send each item to those of the audience who watch it."""
         for item in items:
             if isinstance(item, Departure):
-                _publish_document(self._watching(("collection", lower(item.collection))), "Delete", item)
+                _publish_document(audience & self._watching(("collection", lower(item.collection))), "Delete", item)
                 continue
             if item.kind in WATCHED_KINDS:
-                self._extension_changed(WATCHED_KINDS[item.kind], item)
+                self._extension_changed(WATCHED_KINDS[item.kind], item, audience)
             if item.kind not in DOCUMENT_CHANGES:
                 continue
             id = lower(item.id)
             prefixes = [("prefix", id[:length]) for length in self._prefix_lengths]
             if watchers := self._watching(("docs", ""), ("doc", id), ("collection", lower(item.collection)), *prefixes):
-                _publish_document(watchers, DOCUMENT_CHANGES[item.kind], item)
+                _publish_document(audience & watchers, DOCUMENT_CHANGES[item.kind], item)
 
-    def _extension_changed(self, kind: WatchedKind, item: StreamItem) -> None:
+    def _extension_changed(self, kind: WatchedKind, item: StreamItem, audience: Set[Watcher]) -> None:
         change = kind.describe(item)
         if change is None:
             return
@@ -177,7 +206,7 @@ class ChangeFeed(Part):
         both = (kind.by_document_and_name, id + NAME_SEPARATOR + name)
         if watchers := self._watching((kind.everything, ""), (kind.by_name, name), (kind.by_document, id), both):
             change |= {"DocumentId": item.id, "CollectionName": item.collection, "ChangeVector": item.change_vector}
-            _publish(watchers, kind.message, change)
+            _publish(audience & watchers, kind.message, change)
 
     def _index_changed(self, name: str, change: str) -> None:
         self._expire_caches()
@@ -214,12 +243,12 @@ def _topic(subject: str, name: str | None) -> Topic:
     return subject, lower(name)
 
 
-def _publish_document(watchers: set[Watcher], kind: str, item: StreamItem | Departure) -> None:
+def _publish_document(watchers: Set[Watcher], kind: str, item: StreamItem | Departure) -> None:
     change = {"Type": kind, "Id": item.id, "CollectionName": item.collection, "ChangeVector": item.change_vector}
     _publish(watchers, "DocumentChange", change)
 
 
-def _publish(watchers: set[Watcher], kind: str, value: dict[str, Any]) -> None:
+def _publish(watchers: Set[Watcher], kind: str, value: dict[str, Any]) -> None:
     message = msgspec.json.encode({"Type": kind, "Value": value})
     for watcher in watchers:
         watcher.send(message)
