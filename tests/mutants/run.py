@@ -1,171 +1,190 @@
-"""Builds each mutant of `table.py` in a copy of the engine and sees how many crash images it lives through.
+"""Switches on each mutant of `table.py` in turn, and reports which test or crash image finds it.
 
-`python -m tests.mutants.run [--images N] [NAME...]`: without names, all of them. Only the room of the changed part is
-built, hardly optimised. When no image finds a mutant, the engine's quick tests run. The printed table says what found
-each one and after how many images. The exit status is 1 when a mutant lives for which the table has no reason.
+`python -m tests.mutants.run [--images N] [NAME...]`: without names, all of them.
+
+A *trial* is a hunt through crash images, a file of tests or one test. Each first runs without a bug. This control must
+pass, sets the limits of the trial, and shows which mutants it cannot find because it never calls their functions.
+`finders.json` names the trial that found each mutant the last time, which runs first; a run updates that file.
+
+The exit status is 1 when a mutant lives for which the table has no reason, or when a control fails.
 """
 
+import argparse
 import json
 import os
-import shutil
-import subprocess
+import re
+import signal
 import sys
-import sysconfig
 import tempfile
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.mutants.table import MUTANTS, STORES, Edit, Mutant
+from tests.mutants import builds, switches
+from tests.mutants.table import MUTANTS, STORES, Mutant
+from tests.mutants.watched import Outcome, Usage, run_watched
 
 ROOT = Path(__file__).resolve().parents[2]
-ENGINE = ROOT / "ext" / "pynori_core"
-IMAGES_MAX = 20000
-HUNT_SECONDS_MAX = 150
-TEST_SECONDS_MAX = 120
-QUICK_TESTS = (
-    "test_recovery", "test_checkpoint", "test_journal", "test_env", "test_check", "test_btree", "test_writes",
-    "test_merger", "test_item_frames", "test_versions", "test_replication", "test_extensions", "test_series",
-    "test_content_versions", "test_delayed_series",
+BUILD = ROOT / "build" / "mutants"
+FINDERS = Path(__file__).with_name("finders.json")
+IMAGES_MAX = 20_000
+IMAGES = "images"
+STORES_IMAGES = "images stores"
+STORAGE_TESTS = ("test_recovery", "test_checkpoint", "test_journal", "test_placing", "test_env", "test_check")
+DOCUMENT_TESTS = (
+    "test_table", "test_btree", "test_merger", "test_item_frames", "test_versions", "test_extensions", "test_series",
+    "test_content_versions", "test_delayed_series", "test_dropped_deletions", "test_writes", "test_compact",
+    "test_replication", "../replication/test_carried",
 )  # fmt: skip
 STORES_TESTS = ("test_lsm_model", "test_lsm_faults", "test_lsm")
-DIRECTIVES = ("boundscheck=False", "wraparound=False", "cdivision=True", "initializedcheck=False",
-              "freethreading_compatible=True")  # fmt: skip
+CONTROL_LIMIT = Usage(cpu_seconds=1_800, idle_seconds=600)
+LIMIT_FACTOR = 3  # a trial may take so many times as long as its control, and the seconds below
+LIMIT_SECONDS = 20
+FAILED_TEST = re.compile(r"^(?:FAILED|ERROR) (\S+::.*?)(?: - (.*))?$", re.MULTILINE)
 # Fresh memory is dear: what one image gives back serves the next.
 ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": "1000000000", "MALLOC_TRIM_THRESHOLD_": "4000000000"}
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
-    """What became of a mutant. `images` until it was found, or all of them."""
+class Failure:
+    """The trial that failed, narrowed to one test where that is known, and how it failed."""
 
-    mutant: Mutant
-    found_by: str
-    images: int
+    trial: str
     detail: str
 
 
-def rooms(edits: tuple[Edit, ...]) -> list[str]:
-    """The extension modules that edits change."""
-    return sorted({edit.module.partition("/")[0] for edit in edits})
+@dataclass(frozen=True, slots=True)
+class Control:
+    """What a trial did without a bug. `reached` has positions in the table."""
+
+    failure: Failure | None
+    limit: Usage
+    reached: frozenset[int]
 
 
-class Copy:
-    """A tree with the engine's sources and its built modules, in which one module at a time is replaced."""
+class Judge:
+    """Runs trials on the switchable engine, and remembers their controls."""
 
-    def __init__(self, directory: Path, optimization: str = "-O1") -> None:
-        self.optimization = optimization
-        self.directory = directory
-        self.core = directory / "ext" / "pynori_core"
-        shutil.copytree(ROOT / "ext", directory / "ext", symlinks=True)
-        for name in ("tests", "pynori", "pyproject.toml"):
-            (directory / name).symlink_to(ROOT / name)
+    def __init__(self, images_max: int) -> None:
+        self.controls: dict[str, Control] = {}
+        self._images_max = images_max
 
-    def apply(self, edits: tuple[Edit, ...]) -> None:
-        for module in dict.fromkeys(edit.module for edit in edits):
-            text = (ENGINE / f"{module}.pyx").read_text()
-            for edit in (edit for edit in edits if edit.module == module):
-                assert text.count(edit.old) == 1, f"{module}.pyx has changed: {edit.old!r} is not there once"
-                text = text.replace(edit.old, edit.new)
-            (self.core / f"{module}.pyx").write_text(text)
-        for room in rooms(edits):
-            self.build(room)
+    def find(self, mutant: Mutant, trials: list[str]) -> Failure | None:
+        """Return the first failure that the mutant is certain to have caused."""
+        number = MUTANTS.index(mutant)
+        switch = {switches.CHOSEN_VARIABLE: str(number)}
+        for trial in trials:
+            control = self._control(trial)
+            if control.failure is not None or number not in control.reached:
+                continue
+            failure = failure_of(trial, self._run(trial, switch, control.limit))
+            if failure is None:
+                continue
+            if trial.startswith(IMAGES):  # a hunt has no clock
+                return failure
+            # A test may also fail by waiting in vain on a crowded machine, so it has to fail again.
+            for repeated in (failure.trial, trial):
+                if failure_of(repeated, self._run(repeated, switch, control.limit)) is not None:
+                    return Failure(repeated, failure.detail)
+        return None
 
-    def build(self, room: str) -> None:
-        directives = [part for directive in DIRECTIVES for part in ("-X", directive)]
-        source = self.core / f"{room}.c"
-        subprocess.run(
-            [
-                sys.executable, "-m", "cython", "-3", *directives, "-I", "ext", "--module-name", f"pynori_core.{room}",
-                f"ext/pynori_core/{room}/__init__.pyx", "-o", source,
-            ],
-            cwd=self.directory, check=True, capture_output=True,
-        )  # fmt: skip
-        compiler = os.environ.get("CC", "cc").split()
-        subprocess.run(
-            [
-                *compiler, "-shared", "-fPIC", self.optimization, "-w", "-std=c11", "-fno-strict-aliasing", "-pthread",
-                "-I", sysconfig.get_path("include"), "-I", self.core / "include", source, "-o", self.library(room),
-            ],
-            check=True,
-        )  # fmt: skip
-        source.unlink()
+    def _control(self, trial: str) -> Control:
+        if trial not in self.controls:
+            with tempfile.NamedTemporaryFile("r") as reached:
+                outcome = self._run(trial, {switches.REACHED_VARIABLE: reached.name}, CONTROL_LIMIT)
+                numbers = frozenset(map(int, reached))
+            limit = Usage(
+                cpu_seconds=outcome.usage.cpu_seconds * LIMIT_FACTOR + LIMIT_SECONDS,
+                idle_seconds=outcome.usage.idle_seconds * LIMIT_FACTOR + LIMIT_SECONDS,
+            )
+            self.controls[trial] = Control(failure_of(trial, outcome), limit, numbers)
+        return self.controls[trial]
 
-    def library(self, room: str) -> Path:
-        return self.core / f"{room}{sysconfig.get_config_var('EXT_SUFFIX')}"
-
-    def restore(self, edits: tuple[Edit, ...]) -> None:
-        for module in {edit.module for edit in edits}:
-            shutil.copy2(ENGINE / f"{module}.pyx", self.core / f"{module}.pyx")
-        for room in rooms(edits):
-            shutil.copy2(ENGINE / self.library(room).name, self.library(room))
-
-    def run(self, arguments: list[str], seconds: int) -> tuple[int | None, str]:
-        """(exit status, or None when it did not end; output)"""
-        environment = {**os.environ, **ALLOCATOR, "PYTHONPATH": f"ext{os.pathsep}.", "PYTHONDONTWRITEBYTECODE": "1"}
-        with subprocess.Popen(
-            [sys.executable, *arguments], cwd=self.directory, env=environment, text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
-        ) as process:  # fmt: skip
-            try:
-                output, _ = process.communicate(timeout=seconds)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                output, _ = process.communicate()
-                return None, output
-        return process.returncode, output
+    def _run(self, trial: str, variables: dict[str, str], limit: Usage) -> Outcome:
+        if trial.startswith(IMAGES):
+            arguments = ["tests.core.crash_explorer", "hunt", str(self._images_max), *trial.split()[1:]]
+        else:
+            arguments = ["pytest", "-x", "-q", "--tb=no", "-p", "no:cacheprovider", "-p", "pytest_timeout"]
+            arguments += ["--timeout=0", trial]
+        with tempfile.TemporaryDirectory(prefix="pynori-mutant-") as scratch:
+            environment = {**os.environ, **ALLOCATOR, **variables}
+            environment["PYTHONPATH"] = f"{BUILD}{os.pathsep}{ROOT}"
+            environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # importing them takes longer than most tests
+            environment["COLUMNS"] = "400"
+            environment["TMPDIR"] = scratch
+            outcome = run_watched([sys.executable, "-m", *arguments], ROOT, environment, limit)
+        if outcome.status in (-signal.SIGKILL, -signal.SIGTERM) and not outcome.exceeded:
+            sys.exit(f"{trial} was killed from outside, which says nothing about a mutant")
+        return outcome
 
 
-def judge(copy: Copy, mutant: Mutant, images_max: int) -> Verdict:
-    copy.apply(mutant.edits)
-    try:
-        hunt = ["-m", "tests.core.crash_explorer", "hunt", str(images_max), *(["stores"] if mutant in STORES else [])]
-        status, output = copy.run(hunt, HUNT_SECONDS_MAX)
-        if status is None:
-            return Verdict(mutant, "image", 0, "does not end")
-        if status != 0:
-            return Verdict(mutant, "image", 0, f"the process ends with status {status}")
-        totals = json.loads(output.strip().split("\n")[-1])
-        if totals["findings"]:
-            return Verdict(mutant, "image", totals["images"], totals["findings"][0])
-        tests = [f"tests/core/{name}.py" for name in QUICK_TESTS] + ["tests/replication/test_carried.py"]
-        tests = [f"tests/core/{name}.py" for name in STORES_TESTS] if mutant in STORES else tests
-        status, output = copy.run(["-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", *tests], TEST_SECONDS_MAX)
-        if status == 0:
-            return Verdict(mutant, "", totals["images"], mutant.lives)
-        failed = [line for line in output.split("\n") if line.startswith(("FAILED", "ERROR"))]
-        return Verdict(mutant, "test", totals["images"], failed[0] if failed else f"the tests end with status {status}")
-    finally:
-        copy.restore(mutant.edits)
+def failure_of(trial: str, outcome: Outcome) -> Failure | None:
+    if outcome.exceeded:
+        return Failure(trial, outcome.exceeded)
+    if failed := FAILED_TEST.search(outcome.output):
+        return Failure(failed[1], failed[2] or "fails")
+    if outcome.status < 0:
+        return Failure(trial, f"ends with {signal.Signals(-outcome.status).name}")
+    last_line = outcome.output.strip().rpartition("\n")[2]
+    if outcome.status != 0:
+        return Failure(trial, f"ends with status {outcome.status}: {last_line}")
+    if trial.startswith(IMAGES) and (totals := json.loads(last_line))["findings"]:
+        return Failure(trial, f"after {totals['images']:,}: {totals['findings'][0].partition(': ')[2]}")
+    return None
 
 
-def row(verdict: Verdict) -> str:
-    detail = " ".join(verdict.detail.replace("|", "/").split())
-    if verdict.found_by == "image" and ": " in detail:
-        detail = detail.split(": ", 1)[1]
-    shown = verdict.found_by or "**lives**"
-    return f"| {verdict.mutant.name} | {shown} | {verdict.images:,} | {detail[:160]} |"
+def trials_of(mutant: Mutant) -> list[str]:
+    """Return all that may find a mutant, the likeliest first."""
+    if mutant in STORES:
+        return [STORES_IMAGES, *files_of(STORES_TESTS)]
+    if mutant.edits[0].module.startswith("storage/"):
+        return [IMAGES, *files_of(STORAGE_TESTS + DOCUMENT_TESTS)]
+    return [*files_of(DOCUMENT_TESTS + STORAGE_TESTS), IMAGES]
+
+
+def files_of(names: tuple[str, ...]) -> list[str]:
+    return [os.path.normpath(f"tests/core/{name}.py") for name in names]
+
+
+def print_row(*cells: str) -> None:
+    texts = [" ".join(cell.replace("|", "/").split())[:160] for cell in cells]
+    print("| " + " | ".join(texts) + " |", flush=True)
 
 
 def main() -> int:
-    arguments = sys.argv[1:]
-    images_max = IMAGES_MAX
-    if arguments[:1] == ["--images"]:
-        images_max, arguments = int(arguments[1]), arguments[2:]
-    chosen = [mutant for mutant in MUTANTS if not arguments or mutant.name in arguments]
-    print("| mutant | found by | images | how it showed |\n| --- | --- | --- | --- |")
-    verdicts = []
-    start = time.monotonic()
-    with tempfile.TemporaryDirectory(prefix="pynori-mutants-") as directory:
-        copy = Copy(Path(directory) / "tree")
-        for mutant in chosen:
-            verdicts.append(judge(copy, mutant, images_max))
-            print(row(verdicts[-1]), flush=True)
-    found = sum(bool(verdict.found_by) for verdict in verdicts)
-    by_image = sum(verdict.found_by == "image" for verdict in verdicts)
-    print(f"\n{found} of {len(verdicts)} found, {by_image} by a crash image, within {images_max:,} images each; "
-          f"{time.monotonic() - start:.0f} s")  # fmt: skip
-    return int(any(not verdict.found_by and not verdict.mutant.lives for verdict in verdicts))
+    parser = argparse.ArgumentParser(description="Plant bugs in the engine, and see whether the tests find them.")
+    parser.add_argument("--images", type=int, default=IMAGES_MAX, help="crash images of one hunt")
+    parser.add_argument("names", nargs="*", metavar="NAME")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.names) - {mutant.name for mutant in MUTANTS}:
+        parser.error(f"the table has no mutant named {', '.join(map(repr, sorted(unknown)))}")
+    chosen = [mutant for mutant in MUTANTS if not arguments.names or mutant.name in arguments.names]
+    chosen.sort(key=lambda mutant: bool(mutant.lives))  # those take longest and tell least
+    builds.build(BUILD, switches.switchable_sources(MUTANTS))
+    judge = Judge(arguments.images)
+    finders: dict[str, str] = json.loads(FINDERS.read_text())
+    survivors = []
+    print_row("mutant", "found by", "how it showed")
+    print_row("---", "---", "---")
+    for mutant in chosen:
+        last_finder = [finders.pop(mutant.name)] if mutant.name in finders else []
+        failure = judge.find(mutant, list(dict.fromkeys(last_finder + trials_of(mutant))))
+        if failure is None:
+            survivors.append(mutant)
+            print_row(mutant.name, "**lives**", mutant.lives or "**without a reason**")
+        else:
+            finders[mutant.name] = failure.trial
+            print_row(mutant.name, failure.trial, failure.detail)
+        FINDERS.write_text(json.dumps(finders, indent=0, sort_keys=True) + "\n")
+    broken = [control.failure for control in judge.controls.values() if control.failure is not None]
+    for failure in broken:
+        print(f"{failure.trial} fails without a planted bug: {failure.detail}")
+    unexplained = [mutant for mutant in survivors if not mutant.lives]
+    times = os.times()
+    print(
+        f"\n{len(chosen) - len(survivors)} of {len(chosen)} found, {len(unexplained)} live without a reason; "
+        f"{times.children_user + times.children_system:.0f} s of CPU time"
+    )
+    return int(bool(unexplained or broken))
 
 
 if __name__ == "__main__":

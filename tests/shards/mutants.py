@@ -8,6 +8,7 @@ A bug in Python takes a few seconds. One in the extension is built in a copy of 
 
 import argparse
 import importlib
+import os
 import sys
 import tempfile
 from pathlib import Path
@@ -15,11 +16,12 @@ from pathlib import Path
 import pytest
 
 from tests.cluster import raft_mutants
-from tests.mutants.run import Copy
-from tests.mutants.table import Edit
+from tests.mutants.builds import build
+from tests.mutants.watched import Outcome, Usage, run_watched
 from tests.planting import Mutant, plant
 
-SECONDS_MAX = 300
+ROOT = Path(__file__).resolve().parents[2]
+LIMIT = Usage(cpu_seconds=300, idle_seconds=300)
 RULES = "tests/shards/test_raft_rules.py"
 STEADY_PATH = "tests/shards/test_steady_path.py"
 PYTEST_OPTIONS = ["-x", "-q", "-p", "no:cacheprovider"]
@@ -230,18 +232,15 @@ FILES = {
 MUTANTS = ELECTIONS | REPLICATION | READS | MEMBERSHIP | FILES
 
 
-def run_test(copy: Copy, name: str) -> tuple[int | None, str]:
-    """Run the test of a bug in a process of its own, and return the exit status and output of pytest."""
+def run_test(directory: Path, name: str) -> Outcome:
+    """Run the test of a bug in a process of its own. A bug in the extension is built in the directory."""
     mutant = MUTANTS[name]
     if not mutant.is_compiled:
-        return copy.run(["-m", "tests.shards.mutants", "--here", name], SECONDS_MAX)
+        return run_watched([sys.executable, "-m", "tests.shards.mutants", "--here", name], ROOT, os.environ, LIMIT)
     part = mutant.module.removeprefix("pynori_core.").replace(".", "/")
-    edits = tuple(Edit(part, old, new) for old, new in mutant.edits)
-    copy.apply(edits)
-    try:
-        return copy.run(["-m", "pytest", *PYTEST_OPTIONS, mutant.test], SECONDS_MAX)
-    finally:
-        copy.restore(edits)
+    build(directory, {part: mutant.source()}, "-O0")
+    environment = {**os.environ, "PYTHONPATH": f"{directory}{os.pathsep}{ROOT}"}
+    return run_watched([sys.executable, "-m", "pytest", *PYTEST_OPTIONS, mutant.test], ROOT, environment, LIMIT)
 
 
 def main() -> int:
@@ -260,10 +259,10 @@ def main() -> int:
     survivors = 0
     print("| planted bug | test | how it fails |\n| --- | --- | --- |")
     with tempfile.TemporaryDirectory(prefix="pynori-mutants-") as directory:
-        copy = Copy(Path(directory) / "tree", optimization="-O0")
         for name in names:
-            status, output = run_test(copy, name)
-            errors = [line[1:].strip() for line in output.split("\n") if line.startswith("E ")]
+            outcome = run_test(Path(directory), name)
+            status = outcome.status
+            errors = [line[1:].strip() for line in outcome.output.split("\n") if line.startswith("E ")]
             is_found = status == pytest.ExitCode.TESTS_FAILED and bool(errors)
             survivors += not is_found
             verdict = errors[0][:100].replace("|", "/") if is_found else f"**lives**, with the exit status {status}"
