@@ -444,7 +444,7 @@ SCRIPT_TURN_MS: Final = 250  # after which a child begins no further call, and m
 SCRIPT_POLL_MS: Final = 10  # a thread that waits for a child looks at its job
 SCRIPT_IDLE_MS: Final = 5_000  # after which children that a busy moment has left are ended
 SCRIPT_STEP_TIME_MS_MAX: Final = 500  # of processor time beyond that, until a child in one long step is killed
-SCRIPT_WORKER_WAIT_MS: Final = 10_000  # silence after which a child is killed
+SCRIPT_WORKER_WAIT_MS: Final = 10_000  # of CPU time, or of standing still, after which a silent child is killed
 SCRIPT_WORKER_BATCH_CALLS: Final = 1_024  # calls that are on their way to one child
 SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX: Final = 256 * MIB  # one message between the processes
 

@@ -528,7 +528,8 @@ OPTIONS: tuple[Option, ...] = (
         "query_timeout_seconds",
         _seconds_or_never(),
         ("query-timeout-seconds",),
-        "How long a query may run before its response begins, and between two chunks of a streamed response.",
+        "How much CPU time a query and its scripts may use before the response begins, and between two chunks of a "
+        "streamed response. Time spent waiting for the CPU or the disk does not count.",
         "seconds",
     ),
     Option(

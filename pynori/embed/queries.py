@@ -74,7 +74,7 @@ class EmbeddedQueries(Part):
         prepared = self._on_loop(partial(self._prepare, body))
         if isinstance(prepared, bytes):
             return prepared
-        step = partial(prepared.job.step, partial(_whole, prepared), limits.QUERY_TIME_MS_DEFAULT, _late)
+        step = partial(prepared.job.step, partial(_whole, prepared), limits.QUERY_TIME_MS_DEFAULT, _late, of_cpu=True)
         if asyncio._get_running_loop() is None:
             with on_cancel(partial(prepared.job.cancel, OperationCanceled(CANCELLED))):
                 return step()

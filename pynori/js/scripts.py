@@ -8,6 +8,7 @@ repeated in a child, and its program goes to a child from then on. A child can b
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -52,7 +53,8 @@ class Scripts:
     def define(self, program: Program) -> Any:
         """Compile; returns what the program says of itself. Raises JavaScriptError."""
         if program.kind not in RUNNING_KINDS or self._is_short(program):
-            return self.engine.define(program)
+            with contextlib.suppress(ScriptTooSlow):  # the time in this process includes that of other threads
+                return self.engine.define(program)
         return self.workers.define(program)
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
@@ -65,7 +67,10 @@ class Scripts:
             return self._run_long(program, calls)
         if any(len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX for call in calls):
             return self._run_long(program, calls)
-        answers = self.engine.run(program, calls)
+        try:
+            answers = self.engine.run(program, calls)
+        except ScriptTooSlow:  # while it was compiled
+            return self._run_long(program, calls)
         slow = [position for position, answer in enumerate(answers) if isinstance(answer, ScriptTooSlow)]
         if slow:
             self._short.put(program, False)

@@ -2,8 +2,11 @@
 
 A child keeps nothing but compiled programs. It reads a frame with a program and its calls. It answers with frames of
 outcomes, one at least every few milliseconds. A call that has used up its time ends at its next step. When that does
-not come, the kernel ends the child. A child that says nothing for much longer is killed from outside. The calls that it
-has not answered are repeated one by one, so that a bad call costs no other call its answer.
+not come, the kernel ends the child. A child that computes for much longer without a word is killed from outside. The
+calls that it has not answered are repeated one by one, so that a bad call costs no other call its answer.
+
+All of these limits count CPU time, so a child may wait for the CPU as long as it has to. One that neither runs nor
+waits for the CPU is killed too. No script can cause that, so its caller is told to try again.
 
 An order is one turn (shares.py): a child leaves the calls that it has not begun by then to the next order. Every wait
 of the parent looks at the job of its thread, and a job that ends takes its child with it.
@@ -29,7 +32,7 @@ from typing import IO, Any
 import msgspec
 from pynori_core.base import bytes_of
 
-from pynori.errors import JavaScriptError, OperationCanceled
+from pynori.errors import JavaScriptError, OperationCanceled, Overloaded
 from pynori.js.engine import (
     RUN_FETCHING,
     Fetch,
@@ -55,6 +58,7 @@ from pynori.limits import (
     SCRIPT_WORKERS_MAX,
 )
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.cpu_time import cpu_time_ms, is_runnable
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.script_shares import Shares
 
@@ -126,6 +130,7 @@ class ScriptWorker:
     def __init__(self, limits: ScriptLimits, check: Callable[[], None] = jobs.check) -> None:
         self._check = check
         self._unread = b""  # what has come behind the last frame
+        self._charged_ms: float | None = None  # the CPU time that jobs have paid for; None: it is still starting
         self.used_ms = clock.monotonic_ms()
         self.is_grown = False  # it had large documents, and may keep their memory
         words = [limits.time_ms, limits.memory_size_bytes, limits.stack_size_bytes]
@@ -151,7 +156,10 @@ class ScriptWorker:
     def order(
         self, program: Program, calls: Sequence[ProgramCall], answers: list[Answer], fetch: Fetch | None = None
     ) -> Any:
-        """Append the answers of one turn. Raises WorkerDied, JavaScriptError when the program does not compile."""
+        """Append the answers of one turn.
+
+        Raises WorkerDied, Overloaded when the child stands still, JavaScriptError when the program does not compile.
+        """
         compiled = program.kind, program.sources, program.names, program.realm
         texts = [call.encoded() for call in calls]
         sized = [(call.operation, len(text)) for call, text in zip(calls, texts, strict=True)]
@@ -162,6 +170,7 @@ class ScriptWorker:
             self._write(frame)
             while True:
                 said = self._read_answers(SCRIPT_WORKER_WAIT_MS * (1 + size // MIB))
+                self._charged_ms = self._charge()
                 if said.wanted is not None and fetch is not None:
                     found = fetch(*said.wanted)
                     size += len(found)
@@ -210,14 +219,37 @@ class ScriptWorker:
         return b"".join(pieces)
 
     def _wait(self, pipe: IO[bytes], event: int, wait_ms: int) -> None:
-        deadline_ms = clock.monotonic_ms() + wait_ms
+        """Wait for a pipe. Raises EOFError after `wait_ms` of the child's CPU time, Overloaded when it stands still."""
         poll = select.poll()
         poll.register(pipe, event)
+        began_cpu_ms = last_cpu_ms = self._charge()
+        alive_at_ms = clock.monotonic_ms()
         self._check()
         while not poll.poll(SCRIPT_POLL_MS):
+            cpu_ms = self._charge()
             self._check()
-            if clock.monotonic_ms() > deadline_ms:
+            if cpu_ms - began_cpu_ms > wait_ms:
                 raise EOFError
+            now_ms = clock.monotonic_ms()
+            is_overdue = now_ms - alive_at_ms > wait_ms
+            if cpu_ms > last_cpu_ms or (is_overdue and is_runnable(self._process.pid)):
+                last_cpu_ms = cpu_ms
+                alive_at_ms = now_ms
+            elif is_overdue and self._charge() == cpu_ms:  # else it has just run, and sleeps because it is done
+                raise Overloaded(
+                    f"the machine did not run the process of a script for {wait_ms / 1_000:g} s. Try again."
+                )
+
+    def _charge(self) -> float:
+        """Add the child's new CPU time to the job of this thread, and return all that the child has used."""
+        try:
+            cpu_ms = cpu_time_ms(self._process.pid)
+        except OSError:  # a program that ignores SIGCHLD keeps no child that has ended
+            raise EOFError from None
+        if self._charged_ms is not None:
+            jobs.charge(cpu_ms - self._charged_ms)
+            self._charged_ms = cpu_ms
+        return cpu_ms
 
     def kill(self) -> None:
         """End it, whatever it is doing."""
@@ -253,7 +285,7 @@ class ScriptWorkers:
     def define(self, program: Program) -> Any:
         """Compile; returns what the program says of itself. Raises JavaScriptError."""
         program.check()
-        with contextlib.suppress(WorkerDied):  # perhaps it was dying before; another one decides
+        with contextlib.suppress(WorkerDied, Overloaded):  # perhaps it was dying before; another one decides
             return self._order(program, [], [])
         try:
             return self._order(program, [], [])

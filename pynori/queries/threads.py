@@ -43,7 +43,7 @@ class QueryThreads:
     """The threads for the queries of a server. pace: knows which queries need none."""
 
     def __init__(self, time_ms: int = QUERY_TIME_MS_DEFAULT) -> None:
-        """time_ms: of one call in a thread."""
+        """time_ms: the CPU time of one call in a thread."""
         self.pace = Pace()
         self._time_ms = time_ms
         self._executor = ThreadPoolExecutor(QUERY_THREADS_MAX, thread_name_prefix="pynori-query")
@@ -84,7 +84,7 @@ class QueryThreads:
 
         def step() -> None:
             try:
-                tell = partial(waiter.set_result, job.step(call, self._time_ms, self._late))
+                tell = partial(waiter.set_result, job.step(call, self._time_ms, self._late, of_cpu=True))
             except BaseException as error:
                 tell = partial(waiter.set_exception, error)
             loop.call_soon_threadsafe(end, tell)

@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import signal
 import threading
 from collections.abc import Iterator
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
 
-from pynori.errors import JavaScriptError
+from pynori.errors import JavaScriptError, Overloaded
+from pynori.js import engine as engine_module
 from pynori.js import worker as worker_module
 from pynori.js.engine import Program, ProgramCall, ScriptEngine, ScriptLimits, ScriptTooSlow
+from pynori.js.scripts import Scripts
 from pynori.js.worker import ScriptWorkers
+from pynori.runtime.cpu_time import is_runnable
+from pynori.runtime.scheduling.jobs import Job
 
 
 @pytest.fixture
@@ -57,16 +64,61 @@ def test_a_loop_ends_and_costs_no_other_call(workers: ScriptWorkers) -> None:
 
 
 def test_a_child_that_says_nothing_is_killed(workers: ScriptWorkers, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A child that its own limit does not stop is killed by the clock on the wall, the others' calls are repeated."""
+    """A child that its own limit does not stop is killed after much CPU time, the others' calls are repeated."""
     endless = ScriptWorkers(ScriptLimits(time_ms=60_000))
     program = Program("patch", ("while (this.n == 1) {}",))
     endless.define(program)
-    monkeypatch.setattr(worker_module, "SCRIPT_WORKER_WAIT_MS", 4_000)  # a new child has to start within it
+    monkeypatch.setattr(worker_module, "SCRIPT_WORKER_WAIT_MS", 2_000)  # of CPU time, within which a child starts
     first, second, third = endless.run(program, [call(0), call(1), call(2)])
     endless.close()
     assert first == b'{"document":{"n":0}}'
     assert isinstance(second, JavaScriptError) and "killed" in second.message
     assert third == b'{"document":{"n":2}}'
+
+
+def test_a_child_that_waits_for_the_cpu_is_not_killed(workers: ScriptWorkers, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An hour passes on the wall at each look, while the child starts and computes."""
+    hours = itertools.count()
+    monkeypatch.setattr(worker_module, "clock", SimpleNamespace(monotonic_ms=lambda: next(hours) * 3_600_000))
+    monkeypatch.setattr(worker_module, "is_runnable", lambda process_id: True)  # it may also read its files
+    program = Program("patch", ("for (let n = 0; n < 300000; n++) this.n = n",))
+    assert workers.run(program, [call(1)]) == [b'{"document":{"n":299999}}']
+
+
+def test_a_child_that_stands_still_is_not_the_fault_of_its_script(
+    workers: ScriptWorkers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The caller of a stopped child is told to try again, and then gets another child."""
+    program = Program("patch", ("this.n++",))
+    workers.define(program)
+    child = workers._idle[0]._process.pid
+    os.kill(child, signal.SIGSTOP)
+    os.waitpid(child, os.WUNTRACED)
+    assert not is_runnable(child) and is_runnable(threading.get_native_id())
+    with monkeypatch.context() as patch, pytest.raises(Overloaded, match=r"did not run .* Try again"):
+        patch.setattr(worker_module, "SCRIPT_WORKER_WAIT_MS", 50)
+        workers.run(program, [call(1)])
+    assert workers.run(program, [call(1)]) == [b'{"document":{"n":2}}']
+
+
+def test_a_job_pays_for_the_cpu_time_of_its_scripts(workers: ScriptWorkers) -> None:
+    """Its own thread only waits, and yet it uses up its limit."""
+    program = Program("patch", ("while (true) {}",))
+    workers.define(program)
+    with pytest.raises(TimeoutError):
+        Job().step(lambda: workers.run(program, [call(1)]), 100, of_cpu=True)
+
+
+def test_a_program_that_compiles_slowly_in_the_server_goes_to_a_child(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The time in the server's process is that of all threads, so it may pass while this one waits for the CPU."""
+    monkeypatch.setattr(engine_module, "DEFINE_TIME_MS", 0.001)
+    program = Program("map", ("for (let n = 0; n < 100000; n++) {} map('Users', u => u)",))
+    with closing(Scripts()) as scripts:
+        monkeypatch.setattr(scripts, "_is_short", lambda program: True)
+        with pytest.raises(ScriptTooSlow):
+            scripts.engine.define(program)
+        assert len(scripts.define(program)) == 1
+        assert scripts.run(program, []) == []
 
 
 def test_a_child_that_was_killed_is_replaced(workers: ScriptWorkers) -> None:

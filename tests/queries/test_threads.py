@@ -84,6 +84,21 @@ def test_a_late_query_ends_inside_the_index() -> None:
     threads.close()
 
 
+def test_time_without_the_cpu_does_not_count_for_a_query() -> None:
+    """The thread is off the CPU for several times the limit. Neither the job nor the index ends the query."""
+    threads, job = QueryThreads(time_ms=50), Job()
+    with indexed({"users/1": {"Name": "Ada"}}) as snapshot:
+
+        def read_after_waiting() -> int:
+            job.brake_with(snapshot.stop_after)
+            threading.Event().wait(0.2)
+            job.check()
+            return len(snapshot.all())
+
+        assert asyncio.run(threads.run(read_after_waiting, job)) == 1
+    threads.close()
+
+
 def test_a_short_query_that_turns_out_long_leaves_the_loop(desk: Run) -> None:
     """It begins again in a thread."""
 

@@ -73,10 +73,14 @@ cdef class IndexSnapshot:
         if before == 0:
             last_out(self)
 
-    def stop_after(self, double milliseconds):
-        """Set a deadline, after which running and later calls raise. Any thread may move it."""
-        cdef double deadline_ns = monotonic_ns() + max(milliseconds, 0) * 1e6
-        atomic_store64(&self.deadline_ns, <uint64_t>deadline_ns if deadline_ns < INTEGERS_END else UINT64_MAX)
+    def stop_after(self, double milliseconds, bint of_cpu=False):
+        """Set a deadline, after which running and later calls raise. Any thread may move it.
+
+        of_cpu: it is one of CPU time, and the calling thread is the one that reads.
+        """
+        cdef double deadline_ns = (thread_cpu_ns() if of_cpu else monotonic_ns()) + max(milliseconds, 0) * 1e6
+        cdef uint64_t flag = DEADLINE_OF_CPU if of_cpu else 0
+        atomic_store64(&self.deadline_ns, <uint64_t>deadline_ns | flag if deadline_ns < DEADLINE_OF_CPU else UINT64_MAX)
 
     def __enter__(self):
         return self

@@ -1,7 +1,9 @@
 """Create, open and read the trees of an index."""
 
+from libc.stdint cimport UINT64_MAX
 from libc.stdlib cimport free, realloc
 from libc.string cimport memcmp, memcpy, memset
+from posix.time cimport CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
 
 from pynori_core.base cimport (
     E_CLOSED, E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, atomic_load64, error_set, load16,
@@ -18,7 +20,13 @@ cdef enum:
     LENGTHS_SIZE = 2048            # a block of lengths: u16 each
     LENGTH_MAX = 65535             # longer texts count as this long
     COLUMN_SIZE = 2048             # a block of a column: u64 each
+    CPU_CLOCK_PERIOD_NS = 1000000
 
+cdef extern from *:
+    "static __thread uint64_t pyn_cpu_clock_due_ns;"
+    uint64_t cpu_clock_due_ns "pyn_cpu_clock_due_ns"
+
+cdef uint64_t DEADLINE_OF_CPU = <uint64_t>1 << 63      # in a deadline: the rest is CPU time of the reading thread
 cdef const char* META = b"meta"
 cdef const char* DOCUMENTS = b"documents"
 cdef const char* ENTRIES = b"entries"
@@ -142,10 +150,30 @@ cdef void trees_bind(const IndexTrees* known, Txn* txn, IndexTrees* trees) noexc
 
 
 cdef int trees_in_time(IndexTrees* trees) noexcept nogil:
-    if trees.deadline_ns == NULL or monotonic_ns() < atomic_load64(trees.deadline_ns):
+    if trees.deadline_ns == NULL or not has_passed(atomic_load64(trees.deadline_ns)):
         return OK
     error_set(&trees.txn.error, E_CLOSED, b"the snapshot of the index has timed out")
     return E_CLOSED
+
+
+cdef bint has_passed(uint64_t deadline_ns) noexcept nogil:
+    """Reading the CPU time of a thread is a system call, so that is done only every CPU_CLOCK_PERIOD_NS."""
+    global cpu_clock_due_ns
+    cdef uint64_t now_ns = monotonic_ns()
+    if not deadline_ns & DEADLINE_OF_CPU:
+        return now_ns >= deadline_ns
+    if deadline_ns == UINT64_MAX or now_ns < cpu_clock_due_ns:
+        return False
+    if thread_cpu_ns() >= deadline_ns - DEADLINE_OF_CPU:
+        return True
+    cpu_clock_due_ns = now_ns + CPU_CLOCK_PERIOD_NS
+    return False
+
+
+cdef uint64_t thread_cpu_ns() noexcept nogil:
+    cdef timespec time
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
+    return <uint64_t>time.tv_sec * 1000000000 + time.tv_nsec
 
 
 cdef inline void field_key(uint8_t* key, uint32_t number) noexcept nogil:

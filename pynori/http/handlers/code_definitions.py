@@ -91,4 +91,4 @@ def check_analyzer(request: Request, given: Definition) -> None:
 
 
 def check_sorter(request: Request, given: Definition) -> None:
-    code_checks.check_sorter(given, request.server.scripts.engine)
+    code_checks.check_sorter(given, request.server.scripts)

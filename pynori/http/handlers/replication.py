@@ -95,7 +95,7 @@ async def put_solver(request: Request) -> Response:
     name = request.named_database()
     request.require(Permission.DATABASE_ADMIN, database_name=name)
     given = named_record(request, name)["ConflictSolverConfig"]
-    config = {**given, **checked_solver(request.json_object(), request.server.scripts.engine)}
+    config = {**given, **checked_solver(request.json_object(), request.server.scripts)}
     index = await request.server.state.records.update(name, lambda record: record.update(ConflictSolverConfig=config))
     return json_response({"RaftCommandIndex": index, "Key": name, "ConflictSolverConfig": config})
 

@@ -2,14 +2,19 @@
 
 A job runs in steps, one at a time, each in some thread. Long loops and waits within a step call `check`, which knows
 the job of its thread. Native code cannot call it, so the job tells a brake how much time is left.
+
+A limit that users meet counts CPU time: that of the step's thread, and what child processes `charge`. So a step is not
+late because the machine is crowded. A limit that only moves work to another thread counts the time on the wall.
 """
 
 from __future__ import annotations
 
 import math
+import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling.query_memory import Account
@@ -19,27 +24,62 @@ ITEMS_UNCHECKED: Final = 256
 
 _now_ms = SystemClock().monotonic_ms
 _current: ContextVar[Job | None] = ContextVar("job", default=None)
+_charging = threading.Lock()  # over `_charged_ms` of all jobs
+
+
+class Brake(Protocol):
+    """Ends native work after some milliseconds: on the wall, or of the calling thread's CPU time."""
+
+    def __call__(self, milliseconds: float, of_cpu: bool = False) -> None: ...
 
 
 class Job:
     """owner: whose share of the node the work takes. close: gives back what the job holds between its steps."""
 
-    __slots__ = ("_brake", "_end_ms", "_late", "_reason", "close", "memory", "owner")
+    __slots__ = (
+        "_brake",
+        "_charged_ms",
+        "_cpu_end_ms",
+        "_cpu_ms_max",
+        "_end_ms",
+        "_late",
+        "_reason",
+        "_thread",
+        "close",
+        "memory",
+        "owner",
+    )
 
     def __init__(self, owner: str = "") -> None:
         self.owner = owner
         self.close: Callable[[], None] | None = None
         self.memory: Account | None = None  # of a query whose database has a limit
-        self._brake: Callable[[float], None] | None = None
-        self._end_ms = math.inf
+        self._brake: Brake | None = None
+        self._end_ms = math.inf  # on the wall; under a limit of CPU time, the earliest at which it may be used up
+        self._cpu_ms_max: float | None = None  # None: the step has no limit of CPU time
+        self._cpu_end_ms = math.inf  # by the clock of the step's thread
+        self._thread = 0
+        self._charged_ms = 0.0
         self._late: Callable[[], Exception] = TimeoutError
         self._reason: Exception | None = None
 
     def step(
-        self, call: Callable[[], Result], time_ms: float = math.inf, late: Callable[[], Exception] = TimeoutError
+        self,
+        call: Callable[[], Result],
+        time_ms: float = math.inf,
+        late: Callable[[], Exception] = TimeoutError,
+        of_cpu: bool = False,
     ) -> Result:
-        """Run a call in this thread. Raises the reason of `cancel`, or after `time_ms` the error that `late` makes."""
+        """Run a call in this thread. Raises the reason of `cancel`, or after `time_ms` the error that `late` makes.
+
+        of_cpu: only CPU time counts.
+        """
         self._end_ms, self._late = _now_ms() + time_ms, late
+        self._cpu_ms_max = time_ms if of_cpu else None
+        if of_cpu:
+            self._thread = threading.get_ident()
+            self._cpu_end_ms = time.thread_time() * 1_000 + time_ms
+            self._charged_ms = 0.0
         token = _current.set(self)
         try:
             self.brake_with(self._brake)
@@ -50,11 +90,13 @@ class Job:
         finally:
             _current.reset(token)
 
-    def brake_with(self, brake: Callable[[float], None] | None) -> None:
+    def brake_with(self, brake: Brake | None) -> None:
         """Tell a function the milliseconds that are left, now and whenever that changes."""
         self._brake = brake
-        if brake is not None:
+        if brake is not None and self._cpu_ms_max is None:
             brake(self._end_ms - _now_ms())
+        elif brake is not None:
+            brake(self._cpu_left_ms(), True)
         self.check()  # behind the brake: a cancellation may have come between
 
     def cancel(self, reason: Exception) -> None:
@@ -67,8 +109,21 @@ class Job:
         """Raise when the job is cancelled or its step is late."""
         if self._reason is not None:
             raise self._reason
-        if _now_ms() >= self._end_ms:
+        if _now_ms() < self._end_ms:
+            return
+        left_ms = self._cpu_left_ms()
+        if left_ms <= 0:
             raise self._late()
+        if threading.get_ident() == self._thread:
+            self._end_ms = _now_ms() + left_ms
+
+    def _cpu_left_ms(self) -> float:
+        """Return what is left of a limit of CPU time, and 0 under another limit. Helpers know only what was charged."""
+        if self._cpu_ms_max is None:
+            return 0.0
+        if threading.get_ident() != self._thread:
+            return self._cpu_ms_max - self._charged_ms
+        return self._cpu_end_ms - time.thread_time() * 1_000 - self._charged_ms
 
 
 def current() -> Job | None:
@@ -80,6 +135,13 @@ def check() -> None:
     """Raise when the job of this thread has to end."""
     if (job := _current.get()) is not None:
         job.check()
+
+
+def charge(cpu_ms: float) -> None:
+    """Count CPU time that another process has used for the job of this thread."""
+    if (job := _current.get()) is not None:
+        with _charging:
+            job._charged_ms += cpu_ms
 
 
 def checked(items: Iterable[Result]) -> Iterator[Result]:

@@ -12,7 +12,7 @@ from pynori.errors import (
     JavaScriptError,
     SorterCompilationError,
 )
-from pynori.js.engine import Program, ScriptEngine
+from pynori.js.engine import Program, ProgramRunner
 from pynori.queries.scripts import sorter_program
 from pynori.server.databases.record_checks import checked_conflict_rules
 from pynori.text.compose import analyzer_from, short_of
@@ -41,7 +41,7 @@ def check_analyzer(given: Definition) -> None:
         raise AnalyzerCompilationError(f"{error}; docs/analyzers.md describes definitions") from None
 
 
-def check_sorter(given: Definition, engine: ScriptEngine) -> None:
+def check_sorter(given: Definition, runner: ProgramRunner) -> None:
     name, code = given["Name"], given["Code"]
     if is_csharp(code):
         declared = {found.group(1) for found in _CLASS.finditer(code)}
@@ -52,12 +52,12 @@ def check_sorter(given: Definition, engine: ScriptEngine) -> None:
             "that compares two values of a field, such as (a, b) => a.length - b.length"
         )
     try:
-        engine.define(sorter_program(code))
+        runner.define(sorter_program(code))
     except JavaScriptError as error:
         raise SorterCompilationError(f"the sorter '{name}' cannot be used: {error}") from None
 
 
-def checked_solver(given: dict[str, Any], engine: ScriptEngine) -> dict[str, Any]:
+def checked_solver(given: dict[str, Any], runner: ProgramRunner) -> dict[str, Any]:
     """The rules that a client sends. Raises: InvalidArgument, JavaScriptError for a script that does not compile."""
     given = checked_conflict_rules(given)
     scripts = given.get("ResolveByCollection") or {}
@@ -65,7 +65,7 @@ def checked_solver(given: dict[str, Any], engine: ScriptEngine) -> dict[str, Any
     for collection, each in scripts.items():
         if not (each.get("Script") or "").strip():
             raise InvalidArgument(f"'ResolveByCollection' has no 'Script' for the collection '{collection[:60]}'")
-        engine.define(Program("resolve", (each["Script"],)))
+        runner.define(Program("resolve", (each["Script"],)))
         kept[collection] = each
     return {
         "ResolveByCollection": kept,

@@ -87,7 +87,7 @@ class RecordImport:
     """Belongs to the event loop."""
 
     def __init__(self, server: Server, database: str, options: DumpOptions, result: DumpResult) -> None:
-        self._state, self._engine = server.state, server.scripts.engine
+        self._state, self._scripts = server.state, server.scripts
         self._database = database
         self._options = options
         self._result = result
@@ -102,7 +102,7 @@ class RecordImport:
         if field in CONFIGURATIONS:
             await self._set(field, CONFIGURATIONS[field](_typed(field, value, OBJECT)))
         elif field == SOLVER:
-            await self._set(field, code_checks.checked_solver(_typed(field, value, OBJECT), self._engine))
+            await self._set(field, code_checks.checked_solver(_typed(field, value, OBJECT), self._scripts))
         elif field == "LockMode":
             await self._set(field, checked_lock_mode(value))
         elif field == "Settings":
@@ -149,7 +149,7 @@ class RecordImport:
         if field == "Analyzers":
             code_checks.check_analyzer(definition)
         else:
-            code_checks.check_sorter(definition, self._engine)
+            code_checks.check_sorter(definition, self._scripts)
         await self._state.definitions.register(field, self._database, [definition])
         self._result.updated[field + "Updated"] = True
 
