@@ -84,6 +84,7 @@ async def _serve(loaded: Loaded) -> None:
 
     from pynori.runtime.scheduling.fair_pool import FairPool
     from pynori.runtime.scheduling.garbage import FullCollections
+    from pynori.server.process.crashes import watch_for_crashes
     from pynori.server.process.memory import MemoryBudget
     from pynori.server.sample.trading_house import load_sample
     from pynori.server.server import Server
@@ -91,7 +92,9 @@ async def _serve(loaded: Loaded) -> None:
     gc.freeze()  # a full collection holds up every request, so it leaves out the modules
     gc.enable()
     settings = loaded.settings
-    log.configure(settings.log_level, settings.log_format, settings.node_id or "A", settings.log_directory)
+    node = settings.node_id or "A"
+    log.configure(settings.log_level, settings.log_format, node, settings.log_directory)
+    watch_for_crashes(settings, node)
     faulthandler.register(signal.SIGUSR1)  # the stacks of all threads, on stderr
     thread_report.offer_stacks()
     for note in loaded.notes:

@@ -23,6 +23,7 @@ import msgspec
 from pynori import limits
 from pynori.runtime.ring import Ring
 
+FILE_NAME = "pynori.log"
 LEVELS = {"trace": 5, "debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING, "error": logging.ERROR}
 _LEVEL_NAMES = {number: name for name, number in LEVELS.items()}
 _COLORS = {"warn": "\x1b[33m", "error": "\x1b[31m"}
@@ -60,7 +61,7 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
 
         directory.mkdir(parents=True, exist_ok=True)
         file = RotatingFileHandler(
-            directory / "pynori.log",
+            directory / FILE_NAME,
             maxBytes=limits.LOG_FILE_SIZE_BYTES_MAX,
             backupCount=limits.LOG_FILES_KEPT,
             encoding="utf-8",

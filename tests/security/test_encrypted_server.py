@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from pynori_core.base import CorruptError
 
 import pynori
 from pynori.cli.main import Verbs
@@ -18,6 +19,8 @@ from pynori.documents.uploads import Uploads
 from pynori.errors import CannotStart, WrongKey
 from pynori.security.key_ring import KEYS, KeyRing
 from pynori.security.keys import Key
+from tests.core.test_encrypted_damage import DATA, LOST, PAGE_SIZE, flip, overwrite_temporary_files
+from tests.core.test_encryption import one_megabyte  # noqa: F401  (a fixture)
 from tests.encrypted import KEY, MARKER, files_with, nameless_files
 from tests.secured import Certificates, SecuredServer, secured_server
 from tests.waiting import until
@@ -324,5 +327,40 @@ def test_keys_in_a_cluster(certificates: Certificates, settings: dict[str, Any])
             await ok(a, "DELETE", "/admin/databases", deletion)
             await until(lambda: not b.server.databases.keys.ring().names())
         assert files_with(data, *SECRETS) == []
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("one_megabyte")
+def test_a_database_that_has_lost_a_page_is_opened_again(certificates: Certificates, settings: dict[str, Any]) -> None:
+    """Another database is served meanwhile. Afterwards it takes writes, and its index goes on."""
+    folder = settings["data_dir"] / "Databases" / "Vault"
+    puts = [{"Type": "PUT", "Id": f"large/{number}", "Document": {"Text": "x" * 3_000}} for number in range(1_500)]
+
+    async def run() -> None:
+        async with secured_server(certificates, **settings) as node:
+            await create(node)
+            await ok(node, "PUT", "/admin/databases?name=Plain", {})
+            await ok(node, "PUT", "/databases/Vault/admin/indexes", {"Indexes": [INDEX]})
+            await ok(node, "POST", "/databases/Vault/bulk_docs", {"Commands": puts})
+            assert await found_by_index(node) == 1
+            database = node.server.databases.find("Vault").database
+            await asyncio.to_thread(database.checkpoint)
+            waiting = database.items_since(400)
+            next(waiting)
+            for _ in range(2):
+                assert len(list(database.items_since(600))) > 900
+            pages = range((folder / DATA).stat().st_size // PAGE_SIZE)
+            flip(folder, pages)
+            overwrite_temporary_files(folder)
+            with pytest.raises(CorruptError, match=LOST):
+                next(waiting)
+            flip(folder, pages)
+            waiting.close()
+            await ok(node, "PUT", "/databases/Plain/docs?id=notes/1", NOTE)
+            await node.server.databases.restart_failed()
+            await until(lambda: any(opened.name == "Vault" for opened in node.server.databases.open_databases()))
+            await ok(node, "PUT", "/databases/Vault/docs?id=notes/2", NOTE)
+            assert await found_by_index(node) == 2
 
     asyncio.run(run())

@@ -41,8 +41,8 @@ def write_counters(DocumentSnapshot documents not None, str id not None, names n
         output_byte(&output, c']')
         return output_bytes(&output), count
     finally:
-        documents.leave()
         output_release(&output)
+        documents.leave()
 
 
 cdef int counter_find(Snapshot* snapshot, Span id, Span name, Output* output) noexcept nogil:

@@ -102,7 +102,7 @@ cdef list read_conflicts(DocumentStore store, str text, bint of_one, uint64_t co
             raise snapshot_exception(&snapshot, code)
     finally:
         snapshot_end(&snapshot)
-        store_leave(store)
+        store_leave_or_raise(store)
     return found
 
 

@@ -427,8 +427,8 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         made.contents = frame_contents(&sender.output) if sender.version != FRAME_VERSION else b""
         made.frame = PyBytes_FromStringAndSize(<const char*>sender.output.data, <Py_ssize_t>sender.output.size)
     finally:
-        store_leave(store)
         output_release(&sender.output)
+        store_leave_or_raise(store)
     made.items = <Py_ssize_t>sender.items
     made.skipped = <Py_ssize_t>sender.skipped
     made.last_etag = sender.last_etag

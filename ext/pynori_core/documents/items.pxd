@@ -58,6 +58,7 @@ cdef int store_read_tables(Env* env, uint32_t tag, DocumentTables* tables, Error
 cdef bint store_enter(DocumentStore store) noexcept      # False: closed or closing
 cdef void store_leave(DocumentStore store) noexcept
 cdef int store_enter_or_raise(DocumentStore store) except -1
+cdef int store_leave_or_raise(DocumentStore store) except -1     # after reading pages: see env_confirm
 cdef Output* store_take_output(DocumentStore store) except NULL
 cdef void store_keep_output(DocumentStore store, Output* output) noexcept
 cdef str store_collection_name(DocumentStore store, Snapshot* snapshot, uint32_t number)

@@ -16,7 +16,7 @@ from pynori_core.base cimport (
 from pynori_core.encoding cimport MetadataOverlay, document_wrap, json_write_document
 from pynori_core.storage cimport (
     PAGE_SIZE, EnvOptions, EnvStatistics, cipher_secret, env_abort, env_begin_read, env_begin_write, env_checkpoint,
-    env_close, env_commit, env_create, env_end_read, env_failure, env_open, env_statistics,
+    env_close, env_commit, env_confirm_or_raise, env_create, env_end_read, env_failure, env_open, env_statistics,
 )
 from pynori_core.trees cimport (
     SET_ALL, Value, set_contains, table_find, table_row, table_row_ask, table_row_offset, tree_get64,
@@ -133,7 +133,7 @@ cdef class DocumentStore:
             count = tables_vector(&snapshot.tables, entries)
         exception = snapshot_exception(&snapshot, -count) if count < 0 else None
         snapshot_end(&snapshot)
-        store_leave(self)
+        store_leave_or_raise(self)
         if exception is not None:
             raise exception
         return PyUnicode_DecodeASCII(text, <Py_ssize_t>vector_format(entries, count, text), NULL)
@@ -154,7 +154,7 @@ cdef class DocumentStore:
                                  &position)
         exception = snapshot_exception(&snapshot, code) if code not in (OK, E_NOT_FOUND) else None
         snapshot_end(&snapshot)
-        store_leave(self)
+        store_leave_or_raise(self)
         if exception is not None:
             raise exception
         return position
@@ -186,7 +186,7 @@ cdef class DocumentStore:
             exception = snapshot_exception(&snapshot, code) if code != OK else None
             snapshot_end(&snapshot)
         finally:
-            store_leave(self)
+            store_leave_or_raise(self)
         if exception is not None:
             raise exception
         return found
@@ -321,6 +321,13 @@ cdef int store_enter_or_raise(DocumentStore store) except -1:
     return raise_error(&error)
 
 
+cdef int store_leave_or_raise(DocumentStore store) except -1:
+    try:
+        return env_confirm_or_raise(store.env)
+    finally:
+        store_leave(store)
+
+
 cdef int store_state(DocumentStore store, Snapshot* snapshot, DatabaseState* state) except -1:
     cdef int code
     store_enter_or_raise(store)
@@ -329,7 +336,7 @@ cdef int store_state(DocumentStore store, Snapshot* snapshot, DatabaseState* sta
         code = state_read(&snapshot.tables, state)
     exception = snapshot_exception(snapshot, code) if code != OK else None
     snapshot_end(snapshot)
-    store_leave(store)
+    store_leave_or_raise(store)
     if exception is not None:
         raise exception
     return 0
@@ -637,6 +644,7 @@ cdef StoredDocument stored_document(DocumentStore store, Snapshot* snapshot, con
     if form != FORM_NONE:
         size += item.body_size
     document.row = copied_bytes(start, size)
+    env_confirm_or_raise(store.env)    # a copy that is partly zeros must not be parsed
     moved = <const uint8_t*>PyBytes_AS_STRING(document.row) - start
     document.item.etag = item.etag
     document.item.header = <const ItemHeader*>(start + moved)

@@ -15,6 +15,7 @@ from pynori_core.base cimport (
     raise_error,
 )
 from pynori_core.encoding cimport json_write_string
+from pynori_core.storage cimport env_confirm_or_raise
 from pynori_core.trees cimport IndexEntry
 
 cdef enum:
@@ -100,7 +101,7 @@ cdef class DocumentReader:
         finally:
             if output != NULL:
                 store_keep_output(store, output)
-            store_leave(store)
+            store_leave_or_raise(store)
         return loaded
 
     def list_by_prefix(self, str prefix not None, *, str matches not None="", str exclude not None="",
@@ -151,7 +152,7 @@ cdef StoredDocument read_one(DocumentStore store, str id, ItemForm form):
             exception = snapshot_find_exception(&snapshot, code, key, key_size)
     finally:
         snapshot_end(&snapshot)
-        store_leave(store)
+        store_leave_or_raise(store)
     if exception is not None:
         raise exception
     return document
@@ -335,6 +336,7 @@ cdef bytes list_all(DocumentStream stream, DocumentReader reader, bint metadata_
         try:
             with nogil:
                 code = list_write(stream, form, output)
+            env_confirm_or_raise(stream.store.env)
             if code != OK:
                 raise snapshot_exception(&stream.snapshot, code)
             return copied_bytes(output.data, output.size)
@@ -436,8 +438,7 @@ cdef class DocumentStream:
             if code != E_NOT_FOUND:
                 raise snapshot_exception(&self.snapshot, code)
         finally:
-            if not compare_swap64(&self.state, STREAM_BUSY, STREAM_IDLE):
-                stream_release(self)
+            stream_step_end(self)
         self.close()
         raise StopIteration
 
@@ -447,6 +448,14 @@ cdef class DocumentStream:
             stream_release(self)
         else:
             compare_swap64(&self.state, STREAM_BUSY, STREAM_CLOSING)
+
+
+cdef int stream_step_end(DocumentStream stream) except -1:
+    try:
+        return env_confirm_or_raise(stream.store.env)
+    finally:
+        if not compare_swap64(&stream.state, STREAM_BUSY, STREAM_IDLE):
+            stream_release(stream)
 
 
 cdef void stream_release(DocumentStream stream) noexcept:

@@ -23,7 +23,8 @@ cdef class DocumentSnapshot:
     cdef uint64_t state                # SnapshotState and calls inside, atomic
     cdef object __weakref__
     cdef int enter(self) except -1
-    cdef void leave(self) noexcept
+    cdef int leave(self) except -1     # raises when what was read must not be used: see env_confirm
+    cdef void exit(self) noexcept      # for who has no result
     cdef StoredDocument read(self, str id, ItemForm form, bint raises)
 
 

@@ -7,6 +7,7 @@ from pynori_core.base cimport (
     E_CLOSED, E_CONFLICT, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_add64, atomic_load32, atomic_load64, atomic_store64,
     Output, compare_swap64, error_clear, output_init, output_release,
 )
+from pynori_core.storage cimport env_confirm_or_raise
 
 cdef void snapshot_view(const Snapshot* snapshot, Snapshot* view) noexcept nogil:
     view.txn = snapshot.txn
@@ -53,15 +54,21 @@ cdef class DocumentSnapshot:
 
     cdef int enter(self) except -1:
         if atomic_add64(&self.state, 1) & SNAPSHOT_CLOSED:
-            self.leave()
+            self.exit()
             raise_invalid(E_CLOSED, b"the snapshot or its database is closed")
         if atomic_load32(&self.store.closing) == STORE_FORKED:
             # The parent does not see this reader, so it may write pages under it.
-            self.leave()
+            self.exit()
             raise_invalid(E_CLOSED, b"the database was opened before a fork, by the parent of this process")
         return 0
 
-    cdef void leave(self) noexcept:
+    cdef int leave(self) except -1:
+        try:
+            return env_confirm_or_raise(self.store.env)
+        finally:
+            self.exit()
+
+    cdef void exit(self) noexcept:
         if atomic_add64(&self.state, <uint64_t>-1) == SNAPSHOT_CLOSED:
             snapshot_last_out(self)
 
@@ -402,7 +409,7 @@ cdef SnapshotScan scan_open(DocumentSnapshot owner, bint ends_snapshot):
 
 
 cdef void scan_leave(SnapshotScan scan) noexcept:
-    scan.owner.leave()
+    scan.owner.exit()
     if scan.ends_snapshot:
         scan.owner.close()
 
@@ -412,7 +419,7 @@ cdef SnapshotScan scan_started(SnapshotScan scan, int code):
     if exception is not None:
         scan_leave(scan)
         raise exception
-    scan.owner.leave()
+    scan.owner.exit()
     return scan
 
 

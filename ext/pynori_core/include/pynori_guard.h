@@ -19,8 +19,11 @@ typedef struct {
 static pyn_guard_mapping pyn_guard_mappings[PYN_GUARD_MAPPINGS_MAX];
 static struct sigaction pyn_guard_previous;
 static pthread_once_t pyn_guard_once = PTHREAD_ONCE_INIT;
+/* A server that reports its crashes (pynori_crash.h) sets these two. */
+static int pyn_guard_output = STDERR_FILENO;
+static void (*pyn_guard_reporter)(int signal_number);
 
-static void pyn_guard_say(const char *text) { if (write(2, text, strlen(text)) < 0) return; }
+static void pyn_guard_say(const char *text) { if (write(pyn_guard_output, text, strlen(text)) < 0) return; }
 
 static void pyn_guard_say_number(uint64_t number) {
     char digits[24];
@@ -40,6 +43,7 @@ static void pyn_guard_handle(int signal_number, siginfo_t *info, void *context) 
             pyn_guard_say(": the disk cannot give the bytes at offset ");
             pyn_guard_say_number(address - base);
             pyn_guard_say(" (file cut short, or a bad sector); the process ends\n");
+            if (pyn_guard_reporter != NULL) pyn_guard_reporter(SIGBUS);
             signal(SIGBUS, SIG_DFL);
             raise(SIGBUS);
             return;

@@ -20,6 +20,13 @@ static inline void pyn_punch_hole(int descriptor, uint64_t offset, uint64_t size
     (void)fallocate(descriptor, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, (off_t)offset, (off_t)size);
 }
 
+/* Puts zeros in the place of a whole mapping, in one step. That takes no further mapping, and no memory until a write. */
+static inline int pyn_memory_blank(void *memory, size_t size, int access) {
+    if (mmap(memory, size, access, MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0) == MAP_FAILED) return 0;
+    pyn_memory_conceal(memory, size);
+    return 1;
+}
+
 /* How many stretches of equal protection the system allows a process. */
 static inline uint64_t pyn_mappings_max(void) {
     unsigned long count = 0;
@@ -38,7 +45,7 @@ static void pyn_fault_handle(int number, siginfo_t *info, void *context) {
     errno = saved;
     if (mended) return;
     /* A handler that came between two of our installations raises the signal again, and must not get it back. */
-    if (info->si_code > 0 && pyn_fault_previous.sa_handler != SIG_DFL && pyn_fault_previous.sa_handler != SIG_IGN) {
+    if (info->si_code >= 0 && pyn_fault_previous.sa_handler != SIG_DFL && pyn_fault_previous.sa_handler != SIG_IGN) {
         if (pyn_fault_previous.sa_flags & SA_SIGINFO) {
             pyn_fault_previous.sa_sigaction(number, info, context);
             return;

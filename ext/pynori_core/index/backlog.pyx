@@ -50,10 +50,10 @@ def order_backlog(IndexWriter writer not None, DocumentSnapshot documents not No
         etags = copied_bytes(backlog.ordered.data, backlog.ordered.size) if backlog.count else b""
         return memoryview(etags).cast("Q"), backlog.known_count, last_etag
     finally:
-        documents.leave()
         output_release(&backlog.etags)
         output_release(&backlog.keys)
         output_release(&backlog.ordered)
+        documents.leave()
 
 
 cdef int backlog_list(Backlog* backlog, Snapshot* view, uint64_t set_id, uint64_t since,

@@ -13,6 +13,7 @@ from pynori_core.base cimport (
     compare_swap64, error_clear, gil_offer, let_others_run, output_init, output_release, store32,
 )
 from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, identifier_key, monotonic_ns
+from pynori_core.storage cimport Env, env_confirm, env_confirm_or_raise
 from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_seek, cursor_value
 
 from heapq import merge
@@ -37,6 +38,7 @@ cdef bytes BEHIND_TEXTS = b"\xff"      # no byte of UTF-8
 cdef IndexSnapshot snapshot_open(ReadTxn txn, ColumnCache columns):
     cdef IndexSnapshot snapshot = IndexSnapshot.__new__(IndexSnapshot)
     cdef int code = trees_open(&txn.memory, &snapshot.trees)
+    code = env_confirm(<Env*>txn.memory.env, &txn.memory.error) or code
     snapshot.txn = txn
     snapshot.columns = columns
     if code != OK:
@@ -102,6 +104,7 @@ cdef class IndexSnapshot:
             last_out(self)
 
     cdef int leave(self, View* view, int code) except -1:
+        code = env_confirm(<Env*>view.txn.env, &view.txn.error) or code
         self.exit()
         if code != OK:
             try:
@@ -137,7 +140,9 @@ cdef class IndexSnapshot:
         if self.known is None:
             self.enter(&view)
             try:
-                self.known = fields_list(&view.trees)
+                known = fields_list(&view.trees)
+                env_confirm_or_raise(<Env*>view.txn.env)
+                self.known = known
             finally:
                 self.exit()
         return list(self.known)

@@ -467,8 +467,8 @@ cdef Fed feed_run(IndexWriter writer, DocumentSnapshot documents, str collection
         fed.size_bytes = size_bytes
         fed.errors = feed_errors(&feed.errors)
     finally:
-        documents.leave()
         output_release(&feed.errors)
+        documents.leave()
     return fed
 
 

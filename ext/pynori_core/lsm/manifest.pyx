@@ -13,7 +13,7 @@ from pynori_core.base cimport (
     output_init, output_release,
 )
 from pynori_core.storage cimport (
-    TREE_INTEGER, Txn, disk_error, env_abort, env_begin_read, env_begin_write, env_commit, env_end_read,
+    TREE_INTEGER, Txn, disk_error, env_abort, env_begin_read, env_begin_write, env_commit, env_confirm, env_end_read,
     env_log_release,
 )
 from pynori_core.trees cimport (
@@ -274,5 +274,6 @@ cdef int manifest_read(Lsm* lsm, View* view, ErrorDetail* error) noexcept nogil:
     if result != OK:
         error[0] = txn.error
         error_set(error, E_CORRUPT, "the tree `stores` is missing")
+    result = env_confirm(lsm.env, error) or result
     env_end_read(&txn)
     return OK if result == OK else error.code

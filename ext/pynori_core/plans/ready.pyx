@@ -20,7 +20,7 @@ from pynori_core.documents cimport (
     snapshot_end, snapshot_view, store_enter_or_raise, store_keep_output, store_leave, store_take_output, text_of,
 )
 from pynori_core.index cimport IndexSnapshot, IndexStore, View, lowered, snapshot_open
-from pynori_core.storage cimport env_begin_read, env_end_read, env_last_txn
+from pynori_core.storage cimport Env, env_begin_read, env_confirm_or_raise, env_end_read, env_last_txn
 
 cdef enum:
     ENDED_MAX = 8                      # snapshots that a query keeps for their trees
@@ -320,6 +320,9 @@ cdef tuple run_end(Run run):
     cdef Answering* answer = &run.work.answer
     cdef const Finding* finding = &answer.finding
     cdef Output* output = answer.output
+    env_confirm_or_raise(call.query.documents.env)
+    if run.index is not None:
+        env_confirm_or_raise(<Env*>run.index.txn.memory.env)
     if run.work.code != OK or output.failure != OK:
         return run_decline(run, run.work.code)
     if answer.form == AS_LINES:
@@ -358,7 +361,7 @@ cdef void run_close(Run run) noexcept:
     if run.in_index:
         run.index.exit()
     if run.in_documents:
-        run.documents.leave()
+        run.documents.exit()
     if not run.owns_snapshots:
         return
     if run.documents is None:

@@ -14,7 +14,7 @@ from libc.string cimport memcpy
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_POISONED, OK, atomic_add64, atomic_load32, atomic_load64, atomic_load_pointer, atomic_or32,
     atomic_store64, compare_swap_pointer, condition_broadcast, condition_wait, error_set, mutex_lock, mutex_unlock,
-    now_ms, sleep_us,
+    now_ms, raise_error, sleep_us,
 )
 
 cdef enum:
@@ -55,7 +55,21 @@ cdef void env_poison(Env* env, const ErrorDetail* cause) noexcept nogil:
     mutex_unlock(&env.mutex)
 
 
+cdef int env_confirm(Env* env, ErrorDetail* error) noexcept nogil:
+    if not atomic_load64(&env.pager.loss.happened):
+        return OK
+    error[0] = env.pager.loss.cause
+    env_poison(env, error)
+    return error.code
+
+
+cdef int env_confirm_or_raise(Env* env) except -1:
+    cdef ErrorDetail error
+    return 0 if env_confirm(env, &error) == OK else raise_error(&error)
+
+
 cdef void env_failure(Env* env, ErrorDetail* failure) noexcept nogil:
+    env_confirm(env, failure)
     mutex_lock(&env.mutex)
     failure[0] = env.poison
     mutex_unlock(&env.mutex)

@@ -107,6 +107,7 @@ cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
     txn.env = NULL
     if is_anothers(env, &txn.error):
         return E_CLOSED
+    env_confirm(env, &txn.error)
     mutex_lock(&env.mutex)
     env.visitors += 1
     while (env.writer_active or (<Member*>env).trimming) and not env.closing and env.poison.code == OK:
@@ -186,6 +187,7 @@ cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
     if env == NULL:
         error_set(&txn.error, E_INVALID, "the transaction has ended")
         return txn.error.code
+    env_confirm(env, &txn.error)
     if txn.error.code == OK and seal_room(txn, env.writer.touched_pages, sealed) == OK:
         if txn_finish(txn, &sealed.first, &pages) != OK:
             journal_unreserve(&env.journal, sealed.bound_bytes)
@@ -253,6 +255,7 @@ cdef int commit_sealed(Txn* txn, SealedTxn* sealed, ErrorDetail* error) noexcept
 
 cdef bint nothing_to_write(Txn* txn) noexcept nogil:
     cdef Env* env = <Env*>txn.env
+    env_confirm(env, &txn.error)
     return txn.error.code == OK and env.writer.touched == NULL and not env.writer.savepoint_active \
         and txn.user_txn_first > txn.user_txn_last
 
@@ -340,6 +343,10 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
         record = record_encode_log(&env.encoder, sealed.log, sealed.log_size, &header)
     else:
         record = record_encode(&env.encoder, sealed.first, env.whole_limit, &header)
+    if env_confirm(env, &cause) != OK:
+        error_set(outcome, E_POISONED, "transaction %llu is not written: %.160s", <unsigned long long>sealed.txn_id,
+                  cause.text)
+        return E_POISONED
     if record == NULL:
         error_set(outcome, E_ASSERTION, "the record of transaction %llu cannot be compressed to its end",
                   <unsigned long long>sealed.txn_id)

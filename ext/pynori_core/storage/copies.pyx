@@ -8,7 +8,6 @@ not use `malloc`.
 """
 
 from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcpy
 
 cdef extern from "pynori_memory.h":
     void memory_discard "pyn_memory_discard"(void* memory, size_t size) noexcept nogil
@@ -22,6 +21,10 @@ cdef struct CopyFile:
     uint64_t pages[COPIES_PER_FILE]
     Seal seals[COPIES_PER_FILE]
 
+cdef struct Relay:                 # a place in a memory file, through which a page is copied from or to a mapped file
+    int descriptor
+    uint64_t offset
+
 cdef struct PageCopies:
     Disk* disk                     # NULL: the window keeps no copies
     const Cipher* cipher
@@ -29,8 +32,15 @@ cdef struct PageCopies:
     CopyFile* files[COPY_FILES_MAX]
 
 
-cdef bint copies_add(PageCopies* copies, uint64_t page, uint8_t* plain) noexcept nogil:
-    """`plain` is sealed afterwards. False: there is no room on the disk."""
+cdef bint relay_page(Relay relay, uint8_t* target, uint8_t* source) noexcept nogil:
+    """Copy by the kernel, which reports a failure of the disk behind a map. memcpy would get SIGBUS."""
+    cdef iovec vector = iovec(source, PAGE_SIZE)
+    return write_descriptor(relay.descriptor, &vector, 1, relay.offset) == 0 \
+        and read_descriptor(relay.descriptor, target, PAGE_SIZE, relay.offset) == 0
+
+
+cdef bint copies_add(PageCopies* copies, Relay relay, uint64_t page, uint8_t* plain) noexcept nogil:
+    """`plain` is sealed afterwards. False: the disk does not take it."""
     cdef CopyFile** file = &copies.files[copies.count // COPIES_PER_FILE % COPY_FILES_MAX]
     cdef uint64_t index = copies.count % COPIES_PER_FILE
     if file[0] == NULL:
@@ -43,14 +53,15 @@ cdef bint copies_add(PageCopies* copies, uint64_t page, uint8_t* plain) noexcept
             return False
     file[0].pages[index] = page
     cipher_seal(copies.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &file[0].seals[index])
-    memcpy(file[0].base + index * PAGE_SIZE, plain, PAGE_SIZE)
+    if not relay_page(relay, file[0].base + index * PAGE_SIZE, plain):
+        return False
     if index == COPIES_PER_FILE - 1:
         memory_discard(file[0].base, COPIES_PER_FILE * PAGE_SIZE)      # the file keeps the bytes
     copies.count += 1
     return True
 
 
-cdef bint copies_find(const PageCopies* copies, uint64_t page, uint8_t* plain) noexcept nogil:
+cdef bint copies_find(const PageCopies* copies, Relay relay, uint64_t page, uint8_t* plain) noexcept nogil:
     """The latest copy of a page."""
     cdef uint64_t number = copies.count
     cdef const CopyFile* file
@@ -58,7 +69,8 @@ cdef bint copies_find(const PageCopies* copies, uint64_t page, uint8_t* plain) n
         number -= 1
         file = copies.files[number // COPIES_PER_FILE % COPY_FILES_MAX]
         if file.pages[number % COPIES_PER_FILE] == page:
-            memcpy(plain, file.base + number % COPIES_PER_FILE * PAGE_SIZE, PAGE_SIZE)
+            if not relay_page(relay, plain, file.base + number % COPIES_PER_FILE * PAGE_SIZE):
+                return False
             return cipher_unseal(copies.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page),
                                  &file.seals[number % COPIES_PER_FILE])
     return False

@@ -245,6 +245,7 @@ cdef int set_state(Env* env, ErrorDetail* error) noexcept nogil:
         env.published_file_pages = env.header.file_pages
     env.journal.cipher = env.pager.cipher
     env.scratch.spill.cipher = env.pager.cipher
+    env.scratch.spill.loss = &env.pager.loss
     env.scratch.spill.disk = env.disk
     env.scratch.spill.bytes_max = env.spill_bytes_max
     env.checkpoint_txn = env.header.checkpoint_txn
@@ -350,6 +351,9 @@ cdef int env_begin_read(Env* env, Txn* txn) noexcept nogil:
         scratch_unregister(reader)
         error_set(&txn.error, E_CLOSED, "the environment is closing")
         return E_CLOSED
+    if env_confirm(env, &txn.error) != OK:
+        scratch_unregister(reader)
+        return txn.error.code
     pager_transaction_begins(&env.pager, &reader.window_time)
     # The order matters: a map taken after the transaction number is long enough for it.
     txn.id = atomic_load64(&env.published_txn)

@@ -215,7 +215,9 @@ cdef object page_bytes(Txn* txn, uint64_t page, uint32_t pages):
         raise_error(&txn.error)
     if pages != 1 and pages != (<const PageHeader*>data).run_pages:
         raise ValueError(f"page {page} does not begin a run of {pages} pages")
-    return (<const char*>data)[:<uint64_t>pages << PAGE_SHIFT]
+    copy = (<const char*>data)[:<uint64_t>pages << PAGE_SHIFT]
+    env_confirm_or_raise(<Env*>txn.env)
+    return copy
 
 
 cdef object open_tree(Transaction txn, bytes name, bint create, bint integer):
@@ -235,7 +237,11 @@ cdef class ReadTxn(Transaction):
         return self
 
     def __exit__(self, kind, value, traceback):
-        self.close()
+        try:
+            if self.memory.env != NULL:
+                env_confirm_or_raise(<Env*>self.memory.env)
+        finally:
+            self.close()
 
     def close(self):
         """End the transaction. Twice is allowed."""

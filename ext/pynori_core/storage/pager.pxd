@@ -41,6 +41,7 @@ cdef struct Pager:
     Cipher* cipher                 # NULL, as the two below, unless the file is encrypted
     void* seals
     void* window
+    PageLoss loss
     Scratch* scratch               # whose slots say which pages of the window are there
 
 # Opens `data.pynori`; the header is not looked at. `pager_identify` must follow before pages are verified.

@@ -1,6 +1,6 @@
 """Map, growth, verification and headers of the data file."""
 
-from libc.errno cimport ENODATA, ENOMEM, errno
+from libc.errno cimport EIO, ENODATA, ENOMEM, errno
 from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcmp, memcpy, memset
 
@@ -332,10 +332,12 @@ cdef int pager_write_sealed(Pager* pager, PagerWrite* writes, int count, ErrorDe
 
 
 cdef int pager_seal(Pager* pager, const PagerWrite* write, uint8_t* sealed) noexcept nogil:
+    memcpy(sealed, write.data, PAGE_SIZE)
+    if atomic_load64(&pager.loss.happened):    # the image may have been among the spilled pages
+        return EIO
     cdef Seal* made = seals_add(<Seals*>pager.seals, write.page)
     if made == NULL:
         return ENOMEM
-    memcpy(sealed, write.data, PAGE_SIZE)
     if not write.raw:
         (<PageHeader*>sealed).hash = write.hash
     if pager.window != NULL:
@@ -346,7 +348,7 @@ cdef int pager_seal(Pager* pager, const PagerWrite* write, uint8_t* sealed) noex
 
 cdef int pager_view(Pager* pager, PagerMap* map) noexcept nogil:
     if pager.window == NULL:
-        pager.window = window_make(pager)
+        pager.window = window_make(pager, &pager.loss)
         if pager.window == NULL:
             return errno
         (<PageWindow*>pager.window).fill = pager_fill

@@ -28,6 +28,7 @@ cdef struct SpillChunk:
 cdef struct Spill:
     Disk* disk
     const Cipher* cipher           # or NULL
+    PageLoss* loss                 # the environment's
     uint64_t bytes_max             # of the disk
     uint64_t reserved_bytes        # taken from it
     uint64_t used_bytes            # in pieces that somebody has

@@ -1,7 +1,7 @@
 """Chunks of equal pieces over files without names."""
 
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy, memset
+from libc.string cimport memset
 
 from pynori_core.base cimport E_CORRUPT, OK, ErrorDetail, atomic_add64, error_set, load64, max64
 
@@ -25,7 +25,7 @@ cdef SpillChunk* chunk_make(Spill* spill, uint64_t piece_bytes) noexcept nogil:
     atomic_add64(&spill.reserved_bytes, size_bytes)
     chunk.stored = chunk.base
     chunk.size_bytes = size_bytes
-    if spill.cipher != NULL and not chunk_encrypt(chunk, spill.cipher):
+    if spill.cipher != NULL and not chunk_encrypt(chunk, spill.cipher, spill.loss):
         chunk_release(spill, chunk)
         return NULL
     chunk.piece_bytes = piece_bytes
@@ -39,8 +39,8 @@ cdef SpillChunk* chunk_make(Spill* spill, uint64_t piece_bytes) noexcept nogil:
     return chunk
 
 
-cdef bint chunk_encrypt(SpillChunk* chunk, const Cipher* cipher) noexcept nogil:
-    cdef PageWindow* window = window_make(chunk)
+cdef bint chunk_encrypt(SpillChunk* chunk, const Cipher* cipher, PageLoss* loss) noexcept nogil:
+    cdef PageWindow* window = window_make(chunk, loss)
     chunk.cipher = cipher
     chunk.window = window
     chunk.seals = <Seal*>calloc(chunk.size_bytes >> PAGE_SHIFT, sizeof(Seal))
@@ -56,17 +56,17 @@ cdef int chunk_fill(void* owner, uint64_t page, uint8_t* plain, ErrorDetail* err
     if load64(chunk.seals[page].nonce) == 0 and load64(chunk.seals[page].tag) == 0:
         memset(plain, 0, PAGE_SIZE)
         return OK
-    memcpy(plain, chunk.stored + (page << PAGE_SHIFT), PAGE_SIZE)
-    if cipher_unseal(chunk.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &chunk.seals[page]):
+    if relay_page(window_relay(<PageWindow*>chunk.window), plain, chunk.stored + (page << PAGE_SHIFT)) \
+            and cipher_unseal(chunk.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &chunk.seals[page]):
         return OK
     error_set(error, E_CORRUPT, "a file of spilled pages is damaged")
     return E_CORRUPT
 
 
-cdef void chunk_drain(void* owner, uint64_t page, uint8_t* plain) noexcept nogil:
+cdef bint chunk_drain(void* owner, uint64_t page, uint8_t* plain) noexcept nogil:
     cdef SpillChunk* chunk = <SpillChunk*>owner
     cipher_seal(chunk.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &chunk.seals[page])
-    memcpy(chunk.stored + (page << PAGE_SHIFT), plain, PAGE_SIZE)
+    return relay_page(window_relay(<PageWindow*>chunk.window), chunk.stored + (page << PAGE_SHIFT), plain)
 
 
 cdef void chunk_release(Spill* spill, SpillChunk* chunk) noexcept nogil:

@@ -199,7 +199,7 @@ cdef PageVersion* modify(Txn* txn, uint64_t page) noexcept nogil:
         start = <uint32_t>(<uint8_t*>stamp - version.data)
         scratch_note(version, start, start + sizeof(uint64_t))
     push_version(txn, version)
-    return version
+    return version if env_confirm(env, &txn.error) == OK else NULL
 
 
 # Allocating and freeing.

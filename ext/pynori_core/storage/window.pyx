@@ -9,11 +9,15 @@ A transaction keeps the addresses of pages until it ends, and may read more than
 into a closed unit. The handler of that fault decrypts the unit again, as the system does for a mapped file.
 If the file has gone bad meanwhile, the page comes from a second copy (`copies.pyx`).
 
+Without that copy the page is *lost*, and a reader in the middle of it cannot be given an error. So the loss is noted
+for the environment, and then the whole window turns to zeros: sizes and offsets that are zero lead nowhere. Each reader
+runs to its end and asks `env_confirm`, which fails it. The environment has to be opened again.
+
 Invariant: in an open unit every page that was lent is loaded.
 Locks: `windows_mutex`, then a window's. Whoever holds one of them touches no view, so the handler may take both.
 """
 
-from libc.errno cimport ENOMEM, errno
+from libc.errno cimport EIO, ENOMEM, errno
 from libc.stdint cimport uint8_t, uint64_t
 from libc.stdlib cimport abort, calloc, free, realloc
 from libc.string cimport memset
@@ -27,6 +31,7 @@ from pynori_core.base cimport (
 
 cdef extern from "pynori_window.h" nogil:
     void punch_hole "pyn_punch_hole"(int descriptor, uint64_t offset, uint64_t size) noexcept
+    bint memory_blank "pyn_memory_blank"(void* memory, size_t size, int access) noexcept
     uint64_t mappings_max "pyn_mappings_max"() noexcept
     void fault_claim "pyn_fault_claim"(int (*mend)(void* address) noexcept nogil) noexcept
 
@@ -60,14 +65,16 @@ cdef struct WindowView:
 cdef struct PageWindow:
     void* owner                    # given to the four functions, which are called with the window's mutex held
     int (*fill)(void* owner, uint64_t page, uint8_t* plain, ErrorDetail* error) noexcept nogil
-    void (*drain)(void* owner, uint64_t page, uint8_t* plain) noexcept nogil   # keeps a page; NULL: views are read-only
+    bint (*drain)(void* owner, uint64_t page, uint8_t* plain) noexcept nogil   # keeps a page; NULL: views are read-only
     void (*forget)(void* owner, uint64_t page) noexcept nogil                  # or NULL
     uint64_t (*oldest_time)(void* owner) noexcept nogil    # at which an open transaction began; NULL without copies
+    PageLoss* loss                 # written with `windows_mutex` held
     PageWindow* next
     Mutex mutex                    # guards all below; views are added with `windows_mutex` held too
     int descriptor                 # of the memory file
     WindowView views[VIEWS_MAX]    # the last is the newest; faults alone open units of the others
     int view_count
+    bint is_blank                  # the views hold zeros for good
     int older_units                # opened in the older views since they were shut
     uint8_t* marks                 # WindowMark by page, for the newest view and one unit more
     uint64_t pages_high            # units from this page on were never open
@@ -112,7 +119,7 @@ cdef void windows_keep_handler() noexcept nogil:
         fault_claim(window_fault)
 
 
-cdef PageWindow* window_make(void* owner) noexcept nogil:
+cdef PageWindow* window_make(void* owner, PageLoss* loss) noexcept nogil:
     """A window without a view; the owner sets its functions. NULL: errno says why."""
     global windows
     cdef PageWindow* window = <PageWindow*>calloc(1, sizeof(PageWindow))
@@ -124,6 +131,7 @@ cdef PageWindow* window_make(void* owner) noexcept nogil:
         return NULL
     handle_opened(HANDLE_MAPPING)
     window.owner = owner
+    window.loss = loss
     window.rounds = 1
     window.time = unit_time(window, 0)
     mutex_init(&window.mutex)
@@ -165,6 +173,8 @@ cdef int window_view(PageWindow* window, uint64_t size_bytes, uint8_t** base) no
     cdef uint64_t count = (size_bytes >> PAGE_SHIFT) + unit_pages
     cdef uint8_t* marks
     cdef uint64_t unit
+    if atomic_load64(&window.loss.happened):
+        return EIO
     if window.view_count == VIEWS_MAX:
         return ENOMEM
     if ftruncate(window.descriptor, size_bytes) != 0:
@@ -200,7 +210,9 @@ cdef const uint8_t* window_lend(PageWindow* window, uint64_t page, ErrorDetail* 
     cdef const uint8_t* data = NULL
     windows_make_room()
     mutex_lock(&window.mutex)
-    if page << PAGE_SHIFT >= window.views[window.view_count - 1].size_bytes:
+    if window.is_blank:
+        error[0] = window.loss.cause
+    elif page << PAGE_SHIFT >= window.views[window.view_count - 1].size_bytes:
         error_set(error, E_CORRUPT, "page %llu is beyond the end of the file", <unsigned long long>page)
     elif unit_open(window, page & ~(unit_pages - 1), error) == OK and window_load(window, page, error) == OK:
         window.marks[page] |= MARK_LENT
@@ -252,6 +264,15 @@ cdef inline void window_count(PageWindow* window, uint64_t size_bytes, uint64_t 
     atomic_add64(&windows_islands, islands)
 
 
+cdef inline Relay window_relay(const PageWindow* window) noexcept nogil:
+    """The place after the last page."""
+    return Relay(window.descriptor, window.views[window.view_count - 1].size_bytes)
+
+
+cdef inline int window_access(const PageWindow* window) noexcept nogil:
+    return PROT_READ if window.drain == NULL else PROT_READ | PROT_WRITE
+
+
 cdef int window_store(PageWindow* window, uint64_t page, uint8_t* plain) noexcept nogil:
     cdef iovec vector = iovec(plain, PAGE_SIZE)
     return write_descriptor(window.descriptor, &vector, 1, page << PAGE_SHIFT)
@@ -264,7 +285,8 @@ cdef int window_load(PageWindow* window, uint64_t page, ErrorDetail* error) noex
         return OK
     error_clear(&failure)
     result = window.fill(window.owner, page, window.plain, &failure)
-    if result != OK and not (window.marks[page] & MARK_COPIED and copies_find(&window.copies, page, window.plain)):
+    if result != OK and not (window.marks[page] & MARK_COPIED
+                             and copies_find(&window.copies, window_relay(window), page, window.plain)):
         if error.code == OK:
             error[0] = failure
         return result
@@ -285,13 +307,14 @@ cdef void window_shut_older(PageWindow* window) noexcept nogil:
     """Whole, so that each takes one mapping again."""
     cdef int i
     window.older_units = 0
+    if window.is_blank:
+        return
     for i in range(window.view_count - 1):
         mprotect(window.views[i].base, window.views[i].size_bytes, PROT_NONE)
 
 
 cdef bint unit_admit(PageWindow* window, int view, uint64_t first) noexcept nogil:
-    cdef int access = PROT_READ if window.drain == NULL else PROT_READ | PROT_WRITE
-    return mprotect(window.views[view].base + (first << PAGE_SHIFT), unit_bytes, access) == 0
+    return mprotect(window.views[view].base + (first << PAGE_SHIFT), unit_bytes, window_access(window)) == 0
 
 
 cdef uint64_t unit_open_neighbours(PageWindow* window, uint64_t first) noexcept nogil:
@@ -340,9 +363,9 @@ cdef void unit_pass(PageWindow* window, uint64_t first) noexcept nogil:
             return
     if window.drain != NULL:
         for page in range(first, first + unit_pages):
-            if read_descriptor(window.descriptor, window.plain, PAGE_SIZE, page << PAGE_SHIFT) != 0:
+            if read_descriptor(window.descriptor, window.plain, PAGE_SIZE, page << PAGE_SHIFT) != 0 \
+                    or not window.drain(window.owner, page, window.plain):
                 return
-            window.drain(window.owner, page, window.plain)
     elif window.oldest_time != NULL:
         unit_copy(window, first)
     window.marks[first] &= ~MARK_OPEN
@@ -364,7 +387,7 @@ cdef void unit_copy(PageWindow* window, uint64_t first) noexcept nogil:
     for page in range(first, first + unit_pages):
         if window.marks[page] & MARK_LENT and window.marks[page] & MARK_LOADED \
                 and read_descriptor(window.descriptor, window.plain, PAGE_SIZE, page << PAGE_SHIFT) == 0 \
-                and copies_add(&window.copies, page, window.plain):
+                and copies_add(&window.copies, window_relay(window), page, window.plain):
             window.marks[page] |= MARK_COPIED
 
 
@@ -427,7 +450,6 @@ cdef int window_fault(void* address) noexcept nogil:
 
 
 cdef void window_fault_open(PageWindow* window, int view, uint64_t first) noexcept nogil:
-    """A reader in the middle of a page that is lost with its copy has no true answer: the process ends."""
     cdef ErrorDetail error
     error_clear(&error)
     windows_make_room()
@@ -435,16 +457,43 @@ cdef void window_fault_open(PageWindow* window, int view, uint64_t first) noexce
     window.older_units += view < window.view_count - 1
     if window.older_units > OLDER_UNITS_MAX:
         window_shut_older(window)
-    if unit_open(window, first, &error) == OK and not unit_admit(window, view, first):
+    if window.is_blank:            # since the fault, or in a view that was being added then
+        window_blank(window)
+    elif unit_open(window, first, &error) == OK and not unit_admit(window, view, first):
         window_shut_older(window)
         if not unit_admit(window, view, first):
             disk_error(&error, ENOMEM, b"map", b"a decrypted page", first << PAGE_SHIFT)
     mutex_unlock(&window.mutex)
     if error.code != OK:
-        guard_say(b"pynori: a page that is being read cannot be decrypted again: ")
-        guard_say(error.text)
-        guard_say(b"; the process ends\n")
-        abort()
+        window_lose(window, &error)
+
+
+cdef void window_lose(PageWindow* window, const ErrorDetail* cause) noexcept nogil:
+    mutex_lock(&windows_mutex)
+    if not atomic_load64(&window.loss.happened):
+        error_set(&window.loss.cause, E_CORRUPT, "a page that was in use is lost, and the files must be opened again: "
+                  "%.160s", cause.text)
+        window.loss.cause.errno_ = cause.errno_
+        atomic_store64(&window.loss.happened, 1)
+    mutex_lock(&window.mutex)
+    window_blank(window)
+    mutex_unlock(&window.mutex)
+    mutex_unlock(&windows_mutex)
+
+
+cdef void window_blank(PageWindow* window) noexcept nogil:
+    """With the window's mutex held. Afterwards no unit is open, so the hand passes none."""
+    cdef WindowView* view
+    cdef int i
+    window.is_blank = True
+    for i in range(window.view_count):
+        view = &window.views[i]
+        if not memory_blank(view.base, view.size_bytes, window_access(window)):
+            guard_say(b"pynori: the kernel has no memory to replace a mapping; the process ends\n")
+            abort()
+    memset(window.marks, 0, window.pages_high)
+    punch_hole(window.descriptor, 0, window.pages_high << PAGE_SHIFT)
+    window_count(window, -window.loaded_bytes, -window.islands)
 
 
 cdef void windows_forget(void* argument) noexcept nogil:

@@ -18,7 +18,7 @@ from pynori_core.documents cimport (
     store_enter_or_raise, store_leave, tables_bind, tables_create, tables_home, tables_listed, tables_set, tag_parse,
 )
 from pynori_core.storage cimport (
-    EnvOptions, Txn, env_abort, env_begin_write, env_close, env_commit, env_create, env_key, env_user_txn,
+    EnvOptions, Txn, env_abort, env_begin_write, env_close, env_commit, env_confirm, env_create, env_key, env_user_txn,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, PUT_APPEND, PUT_INSERT, PUT_UPSERT, SET_ALL, SET_BITMAP_SIZE, SET_GROUP_ROWS, SET_GROUP_SHIFT,
@@ -464,6 +464,7 @@ cdef class Compaction:
                 code = copier_run(&copier, first, &last_etag)
             else:
                 copier.error = snapshot.txn.error
+            code = env_confirm(self.store.env, &copier.error) or code
             snapshot_end(&snapshot)
         if code != OK:
             raise_error(&copier.error)

@@ -11,7 +11,7 @@ from libc.stdlib cimport calloc, free
 from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK
 from pynori_core.documents cimport (
     ITEM_KINDS, KINDS, DatabaseState, DocumentStore, Item, Snapshot, item_decode, snapshot_begin, snapshot_end,
-    snapshot_exception, state_read, store_collection_name, store_enter_or_raise, store_leave,
+    snapshot_exception, state_read, store_collection_name, store_enter_or_raise, store_leave_or_raise,
 )
 from pynori_core.storage cimport PAGE_SIZE, EnvStatistics, TreeHeader, env_statistics
 from pynori_core.trees cimport SET_ALL, RowScan, Tree, scan_next, scan_start, tree_header, tree_open_id
@@ -50,7 +50,7 @@ def space(DocumentStore store not None, bint collections=False):
             exception = snapshot_exception(&snapshot, code)
         snapshot_end(&snapshot)
     finally:
-        store_leave(store)
+        store_leave_or_raise(store)
     if exception is not None:
         raise exception
     return found

@@ -202,8 +202,11 @@ cdef int near_child(Cursor* cursor, const void* key, size_t key_size) noexcept n
 
 cdef bint leaf_spans(Cursor* cursor, const void* key, size_t key_size) noexcept nogil:
     """Whether the key lies between the first and the last of the current leaf."""
+    cdef uint32_t count = page_count(cursor.leaf)
+    if count == 0:
+        return False
     cdef const LeafEntry* first = leaf_entry(cursor.leaf, 0)
-    cdef const LeafEntry* last = leaf_entry(cursor.leaf, page_count(cursor.leaf) - 1)
+    cdef const LeafEntry* last = leaf_entry(cursor.leaf, count - 1)
     if first == NULL or last == NULL:
         return False
     return (compare_bytes(leaf_key(last), last.key_size, key, key_size) >= 0

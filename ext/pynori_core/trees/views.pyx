@@ -5,7 +5,7 @@ from libc.string cimport memcpy, memset
 from pynori_core.base cimport (
     E_INVALID, E_NOT_FOUND, OK, ErrorDetail, error_clear, error_set, load64_be, raise_error, store64_be,
 )
-from pynori_core.storage cimport TREE_INTEGER
+from pynori_core.storage cimport TREE_INTEGER, Env, env_confirm_or_raise
 
 
 cdef int raise_code(Transaction owner, int code) except -1:
@@ -23,6 +23,12 @@ cdef int live(Transaction owner) except -1:
     if owner.txn.env == NULL:
         raise ValueError("the transaction has ended")
     return 0
+
+
+cdef object confirmed(Transaction owner, object result):
+    """The result, if the pages that it was read from were all there."""
+    env_confirm_or_raise(<Env*>owner.txn.env)
+    return result
 
 
 cdef class TreeView:
@@ -59,10 +65,10 @@ cdef class TreeView:
         cdef Value value
         cdef int code = tree_get(&self.tree, <const char*>encoded, len(encoded), &value)
         if code == E_NOT_FOUND:
-            return default
+            return confirmed(self.owner, default)
         if code != OK:
             raise_code(self.owner, code)
-        return (<const char*>value.data)[:value.size]
+        return confirmed(self.owner, (<const char*>value.data)[:value.size])
 
     def put(self, key, bytes value not None, bint insert=False, bint append=False):
         """Set a value. insert: the key must be new; append: it must be greater than all others."""
@@ -89,7 +95,7 @@ cdef class TreeView:
             raise_code(self.owner, code)
 
     def __len__(self):
-        return self.header().entries
+        return confirmed(self.owner, self.header().entries)
 
     def __contains__(self, key):
         return self.get(key) is not None
@@ -172,9 +178,15 @@ cdef class TreeIterator:
         return cursor_seek(&self.cursor, <const char*>encoded, len(encoded))
 
     def __next__(self):
+        live(self.view.owner)
+        try:
+            return self.step()
+        finally:
+            confirmed(self.view.owner, None)
+
+    cdef tuple step(self):
         cdef Value value
         cdef int code
-        live(self.view.owner)
         if not self.started:
             self.started = True
             code = self.position()
@@ -218,6 +230,8 @@ cdef class TableView:
 
     cdef bint answered(self, int code) except -1:
         """Whether a call found what it was about; raises on a failure."""
+        if self.owner.txn.env != NULL:
+            confirmed(self.owner, None)
         if code != OK and code != E_NOT_FOUND:
             raise_code(self.owner, code)
         return code == OK
@@ -242,7 +256,7 @@ cdef class TableView:
         cdef Value value
         if not self.answered(table_row(&self.table, row_id, hint, offset, &value)):
             return None
-        return (<const char*>value.data)[:value.size]
+        return confirmed(self.owner, (<const char*>value.data)[:value.size])
 
     def delete(self, uint64_t row_id):
         """Whether the row was stored; it is not any more."""
@@ -333,4 +347,4 @@ cdef class TableScan:
     def __next__(self):
         if not self.view.answered(scan_next(&self.scan)):
             raise StopIteration
-        return self.scan.row_id, (<const char*>self.scan.row.data)[:self.scan.row.size]
+        return self.scan.row_id, confirmed(self.view.owner, (<const char*>self.scan.row.data)[:self.scan.row.size])

@@ -17,8 +17,8 @@ from pynori_core.documents cimport (
     monotonic_ns,
 )
 from pynori_core.storage cimport (
-    Txn, env_abort, env_begin_write, env_commit, env_journal_idle, env_seal, env_user_txn, txn_release, txn_rollback,
-    txn_savepoint,
+    Env, Txn, env_abort, env_begin_write, env_commit, env_confirm, env_journal_idle, env_seal, env_user_txn,
+    txn_release, txn_rollback, txn_savepoint,
 )
 from pynori_core.trees cimport prefetch
 
@@ -367,6 +367,7 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
                 run_wait(merger)
                 run_more(merger, txn, users, broke, &code)
             break
+    code = env_confirm(<Env*>txn.env, &txn.error) or code
     if code != OK:
         merger.next_user_txn = first
         return code

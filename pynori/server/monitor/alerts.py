@@ -2,7 +2,7 @@
 
 A problem is raised as an alert when it is first seen, and resolved once it has been absent for ALERT_CLEAR_MS, so one
 that flickers is one alert. A dismissed alert stays away until its problem has been resolved and comes back, or gets
-worse. A usage hint reports an event instead: each occurrence renews it, and it is resolved by a day without one.
+worse. A usage hint or a crash is an event instead: each occurrence renews it, and it is resolved by a day without one.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ class Alerts:
                 self._resolve(alert)
 
     def note(self, event: Problem) -> None:
-        """Something has happened that is worth a hint."""
+        """Something has happened that is over, but worth a hint or an alert."""
         self._see(event, True)
 
     def dismiss(self, alert: Alert) -> None:

@@ -32,6 +32,7 @@ from pynori.server.monitor.lag import LagWatch
 from pynori.server.monitor.machine import MachineWatch
 from pynori.server.monitor.queries import SlowQueries
 from pynori.server.monitor.traffic import Traffic
+from pynori.server.process import crashes
 
 if TYPE_CHECKING:
     from pynori.server.kv.service import KvService
@@ -64,6 +65,7 @@ class Monitor(Service):
         self.scrapes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
         self.probes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
         self.problems_of_node = problems
+        self._folder = folder
         self._tasks = Tasks()
         self._saving: asyncio.Task[None] | None = None
         self._loop = asyncio.get_running_loop()
@@ -82,6 +84,10 @@ class Monitor(Service):
     async def open(self) -> None:
         self.alerts.load(self.settings.lag_alert_seconds * 1_000 + limits.MONITOR_LOOK_MS)
         self.traffic.adjust()
+        if self._folder is not None and (crash := crashes.unreported_crash(self._folder)) is not None:
+            self.alerts.note(crash)
+            await self.save()
+            crashes.mark_reported(self._folder)
 
     async def watch(self) -> None:
         """Look every MONITOR_LOOK_MS, until cancelled. Whoever owns the process starts it."""
