@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pynori.api.aio_session import AsyncLazy, AsyncSession
     from pynori.api.batch import Batch
     from pynori.api.collection import Collection
+    from pynori.api.computed import Computed
     from pynori.api.database import Database
     from pynori.api.document import Document
     from pynori.api.extensions import Attachment, Attachments, Counters, Entries, IndexState, Revision, TimeSeries
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from pynori.api.mapping.vector import VectorArray as Vector
     from pynori.api.models import register_type
     from pynori.api.options import Keywords
+    from pynori.api.querying.aggregates import Aggregate, Avg, Count, Max, Min, Sum
     from pynori.api.querying.fields import Condition, Field, Fields
     from pynori.api.querying.selection import Match, Selection
     from pynori.api.records import WriteResult
@@ -48,7 +50,8 @@ __version__ = "0.2.0"
 __all__ = [  # noqa: RUF022
     "open", "aopen", "restore", "register_type", "errors", "__version__",
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult",
-    "Selection", "Fields", "Field", "Condition", "Vector", "Match",
+    "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match",
+    "Aggregate", "Count", "Sum", "Avg", "Min", "Max",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
     "Subscription", "SubscriptionBatch", "SubscriptionItem", "SubscriptionState",
     "Attachments", "Attachment", "Counters", "TimeSeries", "Entries", "Revision", "IndexState",
@@ -64,6 +67,7 @@ _MODULES = {
     "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
+    "querying.aggregates": "Aggregate Avg Count Max Min Sum", "computed": "Computed",
     "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "
     "AsyncSubscription AsyncSubscriptionBatch",
 }  # fmt: skip
@@ -88,6 +92,10 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
         key: The encryption key: 32 bytes, or their base64 form.
         read_balance: How reads are spread over a cluster: `"none"` (default), `"round_robin"` or `"fastest"`.
         cache: How server responses are cached: `"checked"` (default), `"aggressive"` or `"none"`.
+        wait_for_replicas: On a cluster, return from a write only when this many other nodes have it, or a
+            `"majority"` of all. Default: 0.
+        cluster_wide: On a server or a cluster, commit documents by consensus, so that expected versions hold across
+            nodes. Default: `False`.
         topology_cache: The folder in which cluster addresses are remembered. `True` (default) uses
             `~/.cache/pynori`, and `False` disables it.
         certificate: The client certificate file (PEM or PFX) for an `https` URL.

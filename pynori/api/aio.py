@@ -14,10 +14,10 @@ from pynori.api.aio_session import AsyncSession
 from pynori.api.collection import Unique, collection_of
 from pynori.api.database import Database
 from pynori.api.document import Document
-from pynori.api.session import Session, pause_ms
+from pynori.api.querying.conditions import Condition
 from pynori.api.subscriptions import AsyncSubscription, Strategy
-from pynori.errors import ConcurrencyError
-from pynori.limits import SESSION_REQUESTS_MAX, UPDATE_TRIES_MAX
+from pynori.api.transactions import attempts
+from pynori.limits import SESSION_REQUESTS_MAX
 
 T = TypeVar("T")
 
@@ -95,7 +95,7 @@ class AsyncDatabase:
         self,
         name: str,
         source: type[T] | AsyncCollection[T],
-        condition: str = "",
+        condition: Condition | str = "",
         *,
         deletions: bool = False,
         start: str = "beginning",
@@ -108,7 +108,7 @@ class AsyncDatabase:
         self,
         name: str,
         source: str | UnionType | None = None,
-        condition: str = "",
+        condition: Condition | str = "",
         *,
         deletions: bool = False,
         start: str = "beginning",
@@ -121,7 +121,7 @@ class AsyncDatabase:
         self,
         name: str,
         source: Any = None,
-        condition: str = "",
+        condition: Condition | str = "",
         *,
         deletions: bool = False,
         start: str = "beginning",
@@ -145,16 +145,18 @@ class AsyncDatabase:
 
     async def transaction(self, function: Callable[[AsyncSession], Awaitable[T]]) -> T:
         """As `Database.transaction`, for a coroutine function that takes an `AsyncSession`."""
-        for attempt in range(UPDATE_TRIES_MAX):
-            blocking = Session(self.sync.connected, self.session_hooks.copy(), None, guards_reads=True)
-            result = await function(session := AsyncSession(blocking, self._calls))
+        for attempt in attempts(self.sync.connected, self.session_hooks):
+            session = AsyncSession(attempt.session, self._calls)
             try:
-                await session.save()
-                return result
-            except ConcurrencyError:
-                if attempt == UPDATE_TRIES_MAX - 1:
+                with attempt.running():
+                    result = await function(session)
+            except Exception as error:
+                if await session._in_turn(partial(attempt.has_read_consistently, error)):
                     raise
-            await asyncio.sleep(pause_ms(attempt) / 1_000)
+            else:
+                if await session._in_turn(attempt.commit):
+                    return result
+            await asyncio.sleep(attempt.pause_ms / 1_000)
         raise AssertionError("the last try returns or raises")
 
     @like(Database.scan)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import copy
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, wait
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial, wraps
 from itertools import islice
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -61,6 +63,13 @@ class Calls:
     def __init__(self) -> None:
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
         self._first: set[Future[Any]] = set()
+        self._turn: AbstractContextManager[object] = nullcontext()
+
+    def in_turn(self, lock: AbstractContextManager[object]) -> Calls:
+        """The same threads, for calls that hold a lock while they run."""
+        calls = copy.copy(self)
+        calls._turn = lock
+        return calls
 
     async def __call__(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
         first = self._first.copy()
@@ -68,7 +77,8 @@ class Calls:
         def run() -> T:
             if first:
                 wait(first)
-            return call(*arguments, **keywords)
+            with self._turn:
+                return call(*arguments, **keywords)
 
         return await asyncio.wrap_future(self._pool.submit(contextvars.copy_context().run, run))
 

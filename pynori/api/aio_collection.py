@@ -164,7 +164,7 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.update)
     async def update(
-        self, id: Key, change: Callable[[T], object] | Mapping[str, Any] | None = None, /, *,
+        self, id: Key, change: Callable[[T], object] | Mapping[Any, Any] | None = None, /, *,
         expected_change_vector: str | None = None, **fields: Any,
     ) -> T:  # fmt: skip
         return await self._calls(self.sync.update, id, change, expected_change_vector=expected_change_vector, **fields)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from typing import Any, Generic, NoReturn, TypeVar
 
 from pynori import limits
@@ -33,6 +33,7 @@ class AsyncSelection(_Async[Selection[T]]):
     avg = awaited(Selection.avg, only_reads=True)
     min = awaited(Selection.min, only_reads=True)
     max = awaited(Selection.max, only_reads=True)
+    group_by = awaited(Selection.group_by, only_reads=True)
     update = awaited(Selection.update)
     delete = awaited(Selection.delete)
 
@@ -40,7 +41,7 @@ class AsyncSelection(_Async[Selection[T]]):
         raise TypeError("an async selection has no truth value. Use `await selection.count()`.")
 
     async def __aiter__(self) -> AsyncIterator[T]:
-        for each in await self.all():
+        for each in await self._calls.read(iter, self.sync):
             yield each
 
     @like(Selection.where)
@@ -58,6 +59,14 @@ class AsyncSelection(_Async[Selection[T]]):
     @like(Selection.offset)
     def offset(self, count: int) -> AsyncSelection[T]:
         return AsyncSelection(self.sync.offset(count), self._calls)
+
+    @like(Selection.include)
+    def include(self, *fields: Field) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.include(*fields), self._calls)
+
+    @like(Selection.claim)
+    async def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:
+        return await self._calls(self.sync.claim, values, **fields)
 
     @like(Selection.all)
     async def all(self) -> Results[T]:

@@ -8,8 +8,10 @@ from typing import Any, Self, TypeVar, overload
 
 from pynori.api.aio_calls import Calls, immediate, like
 from pynori.api.aio_collection import AsyncCollection
+from pynori.api.aio_parts import AsyncSelection
 from pynori.api.document import Document
 from pynori.api.models import Key
+from pynori.api.querying.conditions import Condition
 from pynori.api.results import Results
 from pynori.api.session import Lazy, Paths, Session
 
@@ -82,12 +84,20 @@ class AsyncSession:
         return await self._in_turn(lambda: self.sync.get_many(_sync(kind), ids, include=include))
 
     @overload
-    async def query(self, kind: str, condition: str = "", /, **parameters: Any) -> Results[Document]: ...
+    async def query(self, kind: str, condition: Condition | str = "", /, **parameters: Any) -> Results[Document]: ...
     @overload
-    async def query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
+    async def query(self, kind: Typed[T], condition: Condition | str = "", /, **parameters: Any) -> Results[T]: ...
     @like(Session.query)
-    async def query(self, kind: Any, condition: str = "", /, **parameters: Any) -> Any:
+    async def query(self, kind: Any, condition: Condition | str = "", /, **parameters: Any) -> Any:
         return await self._in_turn(lambda: self.sync.query(_sync(kind), condition, **parameters), True)
+
+    @overload
+    def where(self, kind: str, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Document]: ...
+    @overload
+    def where(self, kind: Typed[T], /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]: ...
+    @like(Session.where)
+    def where(self, kind: Any, /, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[Any]:
+        return AsyncSelection(self.sync.where(_sync(kind), *conditions, **parameters), self._calls.in_turn(self._turn))
 
     @overload
     def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> AsyncLazy[Document | None]: ...
@@ -98,15 +108,21 @@ class AsyncSession:
         return self._lazy(self.sync.lazy_get(_sync(kind), id, include=include))
 
     @overload
-    def lazy_query(self, kind: str, condition: str = "", /, **parameters: Any) -> AsyncLazy[Results[Document]]: ...
+    def lazy_query(
+        self, kind: str, condition: Condition | str = "", /, **parameters: Any
+    ) -> AsyncLazy[Results[Document]]: ...
     @overload
-    def lazy_query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> AsyncLazy[Results[T]]: ...
+    def lazy_query(
+        self, kind: Typed[T], condition: Condition | str = "", /, **parameters: Any
+    ) -> AsyncLazy[Results[T]]: ...
     @like(Session.lazy_query)
-    def lazy_query(self, kind: Any, condition: str = "", /, **parameters: Any) -> AsyncLazy[Any]:
+    def lazy_query(self, kind: Any, condition: Condition | str = "", /, **parameters: Any) -> AsyncLazy[Any]:
         return self._lazy(self.sync.lazy_query(_sync(kind), condition, **parameters))
 
     @like(Session.lazy_count)
-    def lazy_count(self, kind: str | Typed[Any], condition: str = "", /, **parameters: Any) -> AsyncLazy[int]:
+    def lazy_count(
+        self, kind: str | Typed[Any], condition: Condition | str = "", /, **parameters: Any
+    ) -> AsyncLazy[int]:
         return self._lazy(self.sync.lazy_count(_sync(kind), condition, **parameters))
 
     @like(Session.put)

@@ -13,6 +13,7 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
@@ -34,6 +35,7 @@ from pynori.errors import (
     from_engine,
     with_our_errors,
 )
+from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.weak_set import SharedWeakSet
 
@@ -47,6 +49,8 @@ HANDED_OVER = "the batch is already committed. Start a new batch."
 Rules = dict[str, dict[tuple[str, ...], str]]  # by lower-case collection: fields that are unique together, their index
 Declaration = tuple[str, tuple[str, ...]]  # a collection, and such fields
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
+# For each transaction whose function this thread or task is in: its database, until the function ends.
+running_transactions: ContextVar[tuple[list[Connected], ...]] = ContextVar("running_transactions", default=())
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -129,6 +133,11 @@ def _add_native(batch: Batch, command: Command) -> None:
         raise from_engine(error) from error
 
 
+def pause_ms(attempt: int) -> float:
+    """How long to wait after a conflict, so that the rivals do not meet again."""
+    return SystemRand().below(1_000) / 1_000 * min(2.0 ** min(attempt, 16), limits.TRANSACTION_PAUSE_MS_MAX)
+
+
 class Load(msgspec.Struct, frozen=True, tag=True):
     """Asks for documents, and for those whose ids stand at some paths in them."""
 
@@ -193,6 +202,7 @@ class Backend(ABC):
     is_local = False  # reads take microseconds
     is_remote = False  # a check within a write is cheaper than a read before it
     operations: Operations
+    spelt_fields: frozenset[tuple[str, str]] = frozenset()  # by lower-case collection: unique fields that hold strings
 
     def __init__(self) -> None:
         self._turns: weakref.WeakValueDictionary[str, threading.RLock] = weakref.WeakValueDictionary()
@@ -386,6 +396,7 @@ class Connected:
         _in_use.add(self)
 
     def _use(self, backend: Backend) -> None:
+        backend.spelt_fields = getattr(self, "backend", backend).spelt_fields
         self.backend = backend
         self.read = backend.reader(None)
         self.closers.callback(backend.close)
@@ -402,12 +413,24 @@ class Connected:
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
         return _reconnected, (self.backend.location, self.options, list(self.unique))
 
+    def refuse_in_transaction(self) -> None:
+        """Call it before a write. One from the function of a transaction would be repeated, and never be undone."""
+        for databases in running_transactions.get():
+            if self in databases:
+                raise InvalidArgument(
+                    "a write in the function of a transaction must go through its session. Change the objects that "
+                    "the session returns, or use its put(), delete() and where(). Do not call save()."
+                )
+
     def write(self, transaction: Transaction) -> Sequence[Written]:
+        self.refuse_in_transaction()
         if not self._has_declared:
             self.declare()
         return self.backend.write(transaction)
 
     def put(self, command: Command) -> Written:
+        if running_transactions.get():
+            self.refuse_in_transaction()
         if not self._has_declared:
             self.declare()
         return self.backend.put(command)

@@ -1,28 +1,24 @@
-"""Writes of many documents: `put_many`, the rows of a table over their documents, and migrations."""
+"""Writes of many documents: `put_many`, and the rows of a table over their documents."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, Load, Transaction
-from pynori.api.document import Document, Members, body_of, decode
+from pynori.api.backend import Command, Load
+from pynori.api.document import Members
 from pynori.api.documents import Documents
-from pynori.api.models import DICTS, Key
-from pynori.api.names import folded, quoted
-from pynori.api.records import ReceivedDocument
+from pynori.api.models import Key
+from pynori.api.names import folded
 from pynori.api.results import read_answer, received
-from pynori.errors import ConcurrencyError, InvalidArgument, PynoriError
-from pynori.runtime.clock import SystemClock, wire_time
+from pynori.errors import ConcurrencyError, InvalidArgument
 
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
-
-MIGRATIONS = "@migrations"
 
 
 class BulkPut:
@@ -124,46 +120,3 @@ class BulkPut:
             if transaction.size_bytes > limits.PUT_MANY_SIZE_BYTES or self._row == first + len(values):
                 self.ids += [each.id for each in documents.database.write(transaction)]
                 transaction = documents.database.backend.transaction()
-
-
-def migrate(documents: Documents[Any], function: Callable[[Document], object], name: str) -> int:
-    """In the order of the ids. Each step notes its last id in its own transaction, so it happens once."""
-    database, record_id = documents.database, f"{MIGRATIONS}/{documents.name}/{name}"
-    ids: list[str] | None = None
-    changed = conflicts = 0
-    while True:
-        record = database.backend.read_latest(record_id)
-        state: dict[str, Any] = {"Last": "", "Changed": 0} if record is None else decode(record.json)
-        if state.get("Finished"):
-            return changed
-        if ids is None:
-            text = f"from {quoted(documents.name)} select id()"
-            ids = sorted(map(folded, documents.query(text, {}).ids), reverse=True)
-        while ids and ids[-1] <= state["Last"]:
-            ids.pop()
-        step = ids[-limits.MIGRATION_STEP_DOCUMENTS :]
-        commands = list(_migrated(documents, function, reversed(step)))
-        finished = wire_time(SystemClock().now()) if len(step) == len(ids) else None
-        note = {"Last": step[0] if step else "", "Changed": state["Changed"] + len(commands), "Finished": finished}
-        progress = Command(record_id, body_of(note, MIGRATIONS), "" if record is None else record.change_vector)
-        try:
-            database.write(Transaction([*commands, progress]))
-            changed, conflicts = changed + len(commands), 0
-        except ConcurrencyError:
-            if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
-                raise
-
-
-def _migrated(
-    documents: Documents[Any], function: Callable[[Document], object], ids: Iterable[str]
-) -> Iterator[Command]:
-    for stored in filter(None, documents.find_many(ids)):
-        try:
-            body = documents.changed(stored, function, {}, DICTS)
-            documents.model.read(ReceivedDocument.written(stored, body))
-        except Exception as error:
-            kind = "is not valid afterwards" if isinstance(error, PynoriError) else "failed"
-            error.add_note(f"The migration of document '{stored.id}' {kind}. Call migrate() again to resume.")
-            raise
-        if body != documents.changed(stored, None, {}):
-            yield Command(stored.id, body, stored.change_vector)

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from decimal import Decimal
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 import msgspec
@@ -151,12 +152,12 @@ class Collection(Generic[T]):
         """Return the number of documents that match an RQL condition. The arguments are those of `query`."""
         return self.documents.query(queries.over(self.name, condition), parameters, 0).total
 
-    @property
+    @cached_property
     def fields(self) -> Fields:
         """The fields, for building conditions: `P = products.fields`, then `products.where(P.price < 10)`."""
         from pynori.api.querying.fields import Fields
 
-        return Fields(self.model.kind)
+        return Fields(self.documents.root)
 
     def where(self, *conditions: Condition | str, **parameters: Any) -> Selection[T]:
         """Select the documents that match all conditions, to read, aggregate, update or delete them.
@@ -165,10 +166,14 @@ class Collection(Generic[T]):
             conditions: Field expressions, or RQL conditions as strings. Without any, all documents are selected.
             parameters: The values of the `$name` parameters in those strings.
         """
+        frameworks.teach(type(everything := self._everything))
+        return everything.where(*conditions, **parameters)
+
+    @cached_property
+    def _everything(self) -> Selection[T]:
         from pynori.api.querying.selection import Selection
 
-        frameworks.teach(Selection)
-        return Selection(self.documents).where(*conditions, **parameters)
+        return Selection(self.documents)
 
     def nearest(
         self, to: Any, k: int = 10, *, where: Condition | None = None, field: Field | None = None
@@ -303,9 +308,12 @@ class Collection(Generic[T]):
                 # The first broken rule may be another one, by the very document that is to be replaced.
                 owner = self._database.backend.read_latest(error.document_id)
                 theirs = {} if owner is None else members_of(owner.json)
-                if tuple(error.fields) != fields and not are_alike(fields, theirs, members):
+                if tuple(error.fields) != fields and not are_alike(
+                    database.backend, self.name, fields, theirs, members
+                ):
                     raise
                 id = error.document_id
+                self.model.note_fixed_id(value, members, theirs)
         return self._put(value, members, id, None, None)
 
     def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
@@ -332,7 +340,7 @@ class Collection(Generic[T]):
         return BulkPut(self.documents, id, None if id is None else RoundTrip(self.documents, id)).run(rows_of(values))
 
     def update(
-        self, id: Key, change: Callable[[T], object] | Mapping[str, Any] | None = None, /, *,
+        self, id: Key, change: Callable[[T], object] | Mapping[Any, Any] | None = None, /, *,
         expected_change_vector: str | None = None, **fields: Any,
     ) -> T:  # fmt: skip
         """Change part of a document atomically, and return the updated object.
@@ -342,9 +350,10 @@ class Collection(Generic[T]):
 
         Args:
             id: The document id.
-            change: A function that modifies the object in place or returns a new one, or a dict of new field values.
+            change: A function that modifies the object in place or returns a new one, or a dict of new values by
+                field, also for nested ones: `{P.address.city: "Ulm"}` or `{"address.city": "Ulm"}`.
             expected_change_vector: Write only if the stored document has this change vector.
-            fields: New field values.
+            fields: New values by name. A value may be computed from the document: `stock=P.stock - 1`.
 
         Raises:
             DocumentDoesNotExist: There is no such document in this collection.
@@ -378,6 +387,7 @@ class Collection(Generic[T]):
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
         ):  # fmt: skip
             return self._increment_here(id, amounts)
+        self._database.refuse_in_transaction()
         self._database.declare()
         numbers = [(name, amount.real, default or 0) for name, amount, default in steps]
         for each in self.documents.ids_for(id):
@@ -411,6 +421,7 @@ class Collection(Generic[T]):
         if stored is not None and folded(stored.collection) != folded(self.name):
             return False
         if batch is None:
+            self._database.refuse_in_transaction()
             is_needed = stored is not None or expected_change_vector is not None
             return is_needed and self._database.backend.write(Transaction([command]))[0].deleted
         batch.add(command)
@@ -424,10 +435,12 @@ class Collection(Generic[T]):
 
         Args:
             function: Receives each document as a dict with its stored field names, and modifies it or returns a new
-                one. The result must be valid for the collection's class.
-            name: Identifies the migration. Default: the function's name.
+                one. A later migration may complete the result, but a document that was valid for the collection's
+                class must stay so.
+            name: Identifies the migration. Default: the function's name. If the code of a finished migration has
+                changed, it is skipped with a warning.
         """
-        from pynori.api.bulk import migrate
+        from pynori.api.migrations import migrate
 
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
@@ -514,8 +527,16 @@ def collection_of(database: Connected, kind: Any, name: str | None = None, uniqu
     if unique:
         rules = [unique] if isinstance(unique, str) else unique
         database.note_unique([(made.name, _stored_names(made.model, each)) for each in rules])
+        database.backend.spelt_fields |= _spelt_fields(made)
     frameworks.teach(Collection)
     return made
+
+
+def _spelt_fields(collection: Collection[Any]) -> set[tuple[str, str]]:
+    """The unique fields that are read as strings, so that two spellings of one time are two values."""
+    declared = (fields for name, fields in collection.documents.database.unique.copy() if name == collection.name)
+    kinds = {field.name: shapes.sole(field.kind) for shape in collection.model.shapes for field in shape.fields}
+    return {(folded(collection.name), name) for fields in declared for name in fields if kinds.get(name, str) is str}
 
 
 def _stored_names(model: Model[Any], fields: str | Sequence[str]) -> tuple[str, ...]:

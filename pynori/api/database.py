@@ -13,7 +13,6 @@ from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from pynori import limits
 from pynori.api.backend import Backend, Command, Connected, Transaction
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.closing import Closing
@@ -22,12 +21,11 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.models import DICTS
 from pynori.api.options import Options
-from pynori.api.queries import over
 from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.snapshot import Scan, Snapshot, begin_changes
 from pynori.api.watch import Watch
-from pynori.errors import CollectionMismatch, ConcurrencyError, InvalidArgument, PynoriError, with_our_errors
+from pynori.errors import CollectionMismatch, InvalidArgument, PynoriError, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
@@ -36,6 +34,7 @@ if TYPE_CHECKING:
     from pynori.api.extensions import IndexState
     from pynori.api.hooks import Hooks
     from pynori.api.page import Page
+    from pynori.api.querying.conditions import Condition
     from pynori.api.session import Session
     from pynori.api.subscriptions import Strategy, Subscription, SubscriptionState
     from pynori.documents.statistics import DatabaseStatistics
@@ -196,7 +195,7 @@ class Database(Closing):
         self,
         name: str,
         source: type[T] | Collection[T],
-        condition: str = "",
+        condition: Condition | str = "",
         *,
         deletions: bool = False,
         start: str = "beginning",
@@ -209,7 +208,7 @@ class Database(Closing):
         self,
         name: str,
         source: str | UnionType | None = None,
-        condition: str = "",
+        condition: Condition | str = "",
         *,
         deletions: bool = False,
         start: str = "beginning",
@@ -221,7 +220,7 @@ class Database(Closing):
         self,
         name: str,
         source: Any = None,
-        condition: str = "",
+        condition: Condition | str = "",
         *,
         deletions: bool = False,
         start: str = "beginning",
@@ -237,7 +236,8 @@ class Database(Closing):
         Args:
             name: The name under which the database stores the position.
             source: A collection, its class or its name. Omit it to use an existing subscription as it is.
-            condition: An RQL `where` condition, followed by any other clauses. Strings compare case-sensitively.
+            condition: An RQL `where` condition, followed by any other clauses, in which strings compare
+                case-sensitively. Or a field expression, which this worker applies to the whole collection.
             deletions: Also deliver the deletions in the collection.
             start: Where a new subscription begins: `"beginning"`, `"now"` or a change vector.
             batch_size: The maximum number of documents in a batch.
@@ -252,15 +252,16 @@ class Database(Closing):
             SubscriptionClosed: In the loop: the subscription is disabled, or its workers were dropped.
             SubscriptionDoesNotExist: In the loop: the subscription does not exist.
         """
-        from pynori.api.subscriptions import Subscription, define
+        from pynori.api.subscriptions import Subscription, define, divided_condition
 
         if source is None:
-            if condition or deletions or start != "beginning":
+            if not isinstance(condition, str) or condition or deletions or start != "beginning":
                 raise InvalidArgument("condition, deletions and start need a source, such as a collection name")
             return Subscription(self.connected, name, DICTS, batch_size, strategy, timeout)
         collection = source if isinstance(source, Collection) else self.collection(source)
-        subscription = Subscription(self.connected, name, collection.model, batch_size, strategy, timeout)
-        define(self.connected, name, over(collection.name, condition).strip(), deletions, start)
+        text, accepts = divided_condition(collection.documents, condition)
+        subscription = Subscription(self.connected, name, collection.model, batch_size, strategy, timeout, accepts)
+        define(self.connected, name, text, deletions, start)
         return subscription
 
     def subscriptions(self) -> list[SubscriptionState]:
@@ -311,10 +312,11 @@ class Database(Closing):
         Raises:
             ConcurrencyError: The document does not have `expected_change_vector`.
         """
+        self.connected.refuse_in_transaction()
         return self.backend.write(Transaction([Command(plain_id(id), None, expected_change_vector)]))[0]
 
     def update(
-        self, /, id: str, change: Callable[[Document], Any] | Mapping[str, Any] | None = None, *,
+        self, /, id: str, change: Callable[[Document], Any] | Mapping[Any, Any] | None = None, *,
         expected_change_vector: str | None = None, **fields: Any,
     ) -> Written:  # fmt: skip
         """Change part of a document in any collection, as `Collection.update` does, and return the write result."""
@@ -342,27 +344,31 @@ class Database(Closing):
         """Run a function in a session, commit its changes atomically, and return its result.
 
         The commit succeeds only if every document that the function read is unchanged. Otherwise the function runs
-        again, so it must have no other side effects. Documents that newly match one of its queries are not detected.
+        again, so it must have no other side effects. Its exception is raised only if those documents are unchanged too.
+        Documents that newly match one of its queries are not detected.
 
         Raises:
             ConcurrencyError: Every attempt conflicted with another write.
+            InvalidArgument: The function writes to this database without the session.
         """
-        from pynori.api.session import Session, pause_ms
+        from pynori.api.transactions import attempts
         from pynori.runtime.scheduling.threads import sleep
 
-        for attempt in range(limits.UPDATE_TRIES_MAX):
-            session = Session(self.connected, self.session_hooks.copy(), None, guards_reads=True)
-            if hasattr(result := function(session), "__await__"):
-                raise InvalidArgument(
-                    "transaction() expects an ordinary function, got a coroutine. Use pynori.aopen()."
-                )
+        for attempt in attempts(self.connected, self.session_hooks):
             try:
-                session.save()
-                return result
-            except ConcurrencyError:
-                if attempt == limits.UPDATE_TRIES_MAX - 1:
+                with attempt.running():
+                    result = function(attempt.session)
+            except Exception as error:
+                if attempt.has_read_consistently(error):
                     raise
-            sleep(pause_ms(attempt))
+            else:
+                if hasattr(result, "__await__"):
+                    raise InvalidArgument(
+                        "transaction() expects an ordinary function, got a coroutine. Use pynori.aopen()."
+                    )
+                if attempt.commit():
+                    return result
+            sleep(attempt.pause_ms)
         raise AssertionError("the last try returns or raises")
 
     @cached_property

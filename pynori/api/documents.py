@@ -8,12 +8,14 @@ API: a string stays as it is, and everything else gets the prefix.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from uuid import UUID
 
 from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Command, Connected, Load
+from pynori.api.computed import are_plain
 from pynori.api.document import METADATA, Document, Members, body_of, is_due, members_of, stored_members
 from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import shape_of
@@ -26,6 +28,8 @@ from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
 
 if TYPE_CHECKING:
+    from pynori.api.querying.assignments import Assignments
+    from pynori.api.querying.paths import FieldPath
     from pynori.api.records import Stored, Written
 
 T = TypeVar("T")
@@ -42,6 +46,13 @@ class Documents(Generic[T]):
         self.prefix = id_prefix(name)
         self._short_size_max = limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode(errors="replace")) if name else 0
         self._ending = b"," + body_of({}, name)[1:]  # of the text of a document
+
+    @cached_property
+    def root(self) -> FieldPath:
+        """Where the paths of fields begin."""
+        from pynori.api.querying.paths import FieldPath
+
+        return FieldPath(self.model.kind, self.prefix, self.model.kind)
 
     # ---- ids
 
@@ -158,7 +169,7 @@ class Documents(Generic[T]):
     def update(
         self,
         key: Key,
-        change: Change | Mapping[str, Any] | None,
+        change: Change | Mapping[Any, Any] | None,
         fields: Mapping[str, Any],
         expected: str | None = None,
     ) -> tuple[Written, bytes]:
@@ -167,8 +178,9 @@ class Documents(Generic[T]):
             fields, change = {**change, **fields}, None
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
-        for name in fields:
-            self.model.field(name)  # a misspelt one fails before any request
+        assignments, fields = self.divided(fields)
+        if assignments is not None:
+            change = assignments if change is None else partial(_in_turn, assignments, change)
 
         def attempt() -> tuple[Written, bytes]:
             stored = self.required(key)
@@ -177,6 +189,16 @@ class Documents(Generic[T]):
             return self.database.put(command), body
 
         return attempt() if expected is not None else self.database.backend.retried(self.id_of(key), attempt)
+
+    def divided(self, fields: Mapping[Any, Any]) -> tuple[Assignments | None, Mapping[str, Any]]:
+        """The new values of an update for `changed`: as a function if they need the object, or else as they are."""
+        if not are_plain(fields):
+            from pynori.api.querying.assignments import Assignments
+
+            return Assignments(self.root, fields), {}
+        for name in fields:
+            self.model.field(name)  # a misspelt one fails before any request
+        return None, fields
 
     def changed(
         self, stored: Stored, change: Change | None, fields: Mapping[str, Any], model: Model[Any] | None = None
@@ -202,6 +224,11 @@ class Documents(Generic[T]):
     def object_of(self, written: Written, body: bytes) -> T:
         """The object of the version that was just written."""
         return self.model.read(ReceivedDocument.written(written, body))
+
+
+def _in_turn(first: Change, second: Change, value: Any) -> object:
+    first(value)
+    return second(value)
 
 
 def _metadata_of(value: Any) -> Members:

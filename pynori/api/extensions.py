@@ -98,6 +98,11 @@ class _OfDocument:
         return self._documents.database.backend.operations
 
     @property
+    def _writes(self) -> Operations:
+        self._documents.database.refuse_in_transaction()
+        return self._operations
+
+    @property
     def _id(self) -> str:
         return self._documents.required(self._key).id
 
@@ -117,7 +122,7 @@ class Attachments(_OfDocument):
             content = io.BytesIO(content)
         if not hasattr(content, "read") or isinstance(content, io.TextIOBase):
             raise InvalidArgument(f"content must be bytes or a binary file, got a {type(content).__name__}")
-        self._operations.put_attachment(self._id, name, content_type, _source_of(content))
+        self._writes.put_attachment(self._id, name, content_type, _source_of(content))
 
     def open(self, name: str) -> BinaryIO:
         """Return a seekable binary file that streams an attachment.
@@ -132,7 +137,7 @@ class Attachments(_OfDocument):
 
     def delete(self, name: str) -> None:
         """Delete an attachment if it exists."""
-        self._operations.delete_attachment(self._id, name)
+        self._writes.delete_attachment(self._id, name)
 
 
 def _source_of(file: BinaryIO) -> Callable[[], Iterator[bytes]]:
@@ -201,11 +206,11 @@ class Counters(_OfDocument):
         """Add to a counter, creating it if necessary, and return its new value."""
         if not hasattr(by, "__index__") or not -(2**63) <= by < 2**63:
             raise InvalidArgument(f"by must be a 64-bit integer, got {by!r:.60}")
-        return self._operations.add_to_counter(self._id, name, int(by))
+        return self._writes.add_to_counter(self._id, name, int(by))
 
     def delete(self, name: str) -> None:
         """Delete a counter if it exists."""
-        self._operations.delete_counter(self._id, name)
+        self._writes.delete_counter(self._id, name)
 
 
 class TimeSeries(_OfDocument):
@@ -248,7 +253,7 @@ class TimeSeries(_OfDocument):
         id, order = self._id, numpy.argsort(given, kind="stable")
         for start in range(0, len(order), limits.SERIES_ARRAY_ENTRIES):
             part = order[start : start + limits.SERIES_ARRAY_ENTRIES]
-            self._operations.append_series(id, self._name, given[part].tobytes(), rows[part].tobytes(), tag)
+            self._writes.append_series(id, self._name, given[part].tobytes(), rows[part].tobytes(), tag)
 
     def get(self, start: Any = None, end: Any = None) -> Entries:
         """Return the entries from `start` to `end` as NumPy arrays. `None` is an open end."""
@@ -272,7 +277,7 @@ class TimeSeries(_OfDocument):
 
     def delete(self, start: Any = None, end: Any = None) -> None:
         """Delete the entries from `start` to `end`. `None` is an open end."""
-        self._operations.delete_series(self._id, self._name, *_range_ms(start, end))
+        self._writes.delete_series(self._id, self._name, *_range_ms(start, end))
 
 
 def _range_ms(start: Any, end: Any) -> tuple[int, int]:

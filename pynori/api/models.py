@@ -1,6 +1,6 @@
 """Turns the objects of a collection into documents and back: dicts, dataclasses, attrs, msgspec and pydantic models.
 
-A field `id` of a class is the id of the document. It is stored like any other field, so queries can name it. What is
+A field `id` of a class is the id of the document. It is stored like any other field, so RQL can name it. What is
 stored for an object is read again first, so that a value comes back equal or is refused.
 """
 
@@ -17,8 +17,8 @@ from uuid import UUID
 
 import msgspec
 
-from pynori.api.document import METADATA, Document, Members, members_of, unwritable
-from pynori.api.mapping import codec, shapes
+from pynori.api.document import METADATA, Document, Members, decode, members_of, unwritable
+from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
@@ -47,6 +47,22 @@ class Model(Generic[T]):
     def read(self, stored: Stored) -> T:
         """Raises: DocumentDoesNotFit."""
         return Document.of(stored)  # type: ignore[return-value]  # cast() would be one more call
+
+    def salvage(self, stored: Stored) -> dict[str, Any]:
+        """The fields of a document that does not fit, by attribute: each with its type if it can have that."""
+        return {}
+
+    def is_foreign(self, stored: Stored) -> bool:
+        """Whether a document is marked as the object of another class."""
+        return False
+
+    def relatives(self) -> set[str]:
+        """The names in `@class` that mark it so."""
+        return set()
+
+    def has_tagged_relatives(self) -> bool:
+        """Whether a property of the library's own may mark it so."""
+        return False
 
     def dump(self, value: Any) -> Members:
         """The JSON text of each property of a value, unchecked. Raises: InvalidArgument."""
@@ -98,6 +114,9 @@ class Model(Generic[T]):
     def note_id(self, value: Any, members: Members, id: str) -> None:
         """Write the id into the field that the value has for it."""
 
+    def note_fixed_id(self, value: Any, members: Members, stored: Members) -> None:
+        """Give a value the number or UUID that the document which it replaces has in its field `id`."""
+
     def forget_id(self, value: Any) -> None:
         """Take a generated id out of a value that was not stored."""
 
@@ -118,6 +137,9 @@ class ClassModel(Model[T]):
             self._load, self._dump = codec.loader_of(kind), codec.dumper_of(kind)
         except (TypeError, NameError) as error:
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
+        if len(self.shapes) > 1:
+            relatives.note_union(self.shapes)
+        self._is_tagged = all(map(relatives.tag_of, self.shapes))
         self._title = " | ".join(each.of.__name__ for each in self.shapes)
         self._classes = tuple(each.of for each in self.shapes if each.library != "typed dict")
         self._has_good_aliases = False  # checked at the first write, for any class may read
@@ -151,6 +173,43 @@ class ClassModel(Model[T]):
         members = members_of(stored.json)
         members.pop(METADATA, None)
         return self._made_of(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
+
+    def salvage(self, stored: Stored) -> dict[str, Any]:
+        members, values = members_of(stored.json), {}
+        for field in (field for declared in self.shapes for shape in declared.family() for field in shape.fields):
+            if field.attribute in values:
+                continue
+            if field.name in members:
+                try:
+                    values[field.attribute] = _field_loader(field)(bytes(members[field.name]))
+                except codec.MISFITS:
+                    values[field.attribute] = decode(bytes(members[field.name]))
+            elif field.default is not None:
+                values[field.attribute] = field.default()
+        return values if self.id_attribute is None else values | {self.id_attribute: stored.id}
+
+    def is_foreign(self, stored: Stored) -> bool:
+        if stored.json.find(b'"@class"') >= 0:
+            name = decode(bytes(members_of(stored.json).get(codec.CLASS, b"null")))
+            if str(name) in self.relatives():
+                return True
+        if not self._tags or not self.relatives():
+            return False
+        members = members_of(stored.json)
+        return all(name in members and decode(bytes(members[name])) != tag for name, tag in self._tags)
+
+    def relatives(self) -> set[str]:
+        return relatives.relatives_of(self.shapes)
+
+    def has_tagged_relatives(self) -> bool:
+        return bool(self._tags and self.relatives())
+
+    @property
+    def _tags(self) -> list[tuple[str, Any]]:
+        """Those of the classes, if each has one."""
+        if not self._is_tagged:
+            return []
+        return list(filter(None, (relatives.tag_of(shape) for base in self.shapes for shape in base.family())))
 
     def _made_of(self, members: Members, id: str, what: str = "the value") -> T:
         if id and self._id is not None and self._id_is_text:
@@ -314,6 +373,12 @@ class ClassModel(Model[T]):
                 setattr(value, self._id.attribute, id)
             except (AttributeError, ValueError):  # a frozen object stays as it is
                 return
+
+    def note_fixed_id(self, value: Any, members: Members, stored: Members) -> None:
+        if self._id is not None and not self._id_is_text and self._id.name in stored:
+            members[self._id.name] = text = stored[self._id.name]
+            with contextlib.suppress(AttributeError, *codec.MISFITS):  # a frozen object stays as it is
+                setattr(value, self._id.attribute, _field_loader(self._id)(bytes(text)))
 
     def forget_id(self, value: Any) -> None:
         if self._id is not None and self._id_is_text:

@@ -28,6 +28,8 @@ class Keywords(TypedDict, total=False):
     join: bool
     read_balance: ReadBalance
     cache: CacheMode
+    wait_for_replicas: int | Literal["majority"]
+    cluster_wide: bool
     topology_cache: bool | str | os.PathLike[str]
     certificate: str | os.PathLike[str] | None
     certificate_key: str | os.PathLike[str] | None
@@ -46,6 +48,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     join: bool = True  # share a folder with other processes
     read_balance: ReadBalance = "none"  # unless the server's client configuration says otherwise
     cache: CacheMode = "checked"  # of a server's answers
+    wait_for_replicas: int | Literal["majority"] = 0  # other instances that have a write before it returns
+    cluster_wide: bool = False  # documents are written by consensus
     topology_cache: bool | str | os.PathLike[str] = True  # its folder; True: the user's cache folder
     certificate: str | os.PathLike[str] | None = None  # the client's file for an https address, PEM or PFX
     certificate_key: str | os.PathLike[str] | None = None  # when that file does not hold the key
@@ -60,6 +64,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             raise InvalidArgument(f"timeout must be above 0 and at most {seconds_max:g} seconds, got {self.timeout!r}")
         if self.embed is not None and not callable(self.embed):
             raise InvalidArgument(f"embed must be a function from strings to vectors, got {self.embed!r:.60}")
+        replicas = self.wait_for_replicas
+        if replicas != "majority" and not (type(replicas) is int and replicas >= 0):
+            raise InvalidArgument(f"wait_for_replicas must be a number of replicas or 'majority', got {replicas!r:.60}")
         for name, allowed in (("read_balance", get_args(ReadBalance)), ("cache", get_args(CacheMode))):
             if getattr(self, name) not in allowed:
                 raise InvalidArgument(f"{name} must be one of {', '.join(allowed)}, got {getattr(self, name)!r}")
@@ -71,6 +78,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         from pynori.security.keys import Key
 
         return self.key if isinstance(self.key, Key) else Key(self.key, "key")
+
+    @property
+    def has_strong_writes(self) -> bool:
+        return bool(self.wait_for_replicas or self.cluster_wide)
 
     @property
     def timeout_ms(self) -> int:

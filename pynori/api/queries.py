@@ -9,12 +9,13 @@ import sys
 from collections.abc import Mapping
 from datetime import timedelta
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any
 
 import msgspec
 
 from pynori.api.backend import Query
-from pynori.api.names import quoted
+from pynori.api.names import NAMES_CACHED, quoted
 from pynori.api.options import Options
 from pynori.api.values import plain, to_json
 from pynori.errors import InvalidArgument, InvalidQuery
@@ -38,7 +39,9 @@ def over(collection: str, condition: str) -> str:
     return f"from {quoted(collection)} {'' if re.match(_CLAUSE, condition) else 'where '}{condition}"
 
 
-def request(text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None) -> Query:
+def request(
+    text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None, start: int = 0
+) -> Query:
     """Raises: InvalidQuery and InvalidArgument, for a parameter that would not do what it seems to."""
     for name, value in parameters.items():
         if not re.search(_use_of(name), text):
@@ -51,22 +54,38 @@ def request(text: str, parameters: Mapping[str, Any], options: Options, page_siz
             values = to_json(parameters)
         if _DOUBTFUL.search(values):
             values = to_json({name: _comparable(each, name, text) for name, each in parameters.items()})
-        body: dict[str, Any] = {"Query": text, "QueryParameters": msgspec.Raw(values)}
-        if not options.allow_stale:
-            body |= waiting(options.timeout_ms)
-        if any(map(_has_long_decimal, parameters.values())):
-            body["ExactNumbers"] = True
-        if page_size is not None:
-            body["PageSize"] = page_size
-        return Query(to_json(body))
+        is_exact = any(map(_has_long_decimal, parameters.values()))
+        return unchecked_request(text, msgspec.Raw(values), options, page_size, start, is_exact)
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"the query or a parameter cannot be serialized as JSON: {error}") from error
 
 
-def waiting(timeout_ms: int) -> dict[str, Any]:
+def unchecked_request(
+    text: str, parameters: object, options: Options, page_size: int | None, start: int, is_exact: bool = False
+) -> Query:
+    """For parameters that an index compares as they are. is_exact: numbers count with all their digits."""
+    body = {"Query": text, "QueryParameters": parameters}
+    if not options.allow_stale:
+        body |= waiting(options.timeout_ms)
+    if is_exact:
+        body["ExactNumbers"] = True
+    if page_size is not None:
+        body["PageSize"] = page_size
+    if start:
+        body["Start"] = start
+    return Query(to_json(body))
+
+
+@lru_cache(NAMES_CACHED)
+def waiting(timeout_ms: int) -> Mapping[str, Any]:
     """The members of a request that waits for its index."""
-    minutes, ms = divmod(timeout_ms, 60_000)
-    return {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": f"00:{minutes:02}:{ms / 1_000:06.3f}"}
+    return {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": duration_text(timeout_ms)}
+
+
+def duration_text(duration_ms: int) -> str:
+    """A duration of less than an hour, as requests spell it."""
+    minutes, ms = divmod(duration_ms, 60_000)
+    return f"00:{minutes:02}:{ms / 1_000:06.3f}"
 
 
 def _has_long_decimal(value: Any) -> bool:

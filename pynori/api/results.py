@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, overload
 
 import msgspec
@@ -12,6 +12,7 @@ from pynori import limits
 from pynori.api import frameworks
 from pynori.api.document import Document, decode
 from pynori.api.models import model_of
+from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
 from pynori.errors import DocumentDoesNotFit, RequestTimeout
@@ -93,7 +94,6 @@ class Results(Generic[T]):
     The rows of a `select` are dicts; `of` converts them to a class.
 
     Attributes:
-        total: The number of matches, ignoring `limit` and `offset`.
         index: The name of the index that was used. `index(value)` also finds a position, as in a list.
         is_stale: Whether the index was missing some writes. This requires `allow_stale=True`.
         highlightings: The output of `include highlight(...)`.
@@ -107,13 +107,28 @@ class Results(Generic[T]):
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind
-        self.total = answer.total_results  # of all pages
+        self._count: Callable[[], int] = partial(int, answer.total_results)
         self.index = _IndexName(answer.index_name or "")
         self.index.rows = self._rows
         self.is_stale = answer.is_stale
         self.highlightings: dict[str, Any] = answer.highlightings or {}
         self.explanations: dict[str, Any] = answer.explanations or {}
         self.timings: dict[str, Any] = answer.timings or {}
+
+    @cached_property
+    def total(self) -> int:
+        """The number of matches, ignoring `limit` and `offset`.
+
+        If an index cannot count the matches of a selection, the first access reads them.
+        """
+        return self._count()
+
+    def count_later(self, count: Callable[[], int]) -> None:
+        self._count = count
+
+    def know(self, objects: list[T]) -> None:
+        """Take the objects that were already made of the results."""
+        self._rows.objects = objects
 
     def __len__(self) -> int:
         return len(self._answer.results)
@@ -160,6 +175,17 @@ class Results(Generic[T]):
         """The documents loaded by the query's `include` clause, by id."""
         found = {id: received(text) for id, text in self._answer.includes.items()}
         return {id: Document.of(each) for id, each in found.items() if each is not None}
+
+    def related(self, kind: type[Other], id: str | None) -> Other | None:
+        """Return a document that `include` has loaded as an object of a class, or `None` if it does not exist."""
+        text = None if id is None else self._included_texts.get(folded(id))
+        stored = None if text is None else received(text)
+        related: Other | None = None if stored is None else model_of(kind).read(stored)
+        return related
+
+    @cached_property
+    def _included_texts(self) -> dict[str, msgspec.Raw]:
+        return {folded(id): text for id, text in self._answer.includes.items()}
 
     def of(self, model: type[Other]) -> Results[Other]:
         """Return the same results as instances of a class."""

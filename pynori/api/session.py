@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
-from pynori import limits
-from pynori.api import queries
+import msgspec
+
+from pynori.api import frameworks, queries
 from pynori.api.backend import Command, Connected, Load, Question, Transaction
 from pynori.api.collection import Collection, collection_of, several
 from pynori.api.document import Document
@@ -21,10 +22,13 @@ from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.models import Key
 from pynori.api.names import collection_of_id, folded
 from pynori.api.records import Stored
-from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
+from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.tracking import Differences, Tracked
 from pynori.errors import InvalidArgument, LimitExceeded, PynoriError
-from pynori.runtime.rand import SystemRand
+
+if TYPE_CHECKING:
+    from pynori.api.querying.conditions import Condition
+    from pynori.api.querying.selection import Selection
 
 T = TypeVar("T")
 Kind = str | type[Any] | Collection[Any]  # what `Database.collection` takes, or gives
@@ -109,12 +113,31 @@ class Session:
         return self._load(kind, several(ids), include)()
 
     @overload
-    def query(self, kind: str, condition: str = "", /, **parameters: Any) -> Results[Document]: ...
+    def query(self, kind: str, condition: Condition | str = "", /, **parameters: Any) -> Results[Document]: ...
     @overload
-    def query(self, kind: type[T] | Collection[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
-    def query(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Results[Any]:
-        """Run a query as `Collection.query` does, and track the results. It does not see unsaved changes."""
+    def query(
+        self, kind: type[T] | Collection[T], condition: Condition | str = "", /, **parameters: Any
+    ) -> Results[T]: ...
+    def query(self, kind: Kind, condition: Condition | str = "", /, **parameters: Any) -> Results[Any]:
+        """Run a query by RQL or a field expression, and track the results. It does not see unsaved changes."""
         return self._query(kind, condition, parameters, None)()
+
+    @overload
+    def where(self, kind: str, /, *conditions: Condition | str, **parameters: Any) -> Selection[Document]: ...
+    @overload
+    def where(
+        self, kind: type[T] | Collection[T], /, *conditions: Condition | str, **parameters: Any
+    ) -> Selection[T]: ...
+    def where(self, kind: Kind, /, *conditions: Condition | str, **parameters: Any) -> Selection[Any]:
+        """Select documents as `Collection.where` does, and track the results.
+
+        The selection finds stored documents, not unsaved changes. Its `update`, `claim` and `delete` change the objects
+        of the session, so they take effect with `save`.
+        """
+        from pynori.api.querying.selection import Selection
+
+        frameworks.teach(Selection)
+        return Selection(self._collection(kind), _Scope(self)).where(*conditions, **parameters)
 
     @overload
     def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> Lazy[Document | None]: ...
@@ -126,17 +149,21 @@ class Session:
         return Lazy(lambda: load()[0])
 
     @overload
-    def lazy_query(self, kind: str, condition: str = "", /, **parameters: Any) -> Lazy[Results[Document]]: ...
+    def lazy_query(
+        self, kind: str, condition: Condition | str = "", /, **parameters: Any
+    ) -> Lazy[Results[Document]]: ...
     @overload
     def lazy_query(
-        self, kind: type[T] | Collection[T], condition: str = "", /, **parameters: Any
+        self, kind: type[T] | Collection[T], condition: Condition | str = "", /, **parameters: Any
     ) -> Lazy[Results[T]]: ...
-    def lazy_query(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Lazy[Any]:
+    def lazy_query(self, kind: Kind, condition: Condition | str = "", /, **parameters: Any) -> Lazy[Any]:
         """Defer a `query` until the session's next request."""
         return Lazy(self._query(kind, condition, parameters, None))
 
-    def lazy_count(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Lazy[int]:
+    def lazy_count(self, kind: Kind, condition: Condition | str = "", /, **parameters: Any) -> Lazy[int]:
         """Defer counting the matches of a condition until the session's next request."""
+        if not isinstance(condition, str):
+            return Lazy(self.where(kind, condition, **parameters).count)
         query = self._query(kind, condition, parameters, 0)
         return Lazy(lambda: query().total)
 
@@ -155,7 +182,7 @@ class Session:
                 answer = read_answer(answered())
                 found = {folded(each.id): each for each in map(received, answer.results) if each is not None}
                 self._note({key: found.get(key) for key in asked})
-                self._note_included(answer)
+                self._note_included(answer.includes)
             return [self._object_among(collection, each) for each in ids]
 
         return objects
@@ -163,8 +190,8 @@ class Session:
     def _has(self, key: str) -> bool:
         return key in self._tracked or key in self._known or key in self._deleted
 
-    def _note_included(self, answer: Answer) -> None:
-        self._note({folded(id): received(text) for id, text in answer.includes.items()})
+    def _note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
+        self._note({folded(id): received(text) for id, text in included.items()})
 
     def _note(self, read: Mapping[str, Stored | None]) -> None:
         self._known.update(read)
@@ -191,8 +218,10 @@ class Session:
         return tracked
 
     def _query(
-        self, kind: Kind, condition: str, parameters: dict[str, Any], page_size: int | None
+        self, kind: Kind, condition: Condition | str, parameters: dict[str, Any], page_size: int | None
     ) -> Callable[[], Results[Any]]:
+        if not isinstance(condition, str):
+            return self.where(kind, condition, **parameters).all
         collection, options = self._collection(kind), self._database.options
         event = QueryEvent(queries.over(collection.name, condition), parameters)
         for hook in self.hooks.before_query:
@@ -202,7 +231,7 @@ class Session:
 
         def results() -> Results[Any]:
             answer = fresh_answer(answered(), options)
-            self._note_included(answer)
+            self._note_included(answer.includes)
             found = Results(answer, partial(self._found, collection), collection.model.kind)
             iter(found)  # the session knows the objects from now on
             return found
@@ -346,13 +375,44 @@ class Session:
         for each in changed:
             _call(self.hooks.after_save, each.event())
 
+    def _check_reads(self) -> None:
+        """Raises: ConcurrencyError, if a document has changed since a transaction read it."""
+        if self._first_read:
+            self._database.backend.write(Transaction([], self._first_read))
+
     def _changed(self) -> list[Tracked]:
         return [each for each in self._tracked.values() if each.has_changed]
 
 
-def pause_ms(attempt: int) -> float:
-    """How long a transaction waits after a conflict, so that its rivals do not meet it again."""
-    return SystemRand().below(1_000) / 1_000 * min(2.0 ** min(attempt, 16), limits.TRANSACTION_PAUSE_MS_MAX)
+class _Scope:
+    """What the selections of a session need of it."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    def begin(self, documents: Documents[Any]) -> Sequence[Condition]:
+        from pynori.api.querying.selection import conditions_of
+        from pynori.rql import parse
+        from pynori.rql.format import format_expression
+
+        self._session._count_request()
+        event = QueryEvent(text := queries.over(documents.name, ""), {})
+        for hook in self._session.hooks.before_query:
+            hook(event)
+        where = None if event.text == text else parse(event.text).where
+        return () if where is None else conditions_of(documents, [format_expression(where)], event.parameters)
+
+    def track(self, documents: Documents[Any], stored: Stored) -> Any:
+        return self._session._found(documents, stored)
+
+    def note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
+        self._session._note_included(included)
+
+    def is_deleted(self, id: str) -> bool:
+        return folded(id) in self._session._deleted
+
+    def delete(self, record: object) -> None:
+        self._session.delete(record)
 
 
 def _call(hooks: Iterable[Callable[[DocumentEvent], object]], event: DocumentEvent) -> None:

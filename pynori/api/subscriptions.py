@@ -17,10 +17,13 @@ from pynori.api.aio_calls import Calls, like
 from pynori.api.backend import Connected
 from pynori.api.closing import Closing
 from pynori.api.document import Document
+from pynori.api.documents import Documents
 from pynori.api.models import Model
+from pynori.api.queries import over
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.subscription_link import Link, Message
-from pynori.errors import AlreadyExists, InvalidArgument, JavaScriptError
+from pynori.errors import AlreadyExists, InvalidArgument, InvalidQuery, JavaScriptError
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand, guid
 
 T = TypeVar("T")
@@ -163,8 +166,9 @@ class Subscription(Closing, Generic[T]):
 
     def __init__(
         self, database: Connected, name: str, model: Model[T], batch_size: int, strategy: Strategy,
-        timeout: float | None,
+        timeout: float | None, accepts: Callable[[msgspec.Raw], bool] | None = None,
     ) -> None:  # fmt: skip
+        """accepts: chooses among the documents that the database delivers."""
         if strategy not in STRATEGIES:
             raise InvalidArgument(f"strategy must be one of {', '.join(STRATEGIES)}, got {strategy!r:.40}")
         if not isinstance(batch_size, int) or not 0 < batch_size <= limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX:
@@ -182,6 +186,7 @@ class Subscription(Closing, Generic[T]):
             "SubscriptionName": name, "Strategy": STRATEGIES[strategy], "MaxDocsPerBatch": batch_size,
             "CloseWhenNoDocsLeft": timeout == 0,
         }  # fmt: skip
+        self._accepts = accepts
         self._links: set[Link] = set()
         self._is_closed = False
 
@@ -196,9 +201,27 @@ class Subscription(Closing, Generic[T]):
 
     def __iter__(self) -> Iterator[SubscriptionBatch[T]]:
         with self._linked() as link:
-            while (messages := link.next_batch(self._quiet_ms)) is not None:
+            while (messages := self._next_batch(link)) is not None:
                 yield (batch := SubscriptionBatch(messages, self._model, link))
                 batch.acknowledge()
+
+    def _next_batch(self, link: Link) -> Sequence[Message] | None:
+        """A batch of which nothing is accepted is acknowledged here, and does not count for the timeout."""
+        if self._accepts is None:
+            return link.next_batch(self._quiet_ms)
+        now_ms = SystemClock().monotonic_ms
+        deadline_ms, quiet_ms = now_ms() + self._quiet_ms, self._quiet_ms
+        while (messages := link.next_batch(quiet_ms)) is not None:
+            accepted = [
+                message
+                for message in messages
+                if SubscriptionItem(message, self._model).is_deleted or self._accepts(message.data)
+            ]
+            if accepted:
+                return accepted
+            link.acknowledge()
+            quiet_ms = self._quiet_ms and max(1, deadline_ms - now_ms())
+        return None
 
     @contextlib.contextmanager
     def _linked(self) -> Iterator[Link]:
@@ -229,7 +252,7 @@ class AsyncSubscription(Generic[T]):
         subscription = await self._subscription()
         # Its waits take no thread from other calls.
         with contextlib.closing(Calls()) as calls, subscription._linked() as link:
-            while (messages := await calls(link.next_batch, subscription._quiet_ms)) is not None:
+            while (messages := await calls(subscription._next_batch, link)) is not None:
                 yield (batch := AsyncSubscriptionBatch(messages, subscription._model, link))
                 await calls(batch._acknowledge)
 
@@ -247,6 +270,20 @@ class AsyncSubscription(Generic[T]):
 
 def states(database: Connected, name: str = "") -> list[SubscriptionState]:
     return msgspec.convert(database.backend.operations.subscriptions(name), list[SubscriptionState])
+
+
+def divided_condition(documents: Documents[Any], condition: object) -> tuple[str, Callable[[msgspec.Raw], bool] | None]:
+    """The query that the database stores for a condition, and what the worker tests itself."""
+    if isinstance(condition, str):
+        return documents.translated(over(documents.name, condition).strip(), {}), None
+    from pynori.api.querying.conditions import as_condition
+    from pynori.api.querying.matching import Matching, Row
+
+    expression = as_condition(condition)._under(documents.root)
+    if next(expression._rql_parts(), None) is not None:
+        raise InvalidQuery("search() is not allowed in a subscription")
+    matching = Matching(documents, expression, documents.database.options)
+    return over(documents.name, "").strip(), lambda text: bool(matching.matches_among([Row(documents, text)]))
 
 
 def define(database: Connected, name: str, query: str, deletions: bool, start: str) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import UTC
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any, NamedTuple
 
@@ -32,7 +32,8 @@ NAME_LENGTH_MAX = 100  # of the part of an index name that spells the collection
 class Value(NamedTuple):
     collection: str  # in lower case
     fields: tuple[str, ...]
-    parts: tuple[str, ...]  # one spelling of what each field holds
+    parts: tuple[str, ...]  # one spelling of what each field holds; of a time, that in UTC
+    spellings: tuple[str, ...] = ()  # of those times that are equal only if they are spelt alike
 
 
 class Claim(NamedTuple):
@@ -102,7 +103,7 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
     claims: dict[Value, Claim] = {}
     for place, command, collection, members in ruled:
         for fields in rules[collection]:
-            if (value := _value_of(collection, fields, members, strictly=True)) is not None:
+            if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
                 claim = Claim(command.id or place, [members[name] for name in fields])
                 if value in claims:
                     raise duplicate(value, claim, claims[value].id)
@@ -123,9 +124,11 @@ def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[st
     )
 
 
-def _value_of(collection: str, fields: tuple[str, ...], members: dict[str, Any], strictly: bool) -> Value | None:
+def _value_of(
+    backend: Backend, collection: str, fields: tuple[str, ...], members: dict[str, Any], strictly: bool
+) -> Value | None:
     """None: a field has no value, which any number of documents may share."""
-    parts = []
+    parts, spellings = [], []
     for name in fields:
         value = _decode(members.get(name, b"null"))
         if isinstance(value, dict | list) and strictly:
@@ -133,24 +136,29 @@ def _value_of(collection: str, fields: tuple[str, ...], members: dict[str, Any],
         if value is None or isinstance(value, dict | list):
             return None
         if (moment := moment_of(value)) is not None and 1 < moment.year < 9999:
+            has_zone = datetime.fromisoformat(value).tzinfo is not None
+            if not has_zone or (collection, name) in backend.spelt_fields:
+                spellings.append(value)
             value = moment.astimezone(UTC).isoformat()
         is_number = type(value) in (int, Decimal) and abs(Decimal(value).adjusted()) < 400
         parts.append(str(value.as_integer_ratio()) if is_number else repr(value))
-    return Value(collection, fields, tuple(parts))
+    return Value(collection, fields, tuple(parts), tuple(spellings))
 
 
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
-def are_alike(fields: tuple[str, ...], first: dict[str, Any], second: dict[str, Any]) -> bool:
+def are_alike(
+    backend: Backend, collection: str, fields: tuple[str, ...], first: dict[str, Any], second: dict[str, Any]
+) -> bool:
     """Whether the properties of two documents have one value in some fields."""
     texts = ({name: to_json(each[name]) for name in fields if name in each} for each in (first, second))
-    one, other = (_value_of("", fields, each, strictly=False) for each in texts)
+    one, other = (_value_of(backend, folded(collection), fields, each, strictly=False) for each in texts)
     return one is not None and one == other
 
 
 def check(
-    ask: Callable[[Query], bytes], operations: Operations, rules: Rules, transaction: Transaction,
+    ask: Callable[[Query], bytes], backend: Backend, rules: Rules, transaction: Transaction,
     claims: dict[Value, Claim], timeout_ms: int,
 ) -> None:  # fmt: skip
     """Raises: DuplicateValue; RequestTimeout, when the index lags; IndexDoesNotExist, when it is deleted."""
@@ -161,16 +169,17 @@ def check(
         parameters = {f"v{at}": [each[at] for each in texts] for at in range(len(fields))}
         index = quoted(rules[collection][fields])
         body = {"Query": f"from index {index} where {condition}", "QueryParameters": parameters}
-        found = msgspec.json.decode(ask(Query(msgspec.json.encode(body | waiting(timeout_ms)))), type=_Found)
+        found = msgspec.json.decode(ask(Query(msgspec.json.encode({**body, **waiting(timeout_ms)}))), type=_Found)
         if found.is_stale:
             raise RequestTimeout(f"the index of the unique field {', '.join(fields)} is still stale. Retry the write.")
         for text in found.results:
-            id, value = metadata_of(text).id or "", _value_of(collection, fields, members_of(text), strictly=False)
+            id = metadata_of(text).id or ""
+            value = _value_of(backend, collection, fields, members_of(text), strictly=False)
             if (
                 value is not None
                 and value in claims
                 and folded(id) not in rewritten
-                and not _has_expired(text, operations)
+                and not _has_expired(text, backend.operations)
             ):
                 raise duplicate(value, claims[value], id)
 

@@ -256,6 +256,10 @@ class ServerBackend(Backend):
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
         try:
+            if self._options.cluster_wide and commands:
+                from pynori.client import cluster_wide
+
+                return cluster_wide.write(self.router, self.name, commands, checks, marks)
             results = writes.write(self.router, self.name, commands, checks, marks) if commands or checks else []
         except ConcurrencyError as error:
             if any(each.is_generated and each.id == error.document_id for each in transaction.commands):
@@ -269,6 +273,8 @@ class ServerBackend(Backend):
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
         """By a patch, which the server orders among others. What a script cannot add exactly goes the usual way."""
+        if self._options.cluster_wide:
+            return super().increment(id, collection, amounts)
         values: dict[str, Any] = {"collection": folded(collection)}
         script = ["if (this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
         for at, amount in enumerate(amounts):

@@ -51,7 +51,9 @@ def write_unique(
     claims = unique.claims_of(backend, rules, transaction)
     if not claims:
         return write()
-    values = {f"pynori/unique/{hashlib.sha256(msgspec.json.encode(each)).hexdigest()[:32]}": each for each in claims}
+    values = {
+        f"pynori/unique/{hashlib.sha256(msgspec.json.encode(each[:3])).hexdigest()[:32]}": each for each in claims
+    }
     database, timeout_ms = backend.name, router.options.timeout_ms
     exchange = _Exchange(router, database)
     earlier, index = exchange.reserve(list(values))
@@ -65,9 +67,7 @@ def write_unique(
             has = counts_of(reply.json()["DatabaseChangeVector"] or "")
             for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
                 raise unique.duplicate(values[key], claims[values[key]], others[key].id)
-        unique.check(
-            lambda query: exchange.ask(query.body, node), backend.operations, rules, transaction, claims, timeout_ms
-        )
+        unique.check(lambda query: exchange.ask(query.body, node), backend, rules, transaction, claims, timeout_ms)
         results = write()
         written = {
             folded(each.id) or str(at): one

@@ -24,6 +24,7 @@ from pynori import limits
 from pynori.api.backend import Command
 from pynori.api.document import WRITE_ID, with_metadata
 from pynori.api.names import folded
+from pynori.api.queries import duration_text
 from pynori.api.records import ReceivedResult
 from pynori.api.results import read_answer, received
 from pynori.api.unanswered import result_of, shows, with_whole_id
@@ -207,6 +208,10 @@ def _send(
     first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
     body = msgspec.json.encode({"Commands": first + shapes})
     path, more = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
+    wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
+    if wait_ms:
+        more.append(f"waitForReplicasTimeout={duration_text(wait_ms)}")
+        more.append(f"numberOfReplicasToWaitFor={router.options.wait_for_replicas}")
     sent: list[tuple[Node, Call, str]] = []
     expired = 0
 
@@ -214,7 +219,7 @@ def _send(
         ticket = router.ticket_of(node) if expired < limits.WRITE_TRIES_MAX else ""
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*more, f"{QUERY_KEY}={id}"] if id else more)
-        call = Call("POST", f"{path}?{query}" if query else path, body, tells_ticket=bool(id))
+        call = Call("POST", f"{path}?{query}" if query else path, body, wait_ms, tells_ticket=bool(id))
         sent.append((node, call, id))
         return call
 

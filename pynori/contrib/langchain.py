@@ -9,20 +9,24 @@ from typing import Any, Self
 from langchain_core.documents import Document
 from langchain_core.embeddings import Embeddings
 from langchain_core.vectorstores import VectorStore
+from langchain_core.vectorstores.utils import maximal_marginal_relevance
 
 import pynori
-from pynori.api.mapping.vector import vector_text
+from pynori.api.mapping.vector import as_vector, vector_text
+from pynori.contrib.metadata_filters import condition_of
 from pynori.errors import InvalidArgument
 from pynori.runtime.rand import SystemRand, guid
 
 Filter = Mapping[str, Any] | None
+# Filters apply before the search, so `fetch_k`, which other stores need to filter afterwards, changes nothing.
+_SEARCH_OPTIONS = ("where", "pre_filter", "score_threshold", "fetch_k")
 
 
 class PynoriVectorStore(VectorStore):
     """Stores each text as a document with `key`, `text`, `metadata` and `embedding`.
 
-    Scores are cosine similarities. `filter={"source": "a"}` restricts a search by metadata; a list matches any of its
-    values.
+    Scores are cosine similarities, and `score_threshold` is the lowest that a result may have. `filter`, or `where` or
+    `pre_filter`, restricts a search by metadata: `{"source": "a", "year": {"$gte": 2021}}`.
     """
 
     def __init__(self, db: pynori.Database, embedding: Embeddings, collection: str = "Texts") -> None:
@@ -85,26 +89,43 @@ class PynoriVectorStore(VectorStore):
         return True
 
     def similarity_search(self, query: str, k: int = 4, filter: Filter = None, **kwargs: Any) -> list[Document]:
-        return [each for each, _ in self.similarity_search_with_score(query, k, filter)]
+        return [document for document, _ in self.similarity_search_with_score(query, k, filter, **kwargs)]
 
     def similarity_search_with_score(
         self, query: str, k: int = 4, filter: Filter = None, **kwargs: Any
     ) -> list[tuple[Document, float]]:
-        return self._nearest(self._embedding.embed_query(query), k, filter)
+        matches = self._nearest(self._embedding.embed_query(query), k, filter, kwargs)
+        return [(_document_of(match.value), match.score) for match in matches]
 
     def similarity_search_by_vector(
         self, embedding: list[float], k: int = 4, filter: Filter = None, **kwargs: Any
     ) -> list[Document]:
-        return [each for each, _ in self._nearest(embedding, k, filter)]
+        return [_document_of(match.value) for match in self._nearest(embedding, k, filter, kwargs)]
 
-    def _nearest(self, vector: list[float], k: int, filter: Filter) -> list[tuple[Document, float]]:
-        fields = self._texts.fields
-        conditions = [
-            fields.metadata[name].is_in(value) if isinstance(value, list) else fields.metadata[name] == value
-            for name, value in (filter or {}).items()
-        ]
-        found = self._texts.where(*conditions).nearest(vector, k, field=fields.embedding)
-        return [(_document_of(each.value), each.score) for each in found]
+    def max_marginal_relevance_search(
+        self, query: str, k: int = 4, fetch_k: int = 20, lambda_mult: float = 0.5, **kwargs: Any
+    ) -> list[Document]:
+        embedding = self._embedding.embed_query(query)
+        return self.max_marginal_relevance_search_by_vector(embedding, k, fetch_k, lambda_mult, **kwargs)
+
+    def max_marginal_relevance_search_by_vector(
+        self, embedding: list[float], k: int = 4, fetch_k: int = 20, lambda_mult: float = 0.5, **kwargs: Any
+    ) -> list[Document]:
+        matches = self._nearest(embedding, max(k, fetch_k), kwargs.pop("filter", None), kwargs)
+        vectors = [as_vector(match.value["embedding"], None).tolist() for match in matches]
+        chosen = maximal_marginal_relevance(as_vector(embedding, None), vectors, lambda_mult, k)
+        return [_document_of(matches[place].value) for place in chosen]
+
+    def _nearest(
+        self, vector: list[float], k: int, filter: Filter, options: Mapping[str, Any]
+    ) -> list[pynori.Match[pynori.Document]]:
+        if unknown := options.keys() - set(_SEARCH_OPTIONS):
+            raise InvalidArgument(f"a search takes k, filter, {', '.join(_SEARCH_OPTIONS)}, got {min(unknown)}=")
+        fields, filters = self._texts.fields, (filter, options.get("where"), options.get("pre_filter"))
+        conditions = [condition_of(fields.metadata, given) for given in filters if given is not None]
+        matches = self._texts.where(*conditions).nearest(vector, k, field=fields.embedding)
+        threshold = options.get("score_threshold")
+        return [match for match in matches if threshold is None or match.score >= threshold]
 
     def _select_relevance_score_fn(self) -> Callable[[float], float]:
         return lambda cosine: min(1.0, max(0.0, (1 + cosine) / 2))

@@ -259,7 +259,7 @@ class Held(Backend):
                 self._check_open()
                 with self._claiming:
                     ask, timeout_ms = self.loaded_queries().answer, self._options.timeout_ms
-                    unique.check(lambda query: ask(query.body), self.operations, rules, transaction, claims, timeout_ms)
+                    unique.check(lambda query: ask(query.body), self, rules, transaction, claims, timeout_ms)
                     return self.execute(transaction.native)[len(transaction.checks) :]
         return self.execute(transaction.native)[len(transaction.checks) :]
 

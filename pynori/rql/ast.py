@@ -282,7 +282,7 @@ class OrderKind(Enum):
 
 @frozen
 class Order:
-    """One key of `order by`: a path, or a call of random, score, spatial.distance, custom, count, sum, key or id.
+    """One key of `order by`: a path, or exact, random, score, spatial.distance, custom, count, sum, key or id.
 
     nulls: `first`, `last`, or None where nothing was said.
     """
@@ -292,6 +292,12 @@ class Order:
     kind: OrderKind = OrderKind.IMPLICIT
     nulls: str | None = None
     position: int = field(default=0, compare=False)
+
+    @property
+    def exact_path(self) -> Path | None:
+        """The field of `exact(field)`, whose strings are sorted case-sensitively."""
+        call = self.expression
+        return as_path(call.arguments[0]) if is_call(call, "exact") and len(call.arguments) == 1 else None
 
 
 @frozen

@@ -34,7 +34,7 @@ def check_calls(query: Query) -> None:
     if query.filter is not None:
         _check_condition(query.filter, declared)
     for order in query.order_by:
-        _check(order.expression, Role.ORDER)
+        _check(order.exact_path or order.expression, Role.ORDER)
     selectable = {each.name for each in query.declarations}
     for selected in query.select.fields if query.select is not None else ():
         call = selected.expression

@@ -33,6 +33,13 @@ def test_the_page(place: str, url: str, tmp_path: Path, monkeypatch: pytest.Monk
         names["test_cheap_products"](db)
 
 
+def test_the_page_of_expressions() -> None:
+    names: dict[str, Any] = {"__name__": "__main__"}
+    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/expressions.md").read_text(), re.DOTALL):
+        exec(block, names)
+    names["db"].close()
+
+
 def test_the_tutorial(url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     names: dict[str, Any] = {"__name__": "__main__"}

@@ -23,6 +23,7 @@ import msgspec
 
 from pynori.api.document import decode
 from pynori.api.mapping import shapes
+from pynori.api.mapping.relatives import relatives_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
@@ -241,7 +242,7 @@ def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
         name = decode(bytes(members.pop(CLASS)))
         family = [*declared, *(each for base in declared for each in base.family())]
         named = next((each for each in family if each.of.__name__ == name), None)
-        if named is None and len(declared) > 1:
+        if named is None and (len(declared) > 1 or str(name) in relatives_of(declared)):
             raise ValueError(f"`{CLASS}` must be one of {', '.join(each.of.__name__ for each in family)}, got {name!r}")
         shape = named or shape
     return _record_codec(shape).load(members)

@@ -8,251 +8,293 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, NoReturn
 
-import msgspec
-
+from pynori.api.computed import Applied, Computed
+from pynori.api.document import decode
 from pynori.api.mapping import codec, shapes
-from pynori.api.mapping.shapes import Shape, is_a, shape_of
-from pynori.api.models import no_such_field
-from pynori.api.names import quoted
+from pynori.api.mapping.shapes import is_a, shape_of
+from pynori.api.querying.conditions import (
+    Among,
+    AnyItem,
+    Condition,
+    Contains,
+    EndsWith,
+    EqualsIgnoringCase,
+    IdAmong,
+    Not,
+    OpenRange,
+    Range,
+    Rql,
+    StartsWith,
+    as_condition,
+)
+from pynori.api.querying.paths import LISTS, FieldPath
+from pynori.api.querying.rql import Clause
 from pynori.api.values import to_json
-from pynori.errors import InvalidArgument, UnknownField
+from pynori.errors import InvalidArgument
 
-Bind = Callable[[Any], str]  # makes a value a parameter, and gives its name in the query
-_WORDS = ("true", "false", "null", "not", "and", "or", "distinct")  # that RQL would not take for a field
-_TIME = r"\d{4}-\d\d-\d\d|-?(\d+\.)?\d\d:\d\d:\d\d"  # how a string begins that an index may take for a time
+__all__ = ["Condition", "Field", "Fields"]
 _NUMBERS = (int, float, Decimal)
-
-
-class Condition:
-    """A condition on fields, for `Collection.where`. Combine conditions with `&`, `|` and `~`, in parentheses."""
-
-    def __init__(self, write: Callable[[Bind], str]) -> None:
-        self._write = write
-
-    def __and__(self, other: Condition) -> Condition:
-        return Condition(lambda bind: f"({self._write(bind)} and {text_of(other, bind)})")
-
-    def __or__(self, other: Condition) -> Condition:
-        return Condition(lambda bind: f"({self._write(bind)} or {text_of(other, bind)})")
-
-    def __invert__(self) -> Condition:
-        return Condition(lambda bind: f"(true and not ({self._write(bind)}))")
-
-    def __bool__(self) -> NoReturn:
-        raise TypeError("a condition has no truth value. Use &, | and ~ for and, or and not, and between() for ranges.")
-
-    def __repr__(self) -> str:
-        return f"Condition({self._write(repr)})"
-
-
-def text_of(condition: object, bind: Bind) -> str:
-    if not isinstance(condition, Condition):
-        raise InvalidArgument(f"expected a condition such as `products.fields.price < 10`, got {condition!r:.60}")
-    return condition._write(bind)
+_OWN_TYPES = (str, int, bool, type(None))  # that every field which can have them reads as they are
 
 
 class Fields:
     """The fields of a collection, as returned by `Collection.fields`. Each attribute is a `Field`.
 
-    `fields["name"]` reaches a field whose name is not an identifier. An unknown name raises `UnknownField`.
+    `fields["name"]` reaches a field whose name is not an identifier, or is that of a method of `Field`. An unknown
+    name raises `UnknownField`.
     """
 
-    def __init__(self, kind: Any, path: tuple[str, ...] = (), title: str = "", parent: Shape | None = None) -> None:
-        self._parent = parent  # the pydantic model that writes the value
-        self._kind = kind
-        self._path = path  # as documents spell it; an array that is entered ends with []
-        self._title = title
+    def __init__(self, path: FieldPath) -> None:
+        self._path = path
 
     def __getattr__(self, name: str) -> Field:
-        if name.startswith("__") or name in ("_kind", "_parent", "_path", "_title"):
+        if name.startswith("__") or name == "_path":
             raise AttributeError(name)
-        return self[name]
+        field = vars(self)[name] = self[name]
+        return field
 
     def __getitem__(self, name: str) -> Field:
         if not isinstance(name, str):
             raise TypeError(f"a field name must be a string, got {name!r:.60}")
-        kind, path, title = shapes.sole(self._kind), self._path, f"{self._title}.{name}".lstrip(".")
-        if shapes.is_sequence(kind):
-            kind, path = shapes.item_of(kind), (*path[:-1], path[-1] + "[]")
-        else:
-            kind = self._kind
-        declared = list(filter(None, map(shape_of, shapes.options_of(kind))))
-        for shape in (each for base in declared for each in base.family()):
-            if (field := shape.by_attribute.get(name)) is not None and field.is_stored:
-                return Field(field.kind, (*path, field.name), title, shape if shape.library == "pydantic" else None)
-        if not declared and (shapes.sole(kind) is Any or shapes.is_mapping(shapes.sole(kind))):
-            return Field(shapes.item_of(shapes.sole(kind)), (*path, name), title)
-        if not declared:
-            raise UnknownField(f"the field '{self._title}' has no field '{name}'")
-        known = [each.attribute for each in declared[0].fields if each.is_stored]
-        raise UnknownField(no_such_field(declared[0].of.__name__, name, known))
+        return Field(self._path.child(name))
 
     def __dir__(self) -> list[str]:
-        shape = shape_of(shapes.sole(self._kind))
-        return [*(shape.by_attribute if shape else ()), *(each for each in dir(type(self)) if each[0] != "_")]
+        shape = shape_of(shapes.sole(self._path.kind))
+        return [*(shape.by_attribute if shape else ()), *(name for name in dir(type(self)) if name[0] != "_")]
 
 
-class Field(Fields):
+class Field(Fields, Computed):
     """A field in a query. Compare it with `==`, `!=`, `<`, `<=`, `>` or `>=` to get a `Condition`.
 
-    Strings are compared case-sensitively, as in Python. `-field` sorts in descending order, and attributes reach
-    nested fields: `P.address.city`. A value of the wrong type raises `InvalidArgument`.
+    A condition holds exactly when it holds in Python for the object that `get` returns. `-field` sorts in descending
+    order, and attributes reach nested fields: `P.address.city`. A value of the wrong type raises `InvalidArgument`.
+    In an update, a field stands for its current value: `stock=P.stock - 1`.
     """
 
-    _is_descending = False
+    def __init__(self, path: FieldPath, is_descending: bool = False, ignores_case: bool = False) -> None:
+        self._path = path
+        self._is_descending = is_descending
+        self._ignores_case = ignores_case
+
+    __hash__ = object.__hash__  # a field can be a key in the dict of an update
 
     def __repr__(self) -> str:
-        return f"Field({self._title!r})"
+        return f"Field({self._path.title!r})"
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]
-        return self._compared("=", value)
+        return self._among([self._operand(value) if value is None else self._scalar(value)])
 
     def __ne__(self, value: object) -> Condition:  # type: ignore[override]
-        return self._compared("!=", value)
+        return Not(self == value)
 
     def __lt__(self, value: object) -> Condition:
-        return self._compared("<", value)
+        return OpenRange(self._path, (None, self._end(value)))
 
     def __le__(self, value: object) -> Condition:
-        return self._compared("<=", value)
+        return Range(self._path, (None, self._end(value)))
 
     def __gt__(self, value: object) -> Condition:
-        return self._compared(">", value)
+        return OpenRange(self._path, (self._end(value), None))
 
     def __ge__(self, value: object) -> Condition:
-        return self._compared(">=", value)
+        return Range(self._path, (self._end(value), None))
 
     def __neg__(self) -> Field:
-        descending = Field(self._kind, self._path, self._title)
-        descending._is_descending = not self._is_descending
-        return descending
+        return Field(self._path, not self._is_descending, self._ignores_case)
 
     def __bool__(self) -> NoReturn:
-        raise TypeError(f"a field has no truth value. Write `{self._title} == True`.")
+        raise TypeError(f"a field has no truth value. Write `{self._path.title} == True`.")
 
     def __contains__(self, value: object) -> NoReturn:
-        raise TypeError(f"`in` cannot build a condition. Write `{self._title}.contains(value)`.")
+        raise TypeError(f"`in` cannot build a condition. Write `{self._path.title}.contains(value)`.")
+
+    # ---- conditions
 
     def between(self, low: object, high: object) -> Condition:
-        """Match values from `low` to `high`, both included."""
-        return (self >= low) & (self <= high)
+        """Match values from `low` to `high`, both included. On a path through a list, one item must be in the range."""
+        return Range(self._path, (self._end(low), self._end(high)))
 
     def is_in(self, values: Iterable[object]) -> Condition:
         """Match any of these values."""
         if isinstance(values, str | bytes):
             raise InvalidArgument(f"is_in() expects a list of values, got {values!r:.60}")
-        return self._condition("{} in ({})", [self._checked(each, self._scalar_kind()) for each in values])
+        return self._among([self._scalar(value) for value in values])
 
     def contains(self, item: object) -> Condition:
         """Match lists that contain this item."""
-        kind = shapes.sole(self._kind)
-        if kind is not Any and not shapes.is_sequence(kind):
-            raise InvalidArgument(f"contains() needs a list, and '{self._title}' is not one. For words, use search().")
-        return self._condition("{} = {}", self._checked(item, shapes.item_of(kind)))
+        return Contains(self._list("contains"), [self._operand(item, shapes.item_of(shapes.sole(self._path.kind)))])
+
+    def any(self, condition: Callable[[Field], Condition]) -> Condition:
+        """Match lists in which one item fulfils a condition.
+
+        Example: `P.lines.any(lambda line: (line.sku == "rice") & (line.quantity > 2))`.
+        """
+        path = self._list("any")
+        if not callable(condition):
+            raise InvalidArgument(f"any() expects a function from an item to a condition, got {condition!r:.60}")
+        inner = as_condition(condition(Field(path.item())))
+        if not inner._reads_items_of(path):
+            raise InvalidArgument("the condition of any() must use only the fields of its item, and no search()")
+        return AnyItem(path, inner)
 
     def startswith(self, prefix: str) -> Condition:
         """Match strings that start with this prefix."""
-        return self._condition("startsWith({}, {})", self._string(prefix))
+        return StartsWith(self._path, [self._string(prefix)])
 
     def endswith(self, suffix: str) -> Condition:
         """Match strings that end with this suffix."""
-        return self._condition("endsWith({}, {})", self._string(suffix))
+        return EndsWith(self._path, [self._string(suffix)])
 
     def equals_ignoring_case(self, value: str) -> Condition:
         """Match this string case-insensitively."""
-        return self._condition("{} = {}", self._string(value), is_exact=False)
+        return EqualsIgnoringCase(self._path, [self._string(value)])
 
     def search(self, words: str) -> Condition:
-        """Match strings that contain any of these words (full-text search). The best matches come first."""
-        return self._condition("search({}, {})", self._string(words), is_exact=False)
+        """Match stored strings that contain any of these words (full-text search). The best matches come first."""
+        return Rql(Clause(f"search({self._path.text}, {{}})", (self._string(words),)))
 
-    def _compared(self, operator: str, value: object) -> Condition:
-        if value is None and operator not in ("=", "!="):
-            raise InvalidArgument(f"'{self._title}' {operator} None has no meaning. Use == or !=.")
-        if value is not None:
-            return self._condition(f"{{}} {operator} {{}}", self._checked(value, self._scalar_kind()))
-        self._checked(None, self._kind)
-        path = path_of(self)
-        if shapes.bare(self._kind) is Any:  # a dict that lacks the field counts as None, as for `dict.get`
-            is_null = Condition(lambda bind: f"({path} = null or not exists({path}))")
-            return is_null if operator == "=" else ~is_null
-        return Condition(lambda bind: f"{path} {operator} null")
+    # ---- orders and new values
 
-    def _scalar_kind(self) -> Any:
-        if shapes.is_sequence(shapes.sole(self._kind)):
-            raise InvalidArgument(f"'{self._title}' is a list. Use {self._title}.contains(item).")
-        return self._kind
+    def ignoring_case(self) -> Field:
+        """Sort strings case-insensitively: `order_by(P.name.ignoring_case())`."""
+        self._string("")
+        return Field(self._path, self._is_descending, True)
 
-    def _condition(self, form: str, value: Any, is_exact: bool = True) -> Condition:
-        values = value if isinstance(value, list) else [value]
-        kind = shapes.sole(self._kind)
-        own = shapes.sole(shapes.item_of(kind)) if shapes.is_sequence(kind) else kind
-        if is_exact and own is str and any(isinstance(each, str) and re.match(_TIME, each) for each in values):
-            form = f"verbatim({form})"
-        elif is_exact and any(to_json(each)[:1] == b'"' for each in values) and not is_a(shapes.stands_for(kind), date):
-            form = f"exact({form})"
-        return Condition(lambda bind: form.format(path_of(self), bind(value)))
+    def appending(self, *items: object) -> Computed:
+        """The list or set with these items added, for an update: `tags=P.tags.appending("new")`."""
+        self._list("appending")
+        return Applied("appending", _appended, self, items)
+
+    def removing(self, *items: object) -> Computed:
+        """The list or set without any item that equals one of these, for an update."""
+        self._list("removing")
+        return Applied("removing", _removed, self, items)
+
+    def _compute(self, record: Any) -> Any:
+        value = self._path.value_of(record)
+        if self._is_descending and not isinstance(value, _NUMBERS):
+            raise InvalidArgument(f"-{self._path.title} needs a number, got {value!r:.60}")
+        return -value if self._is_descending else value
+
+    # ---- operands
+
+    def _among(self, operands: list[Any]) -> Condition:
+        return (IdAmong if self._path.is_id else Among)(self._path, operands)
+
+    def _list(self, method: str) -> FieldPath:
+        path = self._path
+        if not path.is_list and shapes.sole(path.kind) is not Any:
+            advice = " For words, use search()." if method == "contains" else ""
+            raise InvalidArgument(f"{method}() needs a list, and '{path.title}' is not one.{advice}")
+        return path
 
     def _string(self, value: object) -> str:
-        kind = shapes.sole(self._kind)
-        kind = shapes.sole(shapes.item_of(kind)) if shapes.is_sequence(kind) else kind
-        if not isinstance(value, str) or not (kind is Any or is_a(shapes.stands_for(kind), str)):
-            raise InvalidArgument(f"expected a string field and a string, got '{self._title}' and {value!r:.60}")
-        return value
+        kinds = self._path.types
+        if not isinstance(value, str) or not any(kind is Any or is_a(shapes.stands_for(kind), str) for kind in kinds):
+            raise InvalidArgument(f"expected a string field and a string, got '{self._path.title}' and {value!r:.60}")
+        return str.__str__(value)
 
-    def _checked(self, value: object, kind: Any) -> Any:
-        """The value as documents hold it."""
-        options = shapes.options_of(shapes.bare(kind))
-        if isinstance(value, Fields | list | tuple | set):
-            raise InvalidArgument(f"'{self._title}' must be compared with a single value, got {value!r:.60}")
+    def _end(self, value: object) -> Any:
+        """One end of a range."""
+        if value is None:
+            raise InvalidArgument(f"'{self._path.title}' has no order with None. Use == or !=.")
+        end = self._scalar(value)
+        for kind in self._path.types if self._path.is_address and isinstance(end, str) else ():
+            try:
+                return kind(end)
+            except codec.MISFITS:
+                continue
+        return end
+
+    def _scalar(self, value: object) -> Any:
+        path = self._path
+        if path.is_list:
+            raise InvalidArgument(f"'{path.title}' is a list. Use {path.title}.contains(item).")
+        return value if type(value) in _OWN_TYPES and type(value) in path.types else self._operand(value)
+
+    def _operand(self, value: object, kind: Any = None) -> Any:
+        """A value as the objects have it. kind: of the items, if it is one of those."""
+        path = self._path
+        kind = path.kind if kind is None else kind
+        if isinstance(value, Fields | Computed | list | tuple | set):
+            raise InvalidArgument(f"'{path.title}' must be compared with a single value, got {value!r:.60}")
         value = value.item() if getattr(value, "shape", None) == () and hasattr(value, "item") else value
         if isinstance(value, timedelta):
-            raise InvalidArgument(f"queries cannot compare a timedelta, got one for '{self._title}'. Store seconds.")
-        if isinstance(value, bytes) and self._parent is not None and (dumper := codec.dumper_of(kind, self._parent)):
-            return dumper(value)
-        if self._parent is not None and shapes.stands_for(type(value)) is str:
+            raise InvalidArgument(f"queries cannot compare a timedelta, got one for '{path.title}'. Store seconds.")
+        if isinstance(value, float | Decimal) and Decimal(value).is_nan():
+            raise InvalidArgument(f"'{path.title}' must not be compared with NaN. For missing values, use None.")
+        if shapes.stands_for(type(value)) is str and not path.is_address and path.writer is not None:
             value = str(value)
-        if any(shapes.bare(each) is Any for each in options) or _fits(value, options):
+        options = shapes.options_of(shapes.bare(kind))
+        if any(shapes.bare(option) is Any for option in options):
+            return _untyped(value, path)
+        if _fits(value, options) or (path.is_id and _is_short_key(value)):
             return value
         try:
-            dumper = codec.dumper_of(kind)
-            text = to_json(dumper(value) if dumper else value)
-            if codec.loader_of(kind)(text) == value:
-                return value if dumper is None else msgspec.json.decode(text)
+            dumper = codec.dumper_of(kind, path.writer)
+            read = codec.loader_of(kind)(to_json(dumper(value) if dumper else value))
+            if read == value:
+                return read
         except codec.MISFITS:
             pass
         shown = re.sub(r"<\w+ '(.*)'>|typing\.", r"\1", str(shapes.bare(kind)))
-        raise InvalidArgument(f"'{self._title}' must be compared with a {shown}, got {value!r:.60}")
+        raise InvalidArgument(f"'{path.title}' must be compared with a {shown}, got {value!r:.60}")
+
+
+def _untyped(value: object, path: FieldPath) -> Any:
+    """What `get` would return for a value that is put into a field without a type. Times stay times."""
+    if type(value) in _OWN_TYPES or isinstance(value, date | float):
+        return value
+    if isinstance(value, Decimal) and not value.is_finite():
+        return float(value)
+    try:
+        return decode(to_json(value))
+    except codec.MISFITS as error:
+        raise InvalidArgument(f"'{path.title}' cannot be compared with {value!r:.60}: {error}") from error
+
+
+def _is_short_key(value: object) -> bool:
+    return type(value) is int or type(value).__name__ == "UUID"
 
 
 def _fits(value: object, options: list[Any]) -> bool:
     """Bounds need not be values that the field could hold: 9.5 for an int, a date for a datetime."""
-    origins = [shapes.stands_for(shapes.origin_of(each)) for each in options]
+    origins = [shapes.origin_of(option) for option in options]
+    if type(value) in origins:
+        return True
+    origins = list(map(shapes.stands_for, origins))
     if isinstance(value, _NUMBERS) and not isinstance(value, bool):
-        return any(each in _NUMBERS for each in origins)
+        return any(origin in _NUMBERS for origin in origins)
     if isinstance(value, date):
         return date in origins or datetime in origins
-    return isinstance(value, str) and str in origins
+    return shapes.stands_for(str if isinstance(value, str) else type(value)) is str and str in origins
 
 
-def path_of(field: Field) -> str:
-    """The field in RQL."""
-    return ".".join(
-        each if re.fullmatch(r"[A-Za-z]\w*(\[\])?", each) and each.lower() not in _WORDS else quoted(each)
-        for each in field._path
-    )
+def _appended(held: Any, items: tuple[Any, ...]) -> Any:
+    return _like(held, [*_items(held), *items])
 
 
-def order_of(field: Field) -> str:
-    if is_a(shapes.sole(field._kind), timedelta):
-        raise InvalidArgument(f"queries cannot sort by a timedelta, got '{field._title}'. Store seconds.")
-    return path_of(field) + (" desc" if field._is_descending else "")
+def _removed(held: Any, items: tuple[Any, ...]) -> Any:
+    return held if held is None else _like(held, [item for item in _items(held) if item not in items])
 
 
-def kind_of(field: Field) -> Any:
-    return field._kind
+def _items(held: Any) -> Iterable[Any]:
+    if held is not None and not isinstance(held, LISTS):
+        raise TypeError("not a list")
+    return held or ()
 
 
-def title_of(field: Field) -> str:
-    """Its path as the program spells it."""
-    return field._title
+def _like(held: Any, items: list[Any]) -> Any:
+    return items if held is None else type(held)(items)
+
+
+def as_field(field: object) -> Field:
+    if not isinstance(field, Field):
+        raise InvalidArgument(f"expected a field such as `products.fields.price`, got {field!r:.60}")
+    return field
+
+
+def path_of(field: object, root: FieldPath) -> FieldPath:
+    """The path of a field in the documents of a collection. Raises: InvalidArgument."""
+    path = as_field(field)._path
+    return path if path.root is root.root and path.prefix == root.prefix else path.under(root)

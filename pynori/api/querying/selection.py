@@ -4,33 +4,33 @@ from __future__ import annotations
 
 import builtins
 import re
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
-from datetime import date, datetime
-from decimal import Decimal, localcontext
-from itertools import count
-from typing import Any, Generic, NamedTuple, TypeVar
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from functools import partial
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from pynori import limits
 from pynori.api import queries
-from pynori.api.backend import Command, Transaction
-from pynori.api.document import Document, Members, members_of
+from pynori.api.document import Document
 from pynori.api.documents import Documents
-from pynori.api.mapping import codec, shapes
-from pynori.api.mapping.vector import vector_text
-from pynori.api.names import quoted
-from pynori.api.querying.fields import Bind, Condition, Field, Fields, kind_of, order_of, path_of, text_of, title_of
-from pynori.api.querying.translation import translated
-from pynori.api.records import metadata_of
-from pynori.api.results import Results
-from pynori.api.values import to_json
-from pynori.errors import ConcurrencyError, DocumentDoesNotFit, InvalidArgument
+from pynori.api.mapping import shapes
+from pynori.api.names import folded, quoted
+from pynori.api.querying import bounds, ordering, writing
+from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grouped
+from pynori.api.querying.assignments import Assignments
+from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition
+from pynori.api.querying.fields import Field, path_of
+from pynori.api.querying.matching import ALIAS, EVERYTHING, Matching, Row
+from pynori.api.querying.nearest import nearest_rows, vector_path
+from pynori.api.querying.ordering import SortKey
+from pynori.api.querying.paths import FieldPath, Reading
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
+from pynori.api.records import Stored, metadata_of
+from pynori.api.results import Answer, Results
+from pynori.errors import InvalidArgument, InvalidQuery
 
 T = TypeVar("T")
-_ALIAS = "pynori_document"
-_INEXACT_IN_SCRIPTS = re.compile(rb"\d{16}|\.\d*0(?!\d)|\d[eE]|\.\d{14}|-0\b")  # numbers whose text would change
 
 
 class Match(NamedTuple, Generic[T]):
@@ -47,22 +47,59 @@ class Match(NamedTuple, Generic[T]):
     id: str
 
 
-@dataclass(frozen=True, repr=False, eq=False)
-class Selection(Generic[T]):
-    """The documents that match some conditions, as returned by `Collection.where`.
+class Scope(Protocol):
+    """The session of a selection."""
 
-    A selection is immutable and lazy: `where`, `order_by`, `limit` and `offset` return a new one, and every other
-    method, as well as iteration, runs a query.
+    def begin(self, documents: Documents[Any]) -> Sequence[Condition]:
+        """Count a request, and return the conditions that hooks add to it."""
+
+    def track(self, documents: Documents[Any], stored: Stored) -> Any:
+        """The session's object for a document that was read."""
+
+    def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
+    def is_deleted(self, id: str) -> bool: ...
+    def delete(self, record: object) -> None: ...
+
+
+class _Query(NamedTuple):
+    conditions: tuple[Condition, ...] = ()
+    order: tuple[SortKey, ...] = ()
+    limit: int | None = None
+    offset: int = 0
+    includes: tuple[str, ...] = ()
+
+    @property
+    def is_paged(self) -> bool:
+        return self.limit is not None or self.offset > 0
+
+    @property
+    def limit_of_first(self) -> int:
+        return 0 if self.limit == 0 else 1
+
+
+class Selection(Generic[T]):
+    """The documents that match some conditions, as returned by `Collection.where` and `Session.where`.
+
+    A selection is immutable and lazy: `where`, `order_by`, `limit`, `offset` and `include` return a new one, and every
+    other method, as well as iteration, runs a query.
     """
 
-    _documents: Documents[T]
-    _conditions: tuple[Condition, ...] = ()
-    _order: tuple[Field, ...] = ()
-    _limit: int | None = None
-    _offset: int = 0
+    __slots__ = ("_documents", "_query", "_scope")
+
+    def __init__(self, documents: Documents[T], scope: Scope | None = None, query: _Query = _Query()) -> None:  # noqa: B008
+        self._documents = documents
+        self._scope = scope
+        self._query = query
 
     def __repr__(self) -> str:
-        return f"Selection({self._text(repr)!r})"
+        query = self._query
+        parts = [repr(self._documents.name), *(condition._shown() for condition in query.conditions)]
+        parts += [f"order by {', '.join(map(str, query.order))}"] if query.order else []
+        parts += [f"offset {query.offset}, limit {query.limit}"] if query.is_paged else []
+        return f"Selection({', '.join(parts)})"
+
+    def _with(self, **parts: Any) -> Selection[T]:
+        return Selection(self._documents, self._scope, self._query._replace(**parts))
 
     def where(self, *conditions: Condition | str, **parameters: Any) -> Selection[T]:
         """Add conditions, all of which must hold.
@@ -71,287 +108,331 @@ class Selection(Generic[T]):
             conditions: Field expressions, or RQL conditions as strings.
             parameters: The values of the `$name` parameters in those strings.
         """
-        unused = set(parameters)
-        made = tuple(_from_text(each, parameters, unused) if isinstance(each, str) else each for each in conditions)
-        if unused:
-            raise InvalidArgument(f"no condition uses ${builtins.min(unused)}. To compare a field, use `fields`.")
-        for each in made:
-            text_of(each, repr)
-        return replace(self, _conditions=self._conditions + made)
+        known, *rest = self._query
+        query = _Query(known + conditions_of(self._documents, conditions, parameters), *rest)  # type: ignore[arg-type]
+        return Selection(self._documents, self._scope, query)
 
     def order_by(self, *fields: Field) -> Selection[T]:
-        """Sort by these fields. `-field` sorts in descending order."""
-        return replace(self, _order=tuple(map(_checked, fields)))
+        """Sort by these fields as `sorted` would, with `None` first. `-field` sorts in descending order."""
+        keys = [SortKey(self._path(field), field._is_descending, field._ignores_case) for field in fields]
+        for key in keys:
+            if shapes.is_a(shapes.sole(key.path.kind), timedelta):
+                raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
+        return self._with(order=tuple(keys))
 
     def limit(self, count: int) -> Selection[T]:
         """Keep at most this many documents."""
-        return replace(self, _limit=_amount("limit", count))
+        return self._with(limit=_amount("limit", count))
 
     def offset(self, count: int) -> Selection[T]:
         """Skip this many documents, for pagination."""
-        return replace(self, _offset=_amount("offset", count))
+        return self._with(offset=_amount("offset", count))
 
-    def _text(self, bind: Bind, more: str = "") -> str:
-        text = f"from {quoted(self._documents.name)}"
-        text += f" as {_ALIAS}" if f"{_ALIAS}." in more else ""
-        if self._conditions:
-            text += " where " + " and ".join(text_of(each, bind) for each in self._conditions)
-        if self._order:
-            text += " order by " + ", ".join(map(order_of, self._order))
-        if self._is_paged:
-            text += f" limit {bind(self._offset)}, {bind(2**31 - 1 if self._limit is None else self._limit)}"
-        return f"{text} {more}".rstrip()
+    def include(self, *fields: Field) -> Selection[T]:
+        """Load the documents whose full ids these fields contain, in the same request.
 
-    @property
-    def _is_paged(self) -> bool:
-        return self._limit is not None or self._offset > 0
+        `Results.related` returns them. In a session, `get` does, without another request.
+        """
+        return self._with(includes=(*self._query.includes, *(self._path(field).rql for field in fields)))
 
-    def _bound(self, more: str = "") -> tuple[str, dict[str, Any]]:
-        parameters: dict[str, Any] = {}
-        numbers = count()
+    def _path(self, field: Field) -> FieldPath:
+        return path_of(field, self._documents.root)
 
-        def bind(value: Any) -> str:
-            parameters[name := f"p{next(numbers)}"] = value
-            return f"${name}"
+    def _matching(self, *more: Condition, writes: bool = False) -> Matching[T]:
+        documents, options = self._documents, self._documents.database.options
+        conditions = self._query.conditions + more
+        if self._scope is not None:
+            conditions += tuple(self._scope.begin(documents))
+        if writes and options.allow_stale:
+            options = msgspec.structs.replace(options, allow_stale=False)
+        condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
+        return Matching(documents, condition, options, self._query.includes)
 
-        return self._text(bind, more), parameters
+    def _page(self, matching: Matching[T]) -> list[Row[T]]:
+        return ordering.page(matching, self._query.order, self._query.offset, self._query.limit)
 
-    def _run(self, more: str = "", page_size: int | None = None) -> Results[Any]:
-        return self._documents.query(*self._bound(more), page_size)
+    def _object(self, row: Row[T]) -> T:
+        if self._scope is not None:
+            tracked: T = self._scope.track(self._documents, row.stored)
+            return tracked
+        record: T = row.record
+        return record if row.fits else self._documents.model.read(row.stored)
 
     # ---- reads
 
     def all(self) -> Results[T]:
         """Return the matching objects."""
-        return self._run()
+        matching, model = self._matching(), self._documents.model
+        rows, last = self._page(matching), matching.answer
+        answer = Answer([row.text for row in rows], matching.included, len(rows), last.index_name, last.is_stale)
+        results = Results(answer, model.read, model.kind)
+        if self._scope is not None:
+            self._scope.note_included(matching.included)
+        if self._scope is not None or builtins.all(row.fits for row in rows):
+            results.know(list(map(self._object, rows)))
+        self._note_total(results, matching)
+        return results
+
+    def _note_total(self, results: Results[T], matching: Matching[T]) -> None:
+        query = self._query
+        if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
+            results.total = query.offset + len(results)
+        elif (certain := matching.certain()) is NEVER:  # counting would read all matches
+            results.count_later(matching.count)
+        elif certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
+            results.total = matching.answer.total_results
+        else:
+            results.total = matching.count(certain)
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self.all())
+        matching = self._matching()
+        objects = list(map(self._object, self._page(matching)))
+        if self._scope is not None:
+            self._scope.note_included(matching.included)
+        return iter(objects)
 
     def __bool__(self) -> bool:
-        return self.count() > 0
+        query = self._query
+        return bool(ordering.page(self._matching(), (), query.offset, query.limit_of_first))
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self.all().__arrow_c_stream__(requested_schema)
 
     def first(self) -> T | None:
         """Return the first matching object, or `None`."""
-        return self.limit(1 if self._limit is None else builtins.min(self._limit, 1)).all().first()
+        matching, query = self._matching(), self._query
+        rows = ordering.page(matching, query.order, query.offset, query.limit_of_first)
+        if self._scope is not None:
+            self._scope.note_included(matching.included)
+        return self._object(rows[0]) if rows else None
 
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
-        total = builtins.max(0, replace(self, _order=(), _limit=None, _offset=0)._run("", 0).total - self._offset)
-        return total if self._limit is None else builtins.min(total, self._limit)
+        total = builtins.max(0, self._matching().count() - self._query.offset)
+        return total if self._query.limit is None else builtins.min(total, self._query.limit)
 
     def select(self, *fields: Field) -> Results[Document]:
         """Return only these fields of the matching documents, as dicts of their stored values."""
         if not fields:
             raise InvalidArgument("select() expects at least one field")
-        return self._run(
-            "select " + ", ".join(f"{_selected(_checked(each))} as {quoted(title_of(each))}" for each in fields)
-        )
+        columns = (f"{_selected(path)} as {quoted(path.title)}" for path in map(self._path, fields))
+        select, query, matching = f" select {', '.join(columns)}", self._query, self._matching()
+        take = EVERYTHING if query.limit is None else query.limit
+        try:
+            if (order := ordering.settled_order(matching, query.order)) is not None:
+                return Results(matching.ask(matching.upper, order + select, take, query.offset), Document.of)
+        except InvalidQuery:  # as in `ordering.page`
+            pass
+        ids = [row.stored.id for row in self._page(matching)]
+        answer = matching.ask(Clause("id() in ({})", (ids,)) if ids else NEVER, select)
+        places = {folded(id): place for place, id in enumerate(ids)}
+        answer.results.sort(key=lambda text: places[folded(metadata_of(text).id or "")])
+        results = Results(answer, Document.of)
+        self._note_total(results, matching)  # type: ignore[arg-type]
+        return results
+
+    # ---- aggregates
 
     def sum(self, field: Field) -> Any:
         """Return the sum of a numeric field, or 0 without values. The sum of integers or `Decimal`s is exact."""
-        return self._totals(field)[0]
+        return self._totals(self._path(field))[0]
 
     def avg(self, field: Field) -> Any:
         """Return the mean of a numeric field, or `None` without values."""
-        total, values = self._totals(field)
-        return total / values if values else None
+        total, count = self._totals(self._path(field))
+        return total / count if count else None
 
     def min(self, field: Field) -> Any:
         """Return the smallest value of a field, or `None` without values."""
-        return self._extreme(field, False)
+        return self._extremes(self._path(field), False).least
 
     def max(self, field: Field) -> Any:
         """Return the largest value of a field, or `None` without values."""
-        return self._extreme(field, True)
+        return self._extremes(self._path(field), True).greatest
 
-    def _totals(self, field: Field) -> tuple[Any, int]:
-        """The sum and the number of values. The index adds them unless that would be inexact."""
-        kind, path = shapes.sole(kind_of(_checked(field))), path_of(field)
-        if kind not in (int, float, Decimal, Any):
-            raise InvalidArgument(f"expected a numeric field, got '{title_of(field)}'")
-        if kind in (int, float) and not self._is_paged and "[" not in path and "'" not in path:
-            facet = replace(self, _order=())._run(f"select facet(sum({path}), min({path}), max({path}))")[0]["Values"]
-            found = self.count()
-            told = facet[0] if facet and facet[0].get("Min") is not None else None
-            is_exact = told is not None and (kind is float or builtins.max(-told["Min"], told["Max"]) * found < 2**53)
-            if told is not None and is_exact and self._having(field).count() == found:
-                return kind(told["Sum"]), found
-        values = [each for each in self._values(field) if type(each) in (int, float, Decimal)]
-        with localcontext(prec=limits.DECIMAL_SUM_DIGITS):
-            return builtins.sum(values, 0 if kind is Any else kind()), len(values)
+    def group_by(self, /, *fields: Field, **aggregates: Aggregate) -> list[dict[str, Any]]:
+        """Return a dict for each combination of values of these fields, with its aggregates, ordered by the values.
 
-    def _having(self, field: Field) -> Selection[T]:
-        """Those whose documents hold a value."""
-        return self.where(Condition(lambda bind: f"exists({path_of(field)}) and {path_of(field)} != null"))
+        Example: `orders.where().group_by(P.city, orders=pynori.Count(), revenue=pynori.Sum(P.total))`.
 
-    def _extreme(self, field: Field, is_greatest: bool) -> Any:
-        choose = builtins.max if is_greatest else builtins.min
-        kind = shapes.sole(kind_of(_checked(field)))
-        if (
-            self._is_paged or kind not in (int, float, date, datetime) or "[" in path_of(field)
-        ):  # an index ignores case and digits
-            return choose(self._values(field), default=None)
-        lacking = self.where(Condition(lambda bind: f"(true and not exists({path_of(field)}))"))
-        first = self._having(field).order_by(-field if is_greatest else field)
-        return choose([*first.limit(1)._values(field), *lacking.limit(1)._values(field)], default=None)
+        Keys and aggregates have the types of their fields. If a key is a list, a document belongs to the group of each
+        item. This reads every match; a grouping in RQL is kept up to date by an index.
+        """
+        return grouped(self._records(), self._documents.root, fields, aggregates)
 
-    def _values(self, field: Field) -> list[Any]:
-        """The values of a field as its objects have them, without None."""
-        model, title, load = self._documents.model, title_of(field), codec.loader_of(kind_of(field))
-        own = model.shapes[0].by_attribute.get(title.partition(".")[0]) if model.shapes else None
-        if own is not None and (
-            "." in title
-            or bytes in shapes.types_within(own.kind)
-            or codec.default_of(model.shapes[0], own) not in (None, msgspec.UNSET)
-        ):
-            values: list[Any] = list(self.all())
-            for name in title.split("."):
-                values = [each.get(name) if isinstance(each, Mapping) else getattr(each, name, None) for each in values]
-                values = [one for each in values for one in (each if isinstance(each, list | tuple) else [each])]
-        else:
-            texts = (bytes(members_of(each).get(title, b"null")) for each in self.select(field).texts())
-            try:
-                values = [load(each) for each in texts if each != b"null"]
-            except codec.MISFITS as error:
-                raise DocumentDoesNotFit(f"a document has an invalid `{title}`: {error}") from error
-        return [each for each in values if each is not None]
+    def _records(self, matching: Matching[T] | None = None) -> Iterator[Any]:
+        matching = matching or self._matching()
+        for row in self._page(matching) if self._query.is_paged else matching.stream():
+            if self._scope is not None:
+                self._scope.track(self._documents, row.stored)  # a transaction guards it
+            yield row.record
+
+    def _totals(self, path: FieldPath) -> tuple[Any, int]:
+        """The sum and the number of values."""
+        check_numeric(path)
+        matching = self._matching()
+        if not self._query.is_paged and self._scope is None and (totals := _indexed_totals(matching, path)):
+            return totals
+        tally = _tallied(path, self._records(matching))
+        return tally.total, tally.count
+
+    def _extremes(self, path: FieldPath, is_greatest: bool) -> Tally:
+        if self._query.is_paged or self._scope or path.is_list or path.is_fanned_out or path.is_untyped:
+            return _tallied(path, self._records())
+        rows = ordering.page(self._matching(Not(Among(path, [None]))), [SortKey(path, is_greatest)], 0, 1)
+        return _tallied(path, (row.record for row in rows))
 
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
         """Return the `k` nearest neighbours among the matching documents. See `Collection.nearest`."""
-        field, embed = (
-            _checked(field) if field is not None else self._vector_field(),
-            self._documents.database.options.embed,
-        )
-        if self._is_paged or self._order or _amount("k", k) == 0:
+        path = vector_path(self._documents.root) if field is None else self._path(field)
+        if self._query.is_paged or self._query.order or _amount("k", k) == 0:
             raise InvalidArgument("nearest() needs k of at least 1, and takes no order_by, limit or offset")
-        kind, path, form = shapes.sole(kind_of(field)), path_of(field), "{}"
-        if shapes.is_a(kind, str) or (kind is Any and isinstance(to, str) and self._holds_words(field)):
-            path, form = f"embedding.text({path})", "{}" if isinstance(to, str) else "embedding.Raw({})"
-        elif isinstance(to, str):
-            to, form = (to, "embedding.text({})") if embed is None else (list(next(iter(embed([to])))), form)
-        try:
-            question = to if isinstance(to, str) else vector_text(to, getattr(kind, "dimensions", None))
-        except ValueError as error:
-            raise InvalidArgument(str(error)) from error
-        search = Condition(lambda bind: f"vector.search({path}, {form.format(bind(question))}, null, {bind(k)})")
-        found = self.where(search).limit(k).all()
-        scores = (metadata_of(each).score for each in found.texts())
-        return [Match(value, score, id) for value, score, id in zip(found, scores, found.ids, strict=True)]
-
-    def _holds_words(self, field: Field) -> bool:
-        value = next(iter(self._having(field).limit(1)._values(field)), None)
-        return isinstance(value, str) and not re.fullmatch(r"(?:[\w+/]{16})+[\w+/=]*", value)
-
-    def _vector_field(self) -> Field:
-        model = self._documents.model
-        names = [
-            each.attribute
-            for shape in model.shapes
-            for each in shape.fields
-            if shapes.is_vector(shapes.sole(each.kind))
-        ]
-        if len(set(names)) != 1:
-            raise InvalidArgument(f"nearest() needs field= unless the class has one Vector field, got {len(names)}")
-        return Fields(model.kind)[names[0]]
+        rows = nearest_rows(self._matching(), path, to, int(k))
+        return [Match(self._object(row), metadata_of(row.text).score, row.stored.id) for row in rows]
 
     # ---- writes
 
     def delete(self) -> int:
         """Delete the matching documents, and return their number.
 
-        This runs inside the database, in transactions of about 1,000 documents. The conditions are evaluated once, at
-        the start.
+        A document is deleted only if it still matches at that moment, and only such documents are counted. The call as
+        a whole is not atomic: it writes in transactions of up to about 1,000 documents.
         """
-        return self._change("", {})
+        if self._scope is not None:
+            records = self._tracked(self._query.limit)
+            for record in records:
+                self._scope.delete(record)
+            return len(records)
+        matching, database = self._matching(writes=True), self._documents.database
+        database.refuse_in_transaction()
+        if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
+            request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
+            return database.backend.operations.change_matching(request.body, False)
+        return builtins.sum(1 for _ in self._write(matching, lambda stored: None, self._query.limit))
 
-    def update(self, /, **fields: Any) -> int:
-        """Set fields in the matching documents, and return their number. Transactions are as for `delete`.
+    def update(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> int:
+        """Set fields in the matching documents, and return their number. The guarantees are those of `delete`.
+
+        Args:
+            values: New values by field, also for nested ones: `{P.address.city: "Ulm"}`.
+            fields: New values by name. A value may be computed from the document: `stock=P.stock - 1`.
 
         Raises:
             DocumentDoesNotFit: A value is not valid for the class.
         """
+        return builtins.sum(1 for _ in self._update(values, fields, self._query.limit))
+
+    def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:
+        """Update the first matching document atomically, as `update` does, and return the updated object.
+
+        If the update makes the condition false, concurrent callers never get the same document:
+        `jobs.where(J.state == "new").order_by(J.created).claim(state="running")`. Without a match, it returns `None`.
+        """
+        for change in self._update(values, fields, self._query.limit_of_first):
+            claimed: T = change if self._scope is not None else self._documents.model.read(change.version)
+            return claimed
+        return None
+
+    def _update(self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None) -> Iterable[Any]:
+        """The changes, or in a session the changed objects."""
         documents = self._documents
-        names = [documents.model.field(each).name for each in fields]
-        if not names:
+        if values is not None and not isinstance(values, Mapping):
+            raise InvalidArgument(f"update() expects a dict of fields, got {values!r:.60}")
+        if not (fields := {**(values or {}), **fields}):
             raise InvalidArgument("update() expects at least one field")
-        documents.model.check_fields(fields)
-        first = self.limit(1 if self._limit is None else builtins.min(self._limit, 1))._run("select id()").ids
-        stored = documents.database.backend.read_latest(first[0]) if first else None
-        if stored is None:
-            return self._update_each(fields) if first else 0
-        before, after = members_of(stored.json), members_of(documents.changed(stored, None, fields))
-        unique = {name for each in documents.database.unique_fields(documents.name) for name in each}
-        is_alike = all(len(list(shape.family())) == 1 for shape in documents.model.shapes)
-        if not (
-            documents.model.is_passive and is_alike and len(documents.model.shapes) < 2
-            and unique.isdisjoint(names) and after.keys() - names == before.keys() - names
-            and not {"id", "Id"} & {*names}
-            and not any(_changes_in_scripts(documents.model.field(each), after) for each in fields)
-        ):  # fmt: skip
-            return self._update_each(fields)
-        script = " ".join(f"this[{to_json(name).decode()}] = $v{at};" for at, name in enumerate(names))
-        return self._change(f"update {{ {script} }}", {f"v{at}": after[name] for at, name in enumerate(names)})
+        assignments, plain = documents.divided(fields)
+        documents.model.check_fields(plain)
+        if self._scope is None:
+            documents.database.refuse_in_transaction()
+            return self._write(self._matching(writes=True), partial(_changed, documents, assignments, plain), limit)
+        records, assign = self._tracked(limit), Assignments(documents.root, fields)
+        for record in records:
+            assign(record)
+        return records
 
-    def _change(self, update: str, values: Members) -> int:
-        database, (text, parameters) = self._documents.database, self._bound(update)
-        options = msgspec.structs.replace(database.options, allow_stale=False)
-        request = queries.request(translated(self._documents.model, text, parameters), parameters | values, options)
-        return database.backend.operations.change_matching(request.body, bool(update))
+    def _write(self, matching: Matching[T], new_body: writing.NewBody, limit: int | None) -> Iterator[writing.Change]:
+        return writing.write_matches(matching, new_body, self._query.order, self._query.offset, limit)
 
-    def _update_each(self, fields: Mapping[str, Any]) -> int:
-        """The same in this process, where the class has code to run or a script would change a value."""
-        documents, ids, changed = self._documents, self._run("select id()").ids, 0
-        for start in range(0, len(ids), limits.BY_QUERY_BATCH):
-            for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
-                found = filter(None, documents.find_many(ids[start : start + limits.BY_QUERY_BATCH]))
-                commands = [
-                    Command(each.id, documents.changed(each, None, fields), each.change_vector) for each in found
-                ]
-                try:
-                    changed += len(documents.database.write(Transaction(commands)))
-                    break
-                except ConcurrencyError:
-                    if not tries_left:
-                        raise
-        return changed
+    def _tracked(self, limit: int | None) -> list[Any]:
+        """The objects of a session whose stored versions match, and which still do with their unsaved changes."""
+        scope, query, matching = self._scope, self._query, self._matching(writes=True)
+        assert scope is not None
+        confirmed, count = list(matching.condition._rql_parts()), limit
+        while True:
+            rows = ordering.page(matching, query.order, query.offset, count)
+            records = [scope.track(self._documents, row.stored) for row in rows if not scope.is_deleted(row.stored.id)]
+            records = [record for record in records if confirmed or matching.condition._holds(record, ())]
+            if count is None or limit is None or len(records) >= limit or len(rows) < count:
+                return records[:limit]
+            count *= 2
 
 
-def _changes_in_scripts(field: shapes.FieldShape, members: Members) -> bool:
-    """JavaScript has one type of number, which is that of a float field."""
-    text = bytes(members.get(field.name, b"-0"))
-    is_kept = text.startswith(b'"') or (shapes.sole(field.kind) is float and field.name in members)
-    return not is_kept and _INEXACT_IN_SCRIPTS.search(text) is not None
+def _changed(documents: Documents[Any], change: Assignments | None, fields: Mapping[str, Any], stored: Stored) -> bytes:
+    return documents.changed(stored, change, fields)
 
 
-def _from_text(text: str, parameters: Mapping[str, Any], unused: set[str]) -> Condition:
+def _tallied(path: FieldPath, records: Iterable[Any]) -> Tally:
+    tally = Tally(path)
+    for record in records:
+        tally.add(record)
+    return tally
+
+
+def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int] | None:
+    """The sum and the number of values as the index has them. None: that would not be what the objects have."""
+    kind, name = shapes.sole(path.kind), path.rql
+    if kind not in (int, float) or path.is_fanned_out or path.is_ambiguous or "'" in name:
+        return None
+    if path.reading is not Reading.PLAIN or not matching.is_settled():
+        return None
+    has_default = any(values != [None] for values in path.fallbacks)
+    irregular = any_of(
+        bounds.other_forms(path), bounds.under_other_names(path), bounds.missing(path) if has_default else NEVER
+    )
+    if matching.count_in(all_of(matching.upper, irregular)):
+        return None
+    count = matching.count_in(all_of(matching.upper, Clause(f"(exists({name}) and {name} != null)")))
+    if not count:
+        return None
+    facets = matching.ask(matching.upper, f" select facet(sum({name}), min({name}), max({name}))").results
+    values = msgspec.json.decode(facets[0])["Values"]
+    if not values or values[0].get("Min") is None:
+        return None
+    is_exact = kind is float or max(-values[0]["Min"], values[0]["Max"]) * count < bounds.EXACT_NUMBER_MAX
+    return (kind(values[0]["Sum"]), count) if is_exact else None
+
+
+def conditions_of(
+    documents: Documents[Any], conditions: Iterable[Condition | str], parameters: Mapping[str, Any]
+) -> tuple[Condition, ...]:
+    """Field expressions and RQL strings as conditions for a collection. Raises: InvalidArgument."""
+    unused, root = set(parameters), documents.root
+    result = tuple([
+        _from_text(documents, condition, parameters, unused) if isinstance(condition, str)
+        else as_condition(condition)._under(root)
+        for condition in conditions
+    ])  # fmt: skip
+    if unused:
+        raise InvalidArgument(f"no condition uses ${min(unused)}. To compare a field, use `fields`.")
+    return result
+
+
+def _from_text(documents: Documents[Any], text: str, parameters: Mapping[str, Any], unused: set[str]) -> Condition:
     """Its parameters get new names, for another condition may have the same."""
-    pieces = re.split(r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\$\w+)""", text)
-    if missing := [each for each in pieces[1::2] if each[0] == "$" and each[1:] not in parameters]:
-        raise InvalidArgument(f"the condition uses {missing[0]}, which was not given")
-    used = {at: each[1:] for at, each in enumerate(pieces) if at % 2 and each[0] == "$"}
-    unused.difference_update(used.values())
-
-    def write(bind: Bind) -> str:
-        return (
-            "(" + "".join(bind(parameters[used[at]]) if at in used else each for at, each in enumerate(pieces)) + "\n)"
-        )
-
-    return Condition(write)
+    query = documents.translated(f"from Documents where ({text}\n)", parameters)
+    pieces = re.split(r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\$\w+)""", query.split("where", 1)[1].strip())
+    names = {place: piece[1:] for place, piece in enumerate(pieces) if place % 2 and piece[0] == "$"}
+    if missing := [name for name in names.values() if name not in parameters]:
+        raise InvalidArgument(f"the condition uses ${missing[0]}, which was not given")
+    unused.difference_update(names.values())
+    text = "".join("{}" if place in names else escaped(piece) for place, piece in enumerate(pieces))
+    return Rql(Clause(f"({text})", tuple(parameters[name] for name in names.values())))
 
 
-def _selected(field: Field) -> str:
-    """In `select`, a name in quotes would be a string."""
-    return f"{_ALIAS}.{path}" if (path := path_of(field)).startswith("'") else path
-
-
-def _checked(field: Field) -> Field:
-    if not isinstance(field, Field):
-        raise InvalidArgument(f"expected a field such as `products.fields.price`, got {field!r:.60}")
-    return field
+def _selected(path: FieldPath) -> str:
+    if path.is_id and path.root is not Any:
+        return "id()"
+    return f"{ALIAS}.{path.rql}" if path.rql.startswith("'") else path.rql
 
 
 def _amount(name: str, count: int) -> int:

@@ -191,7 +191,7 @@ def _key_of(order: Order, names: IndexNames, snapshot: IndexSnapshot) -> SortKey
     collation = ORDER_BY_DIGITS if order.kind is OrderKind.ALPHANUMERIC else 0
     if is_id(order.expression):
         return 0, order.descending, collation | ORDER_BY_ID
-    field = names.find_of(order.expression)
+    field = names.find_of(order.exact_path or order.expression, exact=order.exact_path is not None)
     if field is None:
         return None
     if order.kind is OrderKind.STRING and _has_numbers(snapshot, field.number):
@@ -219,4 +219,4 @@ def _is_mixed(snapshot: IndexSnapshot, field: int) -> bool:
 
 def is_field(order: Order) -> bool:
     """Whether a key of `order by` is a field of the index. Keys, sums and counts of groups are."""
-    return isinstance(order.expression, Path) or order.expression.name in GROUP_FIELDS
+    return isinstance(order.expression, Path) or order.exact_path is not None or order.expression.name in GROUP_FIELDS

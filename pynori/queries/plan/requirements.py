@@ -39,7 +39,7 @@ def requirements_of(query: Query, collection: str | None) -> AutoIndexDefinition
     if named.where is not None:
         collector.condition(named.where, exact=False)
     for order in named.order_by:
-        collector.field(order.expression)
+        collector.field(order.exact_path or order.expression, exact=order.exact_path is not None)
     declared = {each.name for each in query.declarations}
     for selected in query.select.fields if query.select is not None else ():
         if isinstance(selected.expression, Call) and selected.expression.name not in declared:

@@ -1,0 +1,86 @@
+"""New values that are computed from the object which an update changes, such as `P.stock - 1`."""
+
+from __future__ import annotations
+
+import operator
+from abc import abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from pynori.errors import InvalidArgument
+
+
+class Computed:
+    """A value that `update` computes from each object: a field, or fields and values joined by `+`, `-`, `*` or `/`.
+
+    A field that is `None` or missing counts as 0 in a sum or a difference with a number.
+    """
+
+    @abstractmethod
+    def _compute(self, record: Any) -> Any: ...
+
+    def __add__(self, other: object) -> Computed:
+        return Applied("+", _added, self, other)
+
+    def __radd__(self, other: object) -> Computed:
+        return Applied("+", _added, other, self)
+
+    def __sub__(self, other: object) -> Computed:
+        return Applied("-", _subtracted, self, other)
+
+    def __rsub__(self, other: object) -> Computed:
+        return Applied("-", _subtracted, other, self)
+
+    def __mul__(self, other: object) -> Computed:
+        return Applied("*", operator.mul, self, other)
+
+    def __rmul__(self, other: object) -> Computed:
+        return Applied("*", operator.mul, other, self)
+
+    def __truediv__(self, other: object) -> Computed:
+        return Applied("/", operator.truediv, self, other)
+
+    def __rtruediv__(self, other: object) -> Computed:
+        return Applied("/", operator.truediv, other, self)
+
+
+class Applied(Computed):
+    """A function of two values, of which any may be computed too."""
+
+    def __init__(self, sign: str, function: Callable[[Any, Any], Any], first: object, second: object) -> None:
+        self._sign = sign
+        self._function = function
+        self._operands = first, second
+
+    def __repr__(self) -> str:
+        return f"({self._operands[0]!r} {self._sign} {self._operands[1]!r})"
+
+    def _compute(self, record: Any) -> Any:
+        first, second = (computed(operand, record) for operand in self._operands)
+        try:
+            result = self._function(first, second)
+        except (TypeError, ArithmeticError) as error:
+            raise InvalidArgument(f"{self!r} cannot be computed from {first!r:.60} and {second!r:.60}") from error
+        if isinstance(result, float) and abs(result) == float("inf"):
+            raise InvalidArgument(f"the result of {self!r} must be finite, got {result}")
+        return result
+
+
+def computed(value: object, record: Any) -> Any:
+    return value._compute(record) if isinstance(value, Computed) else value
+
+
+def are_plain(fields: Mapping[Any, Any]) -> bool:
+    """Whether an update only sets top-level fields to given values."""
+    return all(
+        isinstance(name, str) and "." not in name and name[:1] != "$" and not isinstance(value, Computed)
+        for name, value in fields.items()
+    )
+
+
+def _added(first: Any, second: Any) -> Any:
+    return second if first is None else first if second is None else first + second
+
+
+def _subtracted(first: Any, second: Any) -> Any:
+    return (0 if first is None else first) - (0 if second is None else second)

@@ -1,0 +1,562 @@
+"""What an index can tell about a condition: two conditions in RQL that enclose the documents for which it holds.
+
+Every match is in the upper bound, and everything in the lower bound is a match. Only the objects tell about the rest.
+An index differs from Python in ways that the bounds allow for:
+
+- It does not tell a list from its items, nor an object from its JSON text.
+- It keeps numbers as doubles, strings up to 512 bytes, and a string that looks like a time as that time.
+- A string in a condition also finds the number or the boolean that it spells, and a number finds a duration.
+- It knows neither defaults and aliases, nor the other forms from which a class reads a value.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import sys
+from collections.abc import Sequence
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from pynori.api.mapping.codec import MISFITS
+from pynori.api.querying.conditions import (
+    AllOf,
+    Among,
+    AnyItem,
+    AnyOf,
+    Condition,
+    Contains,
+    EndsWith,
+    FieldTest,
+    IdAmong,
+    Not,
+    Range,
+    Rql,
+    StartsWith,
+    comparable,
+)
+from pynori.api.querying.paths import FieldPath, Form, Reading, Unforeseen, stored_form
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, negated
+
+EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a term
+EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart
+_DEPTH_MAX = 48  # RQL allows 64 levels, and a query adds some
+_TEXT_SIZE_MAX = 24_000  # a query of 64 KiB may have both bounds
+_ZONE_MARGIN = timedelta(days=2)  # more than the date of a timestamp differs from its date in UTC
+_LAST_TIMESTAMP = "9999-12-31T23:59:59.9999999"
+_LOOKS_LIKE_TIME = re.compile(r"\d{4}-\d\d-\d\d|-?(\d+\.)?\d\d:\d\d:\d\d").match
+_MAY_BE_PART_OF_TIME = re.compile(r"[\d:.+TZtz-]*").fullmatch
+_LOOKS_LIKE_OTHER = re.compile(r"(?is)-?\d[\d.e+-]*|true|false|[{\[].*").fullmatch
+
+
+class Bounds(NamedTuple):
+    upper: Clause
+    lower: Clause
+    is_reliable: bool = True  # False: code of the class may overrule the lower bound, so it must not be counted unread
+
+
+UNKNOWN = Bounds(ALWAYS, NEVER)
+
+
+def bounds_of(condition: Condition) -> Bounds:
+    if isinstance(condition, FieldTest):
+        return _of_test(condition)
+    if isinstance(condition, Rql):
+        return Bounds(condition.clause, condition.clause)
+    if isinstance(condition, Not):
+        inner = bounds_of(condition.operand)
+        upper = negated(inner.lower)
+        return _within_limits(upper, upper if inner.upper is inner.lower else negated(inner.upper), inner.is_reliable)
+    if isinstance(condition, AnyItem):
+        return Bounds(_upper_for_one_item(condition.condition), NEVER)
+    assert isinstance(condition, AllOf | AnyOf)
+    is_all = isinstance(condition, AllOf)
+    parts = [bounds_of(operand) for operand in (condition.operands if is_all else _merged(condition.operands))]
+    join = all_of if is_all else any_of
+    upper = join(*(part.upper for part in parts))
+    is_exact = all(part.upper is part.lower for part in parts)
+    lower = upper if is_exact else join(*(part.lower for part in parts))
+    return _within_limits(upper, lower, all(part.is_reliable for part in parts))
+
+
+def _within_limits(upper: Clause, lower: Clause, is_reliable: bool) -> Bounds:
+    """A bound that RQL cannot hold is given up."""
+    if upper.depth > _DEPTH_MAX or len(upper.text) + 4 * len(upper.values) > _TEXT_SIZE_MAX:
+        upper = ALWAYS
+    if lower.depth > _DEPTH_MAX or len(lower.text) + 4 * len(lower.values) > _TEXT_SIZE_MAX:
+        lower = NEVER
+    return Bounds(upper, lower, is_reliable)
+
+
+def _merged(alternatives: Sequence[Condition]) -> list[Condition]:
+    """The same alternatives, with one test for all values of a field."""
+    others: list[Condition] = []
+    tests: dict[str, list[Among]] = {}
+    for condition in alternatives:
+        if isinstance(condition, Among) and not isinstance(condition, Contains):
+            tests.setdefault(condition.path.rql, []).append(condition)
+        else:
+            others.append(condition)
+    for alike in tests.values():
+        others.append(type(alike[0])(alike[0].path, [operand for test in alike for operand in test.operands]))
+    return others
+
+
+def _upper_for_one_item(condition: Condition) -> Clause:
+    """An index has the values of all items together, so it cannot tell that one item lacks a value."""
+    if isinstance(condition, AllOf | AnyOf):
+        uppers = map(_upper_for_one_item, condition.operands)
+        return all_of(*uppers) if isinstance(condition, AllOf) else any_of(*uppers)
+    return ALWAYS if isinstance(condition, Not) else bounds_of(condition).upper
+
+
+# ---------------------------------------------------------------- one field
+
+
+def _of_test(test: FieldTest) -> Bounds:
+    path = test.path
+    if path.is_id:
+        return _of_id(test)
+    if path.reading is Reading.UNKNOWN:
+        return UNKNOWN
+    upper, lower = _of_stored_values(test)
+    if path.is_ambiguous:
+        lower = NEVER
+    if path.fallbacks:
+        upper, lower = _with_missing(test, upper, lower)
+    if path.other_names:
+        renamed = under_other_names(path)
+        upper = any_of(upper, renamed)
+        lower = all_of(lower, negated(renamed))
+    return Bounds(upper, lower, path.reading is Reading.PLAIN)
+
+
+def _of_id(test: FieldTest) -> Bounds:
+    if isinstance(test, IdAmong):
+        by_id = Clause("id() in ({})", (sorted(test.ids),)) if test.ids and _is_utf8(*test.ids) else NEVER
+    elif isinstance(test, StartsWith) and test.operands[0].isascii():
+        by_id = Clause("startsWith(id(), {})", (test.operands[0][:EXACT_TEXT_LENGTH],))
+    else:
+        return UNKNOWN
+    if test.path.root is not Any:
+        return Bounds(by_id, by_id if isinstance(test, IdAmong) else NEVER)
+    return Bounds(any_of(by_id, _of_stored_values(test)[0]), NEVER)
+
+
+def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> tuple[Clause, Clause]:
+    """The bounds with the documents that lack the field."""
+    path = test.path
+    verdicts: set[bool | None] = set()
+    for values in path.fallbacks:
+        if not isinstance(values, Unforeseen):
+            verdicts.add(any(map(test.accepts, values)))
+        else:
+            verdicts.add(False if values is Unforeseen.RENEWED and isinstance(test, Among) else None)
+    if verdicts == {False}:
+        is_none_test = any(operand is None for operand in test.operands) and isinstance(test, Among)
+        return upper, NEVER if is_none_test and len(path.steps) > 1 else lower
+    if path.is_fanned_out or (path.is_ambiguous and len(path.steps) > 1):  # one item may lack what another has
+        return ALWAYS, lower
+    absent = missing(path)
+    widened = any_of(upper, absent)
+    if verdicts != {True} or path.is_list or path.is_ambiguous:
+        return widened, lower
+    if path.form is Form.MIXED:  # an empty list has no value in the index either
+        return widened, any_of(lower, all_of(absent, negated(_has_length(path))))
+    return widened, widened if upper is lower else any_of(lower, absent)
+
+
+def _of_stored_values(test: FieldTest) -> tuple[Clause, Clause]:
+    path = test.path
+    if isinstance(test, Among):
+        upper, lower = _of_equality(path, test.operands)
+    elif isinstance(test, Range):
+        upper, lower = _of_range(test) if path.is_ordered_as_stored else (ALWAYS, NEVER)
+    else:
+        upper, lower = _of_text_test(test) if path.form in (Form.TEXT, Form.MIXED) else (ALWAYS, NEVER)
+    if path.form is Form.MIXED:
+        is_plain = not isinstance(test, Contains) and not path.is_list and not path.is_fanned_out
+        has_strings = any(isinstance(operand, str | date) for operand in test.operands)
+        has_numbers = any(isinstance(operand, int | float) for operand in test.operands)
+        misleading = containers(path) if has_strings and not has_numbers else _has_length(path)
+        lower = all_of(lower, negated(misleading)) if is_plain else NEVER
+    if path.is_lax or path.form is Form.TIME:
+        upper = any_of(upper, other_forms(path))
+    return upper, lower
+
+
+def _of_equality(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, Clause]:
+    if len(operands) == 1 and type(operands[0]) is str and path.form is Form.TEXT:
+        return _of_texts(path, operands)
+    if path.form is Form.OTHER:
+        return _of_other_values(path, operands)
+    groups: dict[Any, list[Any]] = {}
+    for operand in operands:
+        value = operand.value if isinstance(operand, Enum) else str(operand) if path.is_address else operand
+        kinds = (kind for kind in _EQUALITIES if isinstance(value, kind))
+        groups.setdefault(None if operand is None else next(kinds, object), []).append(value)
+    if object in groups:
+        return ALWAYS, NEVER
+    parts = [_of_none(path) if kind is None else _EQUALITIES[kind](path, values) for kind, values in groups.items()]
+    upper = any_of(*(part[0] for part in parts))
+    return upper, upper if all(part[0] is part[1] for part in parts) else any_of(*(part[1] for part in parts))
+
+
+def _of_none(path: FieldPath) -> tuple[Clause, Clause]:
+    clause = Clause(f"{path.text} = null")
+    if path.reading is Reading.NORMALIZING:  # validators often take an empty string for None
+        return any_of(clause, _equal_to(path, [""])), NEVER if path.is_list else clause
+    return clause, NEVER if path.is_list or path.is_fanned_out else clause
+
+
+def _of_other_values(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, Clause]:
+    """Equal values are taken to be stored alike, unless the class has its own way or the type several spellings."""
+    if all(operand is None for operand in operands):
+        return Clause(f"{path.text} = null"), _of_none(path)[1]
+    if not path.has_one_spelling:
+        return ALWAYS, NEVER
+    try:
+        forms = [stored_form(path, operand) for operand in operands]
+    except MISFITS:
+        return ALWAYS, NEVER
+    is_scalar = all(form is None or isinstance(form, str | int | float) for form in forms)
+    return _equal_to(path, forms) if is_scalar and _is_utf8(*map(str, forms)) else ALWAYS, NEVER
+
+
+def _equal_to(path: FieldPath, values: Sequence[Any], is_exact: bool = False) -> Clause:
+    if not values:
+        return NEVER
+    text, value = (f"{path.text} = {{}}", values[0]) if len(values) == 1 else (f"{path.text} in ({{}})", list(values))
+    return Clause(f"exact({text})" if is_exact else text, (value,))
+
+
+def _is_utf8(*texts: str) -> bool:
+    """False for a lone surrogate, which no document has and no request can hold."""
+    return all(text.isascii() or not re.search("[\ud800-\udfff]", text) for text in texts)
+
+
+# ---------------------------------------------------------------- documents whose stored form misleads
+
+
+def missing(path: FieldPath) -> Clause:
+    return Clause(f"(true and not exists({path.text}))", (), 3)
+
+
+def under_other_names(path: FieldPath) -> Clause:
+    """`Count` finds an empty list too."""
+    names = map(escaped, path.other_names)
+    return any_of(*(Clause(f"(exists({name}) or exists({name}.Count))") for name in names))
+
+
+def containers(path: FieldPath) -> Clause:
+    """Lists and objects that are not empty."""
+    return Clause(f"exists({_items(path)})")
+
+
+def empty_containers(path: FieldPath) -> Clause:
+    """Lists and objects without an item."""
+    return Clause(f"({path.text}.Count = 0 and exact({path.text} != ''))")
+
+
+def _items(path: FieldPath) -> str:
+    return path.text[:-1] + "[]'" if path.text.endswith("'") else path.text.removesuffix("[]") + "[]"
+
+
+def _has_length(path: FieldPath) -> Clause:
+    """Strings, lists and objects."""
+    return Clause(f"exists({path.text}.Count)")
+
+
+def booleans(path: FieldPath) -> Clause:
+    return Clause(f"{path.text} >= false")
+
+
+def timestamps(path: FieldPath, first: str = "0001-01-01", last: str = _LAST_TIMESTAMP) -> Clause:
+    """In a field without timestamps, the index takes their range for one of strings, which have no `Year`.
+
+    Nor has a timestamp with a lower-case t or z, which is told by its century and its length instead.
+    """
+    values = _items(path) if path.is_list else path.text
+    alike = f"exact({path.text} between '1900-01-01' and '2100-01-01') and {values}.Length between 19 and 31"
+    return Clause(
+        f"(exact({path.text} between {{}} and {{}}) and (exists({values}.Year) or {alike}))", (first, last), 4
+    )
+
+
+def durations(path: FieldPath) -> Clause:
+    """Taken for strings, the ends of each range are in the wrong order, so the index finds nothing else."""
+    ranges = (
+        ("-10675199.02:48:05", "-00:00:00"),
+        ("00:00:00", "00999999.00:00:00"),
+        ("999999.00:00:00", "10675199.02:48:05"),
+    )
+    return Clause("exact(" + " or ".join(f"{path.text} between '{low}' and '{high}'" for low, high in ranges) + ")")
+
+
+def other_forms(path: FieldPath) -> Clause:
+    """The documents with a value that the class reads, but which the index holds as a value of another kind."""
+    form = path.form
+    if form is Form.TEXT and path.reading is Reading.PLAIN:
+        return NEVER
+    if form is Form.TIME:
+        return _not_timestamps(path) if path.is_lax or datetime in path.stored_types else NEVER
+    if not path.is_lax and Decimal not in path.stored_types:
+        return NEVER
+    numbers = _numbers(path)
+    if form is Form.TEXT:
+        return any_of(numbers, booleans(path))
+    if form is Form.NUMBER or (form is Form.MIXED and not path.stored_types & {str, Any}):
+        return any_of(_strings(path), booleans(path))
+    return any_of(_strings(path), numbers) if form is Form.BOOLEAN else NEVER
+
+
+def _strings(path: FieldPath) -> Clause:
+    return Clause(f"exists({_items(path) if path.is_list else path.text}.Length)")
+
+
+def _not_timestamps(path: FieldPath) -> Clause:
+    if path.is_list or path.is_fanned_out:
+        return _numbers(path)  # `_of_time_range` finds their strings
+    no_year = f"(exists({path.text}) and not exists({path.text}.Year) and {path.text} != null)"
+    return Clause(f"({no_year} or {path.text}.Length in (16, 17, 22))", (), 4)  # the lengths of times without seconds
+
+
+def long_strings(path: FieldPath) -> Clause:
+    return Clause(f"{_items(path) if path.is_list else path.text}.Length > {EXACT_TEXT_LENGTH}")
+
+
+def _numbers(path: FieldPath) -> Clause:
+    return Clause(f"{path.text} >= {{}}", (-sys.float_info.max,))
+
+
+# ---------------------------------------------------------------- strings
+
+
+def _of_texts(path: FieldPath, texts: Sequence[str]) -> tuple[Clause, Clause]:
+    if not _is_utf8(*texts):
+        texts = list(filter(_is_utf8, texts))
+    clause = _equal_to(path, texts, True)
+    is_mixed = path.form is Form.MIXED
+    certain = [text for text in texts if not _LOOKS_LIKE_TIME(text) and not (is_mixed and _LOOKS_LIKE_OTHER(text))]
+    lower = clause if len(certain) == len(texts) else _equal_to(path, certain, True)
+    return _equal_to(path, texts) if path.reading is Reading.NORMALIZING else clause, lower
+
+
+def _of_text_test(test: FieldTest) -> tuple[Clause, Clause]:
+    path, (text,) = test.path, test.operands
+    if not _is_utf8(text):
+        return NEVER, NEVER
+    if isinstance(test, EndsWith):
+        long = any_of(long_strings(path), containers(path) if path.form is Form.MIXED else NEVER)
+        found = Clause(f"exact(endsWith({path.text}, {{}}))", (text[-EXACT_TEXT_LENGTH:],)) if text else ALWAYS
+        may_end_time = _MAY_BE_PART_OF_TIME(text)
+        return any_of(found, long, *([timestamps(path), durations(path)] if may_end_time else [])), NEVER
+    if not isinstance(test, StartsWith):
+        clause = _equal_to(path, [text])
+        return clause, NEVER if _LOOKS_LIKE_TIME(text) or path.form is Form.MIXED else clause
+    prefix = text[:EXACT_TEXT_LENGTH]
+    clause = Clause(f"exact(startsWith({path.text}, {{}}))", (prefix,))
+    times = _times_near(path, prefix, prefix + "~") if _MAY_BE_PART_OF_TIME(prefix) else NEVER
+    is_certain = times is NEVER and prefix == text and path.form is Form.TEXT
+    return any_of(clause, times), clause if is_certain else NEVER
+
+
+def _of_text_range(test: Range, low: str | None, high: str | None) -> tuple[Clause, Clause]:
+    path = test.path
+    if not _is_utf8(low or "", high or ""):
+        return ALWAYS, NEVER
+    ends = [end for end in (low, high) if end is not None]
+    is_usable = all(len(end) <= EXACT_TEXT_LENGTH and not _LOOKS_LIKE_TIME(end) for end in ends)
+    if not is_usable:
+        low, high = low and _text_before(low), high and _text_after(high)
+    equal = "=" if test.includes_ends or not is_usable else ""
+    clause = all_of(
+        ALWAYS if low is None else Clause(f"exact({path.text} >{equal} {{}})", (low,)),
+        ALWAYS if high is None else Clause(f"exact({path.text} <{equal} {{}})", (high,)),
+    )
+    is_near_times = any("-" <= end[:1] <= "9" for end in ends)
+    times = _times_near(path, *test.operands) if is_near_times else NEVER
+    if not is_usable or path.form is Form.MIXED or (path.is_fanned_out and len(ends) > 1):
+        return any_of(clause, times), NEVER
+    if not is_near_times:
+        return clause, clause
+    return any_of(clause, times), all_of(clause, negated(any_of(timestamps(path), durations(path))))
+
+
+def _text_before(text: str) -> str:
+    """A bound for the index that is not above a string."""
+    return text[:7] if _LOOKS_LIKE_TIME(text) else text[:EXACT_TEXT_LENGTH]
+
+
+def _text_after(text: str) -> str | None:
+    if len(text) <= EXACT_TEXT_LENGTH:
+        return text + "~"
+    prefix = text[:EXACT_TEXT_LENGTH]
+    return prefix[:-1] + "\U0010ffff" if prefix[-1] < "\U0010ffff" else None
+
+
+def _times_near(path: FieldPath, low: str | None, high: str | None) -> Clause:
+    """The strings that the index holds as times, and whose spelling may be between two strings."""
+    if (low is not None and low >= ":") or (high is not None and high < "-"):
+        return NEVER
+    first = _shifted(_day_of(low, "-01-01"), -_ZONE_MARGIN) or "0001-01-01"
+    last = _shifted(_day_of(high, "-12-31"), _ZONE_MARGIN) or _LAST_TIMESTAMP
+    return any_of(timestamps(path, first, last), durations(path))
+
+
+def _day_of(text: str | None, rest_of_year: str) -> datetime | None:
+    """The day with which a string begins, or else a day of its year."""
+    for day in (text[:10], text[:4] + rest_of_year) if text else ():
+        try:
+            return datetime.fromisoformat(day).replace(tzinfo=UTC) if _LOOKS_LIKE_TIME(day) else None
+        except ValueError:
+            continue
+    return None
+
+
+# ---------------------------------------------------------------- numbers, times and UUIDs
+
+
+def _of_range(test: Range) -> tuple[Clause, Clause]:
+    path = test.path
+    ends: list[Any] = [str(end) if path.is_address and end else comparable(end) for end in test.operands]
+    low, high = ends
+    given = [end for end in ends if end is not None]
+    if all(isinstance(end, str) for end in given) and path.form in (Form.TEXT, Form.MIXED):
+        return _of_text_range(test, low, high)
+    if all(isinstance(end, int | float | Decimal) for end in given) and path.form in (Form.NUMBER, Form.MIXED):
+        upper, lower = _of_number_range(test, low, high)
+        return any_of(upper, booleans(path) if path.form is Form.MIXED else _decimal_strings(path)), lower
+    if all(isinstance(end, datetime) for end in given) and path.form in (Form.TIME, Form.MIXED):
+        return _of_time_range(path, low, high, test.includes_ends)
+    if all(isinstance(end, UUID) for end in given) and not path.is_fanned_out:
+        return any_of(_between(path, low and str(low), high and str(high)), other_uuids(path)), NEVER
+    return ALWAYS, NEVER
+
+
+def _between(path: FieldPath, low: Any, high: Any, includes_ends: bool = True) -> Clause:
+    """None is an open end."""
+    if low is not None and high is not None:
+        return Clause(f"{path.text} between {{}} and {{}}", (low, high))
+    if low is None and high is None:
+        return Clause(f"exists({path.text})")
+    sign = (">" if high is None else "<") + ("=" if includes_ends else "")
+    return Clause(f"{path.text} {sign} {{}}", (low if high is None else high,))
+
+
+def _decimal_strings(path: FieldPath) -> Clause:
+    """Every library reads a Decimal from a string. For pydantic, the caller adds all other forms."""
+    return NEVER if path.is_lax else other_forms(path)
+
+
+def _is_exact(path: FieldPath, number: Any) -> bool:
+    """Whether the index compares the values of a field with a number as Python does."""
+    if Decimal in path.stored_types:
+        return False
+    if isinstance(number, int) and path.stored_types == {int}:
+        return abs(number) < 2**62
+    return bool(abs(number) < EXACT_NUMBER_MAX and float(number) == number)
+
+
+def _double(number: Any, steps: int = 0) -> float:
+    """The nearest finite double, or one that is some steps above or below it."""
+    double = float(Decimal(number))
+    for _ in range(abs(steps)):
+        double = math.nextafter(double, math.copysign(math.inf, steps))
+    return max(-sys.float_info.max, min(double, sys.float_info.max))
+
+
+def _of_number_range(test: Range, low: Any, high: Any) -> tuple[Clause, Clause]:
+    path = test.path
+    if all(end is None or _is_exact(path, end) for end in (low, high)):
+        low, high = (end if end is None else int(end) if isinstance(end, int) else float(end) for end in (low, high))
+        clause = _between(path, low, high, test.includes_ends)
+        return clause, clause
+
+    def widened(steps: int) -> Clause:
+        return _between(
+            path, None if low is None else _double(low, -steps), None if high is None else _double(high, steps)
+        )
+
+    is_huge = any(end is not None and abs(_double(end)) > 1e308 for end in (low, high))
+    return widened(2), NEVER if is_huge else widened(-2)
+
+
+def _of_numbers(path: FieldPath, numbers: Sequence[Any]) -> tuple[Clause, Clause]:
+    if path.form is Form.BOOLEAN:
+        clause = _equal_to(path, [bool(number) for number in numbers if number in (0, 1)])
+        return clause, clause
+    exact: list[Any] = []
+    near: list[Clause] = []
+    rounded: list[Any] = []
+    for number in numbers:
+        if _is_exact(path, number):
+            exact.append(int(number) if isinstance(number, int) else float(number))
+        elif abs(double := _double(number)) < EXACT_NUMBER_MAX:
+            rounded.append(double)
+        else:
+            near.append(_between(path, _double(number, -2), _double(number, 2)))
+    if len(near) > EXACT_TEXT_LENGTH:
+        near = [_between(path, _double(min(numbers), -2), _double(max(numbers), 2))]
+    lower = _equal_to(path, exact)
+    if path.form is Form.MIXED:
+        near.append(_equal_to(path, [bool(number) for number in numbers if number in (0, 1)]))
+    return any_of(lower, _equal_to(path, rounded), *near, _decimal_strings(path)), lower
+
+
+def _shifted(moment: datetime | None, by: timedelta) -> str | None:
+    """A timestamp for the index. None: there is none, or it is beyond the years 1 to 9999."""
+    try:
+        return None if moment is None else (moment.astimezone(UTC) + by).isoformat()
+    except OverflowError:
+        return None
+
+
+def _of_time_range(
+    path: FieldPath, low: datetime | None, high: datetime | None, includes_ends: bool
+) -> tuple[Clause, Clause]:
+    """The index has tenths of microseconds, and pydantic reads a date from a midnight in any zone."""
+    if path.stored_types != {date}:
+        margin = timedelta(microseconds=1)
+    else:
+        margin = timedelta(days=1) if path.is_lax else timedelta(0)
+    if path.stored_types == {date, datetime} and path.is_lax:
+        margin = timedelta(days=1)
+    inner = _shifted(low, margin), _shifted(high, -margin)
+    outer = _shifted(low, -margin), _shifted(high, margin)
+    if any(end is not None and None in (one, other) for end, one, other in zip((low, high), inner, outer, strict=True)):
+        return Clause(f"exists({path.text})"), NEVER
+    lower = _between(path, *inner, includes_ends)
+    upper = _between(path, *outer) if margin else lower
+    if margin and (path.is_list or path.is_fanned_out or path.form is Form.MIXED):
+        days = _shifted(low, -_ZONE_MARGIN) or "0001-01-01", _shifted(high, _ZONE_MARGIN) or "9999-12-32"
+        upper = any_of(upper, _between(path, days[0][:10] + "!", days[1][:10] + "!"))  # other spellings, as strings
+    if not margin:
+        return upper, lower
+    is_one_value = not path.is_list and not path.is_fanned_out
+    return upper, all_of(lower, negated(_not_timestamps(path))) if is_one_value else NEVER
+
+
+def _of_times(path: FieldPath, times: Sequence[date]) -> tuple[Clause, Clause]:
+    if path.stored_types == {date} and not path.is_lax:
+        clause = _equal_to(path, [day.isoformat() for day in times if not isinstance(day, datetime)])
+        return clause, clause
+    moments = sorted(map(comparable, times))
+    spans = [(moment, moment) for moment in moments] if len(moments) < _DEPTH_MAX else [(moments[0], moments[-1])]
+    return any_of(*(_of_time_range(path, low, high, True)[0] for low, high in spans)), NEVER
+
+
+def _of_uuids(path: FieldPath, uuids: Sequence[UUID]) -> tuple[Clause, Clause]:
+    clause = _equal_to(path, [text for uuid in uuids for text in (str(uuid), uuid.hex, uuid.urn, f"{{{uuid}}}")])
+    return clause, clause if path.form is Form.UUID else NEVER
+
+
+def other_uuids(path: FieldPath) -> Clause:
+    """Those that are not spelt in the usual 36 characters."""
+    return Clause(f"({path.text}.Length < 36 or {path.text}.Length > 36)")
+
+
+_EQUALITIES: dict[Any, Any] = {str: _of_texts, (int, float, Decimal): _of_numbers, date: _of_times, UUID: _of_uuids}

@@ -1,0 +1,354 @@
+"""Conditions as trees, and the one rule of what they mean: `holds` tests an object with Python's own operators.
+
+Where Python would raise, a comparison is false, with two exceptions: dates and times of different kinds are ordered as
+timestamps, in UTC unless they have a zone, and the members of an enumeration are ordered by their values.
+"""
+
+from __future__ import annotations
+
+import operator
+from abc import abstractmethod
+from collections.abc import Callable, Container, Iterator, Sequence
+from datetime import UTC, date, datetime
+from enum import Enum
+from typing import Any, NoReturn
+
+from pynori.api.names import folded
+from pynori.api.querying.paths import LISTS, FieldPath, items_of
+from pynori.api.querying.rql import Clause
+from pynori.api.values import moment_of
+from pynori.errors import InvalidArgument
+
+_INCOMPARABLE = (TypeError, ValueError, ArithmeticError)
+Confirmed = Container["Rql"]  # the conditions in RQL that the database has found to hold for a document
+
+
+class Condition:
+    """A condition on fields, for `Collection.where`. Combine conditions with `&`, `|` and `~`, in parentheses."""
+
+    __slots__ = ()
+
+    def __and__(self, other: Condition) -> Condition:
+        return AllOf.of(self, other)
+
+    def __or__(self, other: Condition) -> Condition:
+        return AnyOf.of(self, other)
+
+    def __invert__(self) -> Condition:
+        return Not(self)
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("a condition has no truth value. Use &, | and ~ for and, or and not, and between() for ranges.")
+
+    def __repr__(self) -> str:
+        return f"Condition({self._shown()})"
+
+    @abstractmethod
+    def _shown(self) -> str: ...
+
+    @abstractmethod
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool: ...
+
+    def _under(self, root: FieldPath) -> Condition:
+        """The condition for the documents of a collection, which may be another one than it was written for."""
+        return self
+
+    def _rql_parts(self) -> Iterator[Rql]:
+        return iter(())
+
+    def _reads_items_of(self, path: FieldPath) -> bool:
+        """Whether it needs nothing but an item of a list."""
+        return False
+
+
+def as_condition(condition: object) -> Condition:
+    if not isinstance(condition, Condition):
+        raise InvalidArgument(f"expected a condition such as `products.fields.price < 10`, got {condition!r:.60}")
+    return condition
+
+
+class Rql(Condition):
+    """A condition that only the database can judge: a string of RQL, or a full-text search."""
+
+    __slots__ = ("clause",)
+
+    def __init__(self, clause: Clause) -> None:
+        self.clause = clause
+
+    def _shown(self) -> str:
+        return self.clause.text.format(*map(repr, self.clause.values))
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        return self in confirmed
+
+    def _rql_parts(self) -> Iterator[Rql]:
+        yield self
+
+
+class Not(Condition):
+    __slots__ = ("operand",)
+
+    def __init__(self, operand: Condition) -> None:
+        self.operand = operand
+
+    def __invert__(self) -> Condition:
+        return self.operand
+
+    def _shown(self) -> str:
+        return f"~({self.operand._shown()})"
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        return not self.operand._holds(record, confirmed)
+
+    def _under(self, root: FieldPath) -> Condition:
+        return Not(self.operand._under(root))
+
+    def _rql_parts(self) -> Iterator[Rql]:
+        return self.operand._rql_parts()
+
+    def _reads_items_of(self, path: FieldPath) -> bool:
+        return self.operand._reads_items_of(path)
+
+
+class _Chain(Condition):
+    """A chain of one operator is flat, however it was built."""
+
+    __slots__ = ("operands",)
+    sign = ""
+
+    def __init__(self, operands: Sequence[Condition]) -> None:
+        self.operands = operands
+
+    @classmethod
+    def of(cls, *conditions: Condition) -> Condition:
+        operands: list[Condition] = []
+        for condition in map(as_condition, conditions):
+            operands += condition.operands if isinstance(condition, cls) else [condition]
+        return operands[0] if len(operands) == 1 else cls(operands)
+
+    def _shown(self) -> str:
+        return f" {self.sign} ".join(f"({operand._shown()})" for operand in self.operands)
+
+    def _under(self, root: FieldPath) -> Condition:
+        return type(self)([operand._under(root) for operand in self.operands])
+
+    def _rql_parts(self) -> Iterator[Rql]:
+        for operand in self.operands:
+            yield from operand._rql_parts()
+
+    def _reads_items_of(self, path: FieldPath) -> bool:
+        return all(operand._reads_items_of(path) for operand in self.operands)
+
+
+class AllOf(_Chain):
+    __slots__ = ()
+    sign = "&"
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        return all(operand._holds(record, confirmed) for operand in self.operands)
+
+
+class AnyOf(_Chain):
+    __slots__ = ()
+    sign = "|"
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        return any(operand._holds(record, confirmed) for operand in self.operands)
+
+
+class AnyItem(Condition):
+    """One item of a list fulfils a condition on its fields."""
+
+    __slots__ = ("condition", "path")
+
+    def __init__(self, path: FieldPath, condition: Condition) -> None:
+        self.path = path
+        self.condition = condition
+
+    def _shown(self) -> str:
+        return f"{self.path.title}.any({self.condition._shown()})"
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        lists = (value for value in self.path.values_of(record) if isinstance(value, LISTS))
+        return any(self.condition._holds(item, confirmed) for item in items_of(lists))
+
+    def _reads_items_of(self, path: FieldPath) -> bool:
+        return self.path.start == len(path.steps)
+
+
+class FieldTest(Condition):
+    """A test of one field. On a path through a list, it holds if it holds for one item."""
+
+    __slots__ = ("operands", "path")
+    name = ""
+
+    def __init__(self, path: FieldPath, operands: Sequence[Any]) -> None:
+        self.path = path
+        self.operands = operands
+
+    def _shown(self) -> str:
+        return f"{self.path.title} {self.name} {', '.join(map(repr, self.operands))}"
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        return any(map(self.accepts, self.path.values_of(record)))
+
+    def _under(self, root: FieldPath) -> Condition:
+        if self.path.root is root.root and self.path.prefix == root.prefix:
+            return self
+        return type(self)(self.path.under(root), self.operands)
+
+    def _reads_items_of(self, path: FieldPath) -> bool:
+        return self.path.start == len(path.steps)
+
+    @abstractmethod
+    def accepts(self, value: Any) -> bool:
+        """Whether the test holds for a value of the field."""
+
+
+class Among(FieldTest):
+    """The value equals one of the operands."""
+
+    __slots__ = ("_has_times", "_hashed")
+    name = "in"
+
+    def __init__(self, path: FieldPath, operands: Sequence[Any]) -> None:
+        self.path = path
+        self.operands = operands
+        self._has_times = path.is_untyped and any(isinstance(operand, date) for operand in operands)
+        self._hashed = _hashed(operands) if len(operands) > 1 else None
+
+    def _shown(self) -> str:
+        return f"{self.path.title} == {self.operands[0]!r}" if len(self.operands) == 1 else super()._shown()
+
+    def accepts(self, value: Any) -> bool:
+        try:
+            if value in (self.operands if self._hashed is None else self._hashed):
+                return True
+        except _INCOMPARABLE:
+            return False
+        if self._has_times and (moment := moment_of(value)) is not None:
+            return any(moment == comparable(operand) for operand in self.operands)
+        return self.path.is_address and str(value) in self.operands
+
+
+class IdAmong(Among):
+    """The document has one of these ids or short keys, in any case. A dict's own key `id` takes precedence."""
+
+    __slots__ = ("ids",)
+
+    def __init__(self, path: FieldPath, operands: Sequence[Any]) -> None:
+        super().__init__(path, operands)
+        keys = [str(operand) for operand in operands if operand is not None]
+        self.ids = {folded(id) for key in keys for id in ((key,) if "/" in key else (key, path.prefix + key))}
+
+    def _holds(self, record: Any, confirmed: Confirmed) -> bool:
+        (value,) = self.path.values_of(record)
+        if self.path.root is Any and "id" in record:
+            return self.accepts(value)
+        return folded(str(value)) in self.ids
+
+
+class Contains(Among):
+    """A list has an item that equals the operand."""
+
+    __slots__ = ()
+    name = "contains"
+    _shown = FieldTest._shown
+
+    def accepts(self, value: Any) -> bool:
+        return isinstance(value, LISTS) and any(map(super().accepts, value))
+
+
+class Range(FieldTest):
+    """The value is between two operands, of which one is None if that end is open."""
+
+    __slots__ = ()
+    name = "between"
+    includes_ends = True
+
+    def _shown(self) -> str:
+        low, high = self.operands
+        sign = "<=" if self.includes_ends else "<"
+        parts = ([] if low is None else [repr(low)]) + [self.path.title] + ([] if high is None else [repr(high)])
+        return f" {sign} ".join(parts)
+
+    def accepts(self, value: Any) -> bool:
+        low, high = self.operands
+        if isinstance(value, str) and isinstance(high if low is None else low, date):
+            value = moment_of(value)
+        precedes = operator.le if self.includes_ends else operator.lt
+        return (low is None or _is_ordered(precedes, low, value)) and (
+            high is None or _is_ordered(precedes, value, high)
+        )
+
+
+class OpenRange(Range):
+    __slots__ = ()
+    includes_ends = False
+
+
+class TextTest(FieldTest):
+    """A test of a string, or of each string in a list."""
+
+    __slots__ = ()
+
+    def accepts(self, value: Any) -> bool:
+        if isinstance(value, LISTS):
+            return any(map(self.accepts, value))
+        if self.path.is_address and value is not None:
+            value = str(value)
+        return isinstance(value, str) and self.accepts_text(value)
+
+    @abstractmethod
+    def accepts_text(self, text: str) -> bool: ...
+
+
+class StartsWith(TextTest):
+    __slots__ = ()
+    name = "starts with"
+
+    def accepts_text(self, text: str) -> bool:
+        return text.startswith(self.operands[0])
+
+
+class EndsWith(TextTest):
+    __slots__ = ()
+    name = "ends with"
+
+    def accepts_text(self, text: str) -> bool:
+        return text.endswith(self.operands[0])
+
+
+class EqualsIgnoringCase(TextTest):
+    __slots__ = ()
+    name = "equals, ignoring case,"
+
+    def accepts_text(self, text: str) -> bool:
+        return folded(text) == folded(self.operands[0])
+
+
+def comparable(value: Any) -> Any:
+    """A date or a time as a timestamp, a member of an enumeration as its value, and anything else as it is."""
+    if isinstance(value, datetime):
+        return value if value.tzinfo else value.replace(tzinfo=UTC)
+    if isinstance(value, date):
+        return datetime(value.year, value.month, value.day, tzinfo=UTC)
+    return value.value if isinstance(value, Enum) else value
+
+
+def _is_ordered(precedes: Callable[[Any, Any], Any], first: Any, second: Any) -> bool:
+    try:
+        return bool(precedes(first, second))
+    except _INCOMPARABLE:
+        pass
+    try:
+        return bool(precedes(comparable(first), comparable(second)))
+    except _INCOMPARABLE:
+        return False
+
+
+def _hashed(operands: Sequence[Any]) -> frozenset[Any] | None:
+    try:
+        return frozenset(operands)
+    except TypeError:
+        return None

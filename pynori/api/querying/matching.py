@@ -1,0 +1,208 @@
+"""Finds the documents for which a condition holds. Every read and every write by condition goes through `Matching`.
+
+The index supplies candidates, and the condition is tested on their objects. Three kinds of documents have no object:
+
+- One that has expired, or is marked as being of another class than the collection's, never matches.
+- One that does not fit the class is judged by its stored values, so that it can be found, repaired and deleted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from pynori import limits
+from pynori.api import queries
+from pynori.api.backend import Load
+from pynori.api.documents import Documents
+from pynori.api.names import folded, quoted
+from pynori.api.options import Options
+from pynori.api.querying.bounds import bounds_of
+from pynori.api.querying.conditions import AllOf, Condition, Rql
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, negated
+from pynori.api.records import ReceivedDocument, metadata_of
+from pynori.api.results import Answer, fresh_answer, read_answer, received
+from pynori.errors import DocumentDoesNotFit
+from pynori.runtime.clock import SystemClock, wire_time
+
+T = TypeVar("T")
+EVERYTHING = 2**31 - 1  # as the size of a page
+LOAD_DOCUMENTS_MIN = 64
+LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
+ALIAS = "pynori_document"  # in `select`, a name in quotes needs it, or would be a string
+_PAGE_GROWTH = 8
+_UNREAD: Any = object()
+
+
+class Row(Generic[T]):
+    """A version of a document."""
+
+    __slots__ = ("_documents", "_record", "fits", "stored", "text")
+
+    def __init__(self, documents: Documents[T], text: msgspec.Raw) -> None:
+        self._documents = documents
+        self._record = _UNREAD
+        self.text = text
+        self.stored = ReceivedDocument.of(text)
+        self.fits = False  # whether `record` has read it as an object
+
+    @property
+    def record(self) -> Any:
+        """Its object. If it does not fit the class, a dict of the fields that it has."""
+        if self._record is _UNREAD:
+            try:
+                self._record = self._documents.model.read(self.stored)
+                self.fits = True
+            except DocumentDoesNotFit:
+                self._record = self._documents.model.salvage(self.stored)
+        return self._record
+
+
+class Matching(Generic[T]):
+    """One operation on the matches of a condition.
+
+    includes: paths in RQL of ids, whose documents are gathered in `included`. answer: to the last query for documents.
+    """
+
+    def __init__(
+        self, documents: Documents[T], condition: Condition, options: Options, includes: Sequence[str] = ()
+    ) -> None:
+        self.documents = documents
+        self.condition = condition
+        self.upper, self._lower, self._is_reliable = bounds_of(condition)
+        self.included: dict[str, msgspec.Raw] = {}
+        self.answer = Answer([])
+        self.has_rejected = False  # a candidate was no match
+        self._options = options
+        self._includes = includes
+        self._rql_parts = list(condition._rql_parts())
+
+    # ---- requests
+
+    def ask(self, clause: Clause, rest: str = "", take: int = EVERYTHING, skip: int = 0) -> Answer:
+        """Run a query. rest: its other clauses."""
+        if clause is NEVER:
+            return Answer([])
+        text, parameters = clause.bound()
+        where = "" if clause is ALWAYS else f" where {text}"
+        text = f"from {quoted(self.documents.name)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}"
+        build = queries.request if self._rql_parts else queries.unchecked_request
+        request = build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
+        return fresh_answer(self.documents.database.backend.ask([request])[0], self._options)
+
+    def count_in(self, clause: Clause) -> int:
+        return self.ask(clause, take=0).total_results
+
+    def ids_in(self, clause: Clause) -> list[str]:
+        return _ids_of(self.ask(clause, " select id()"))
+
+    def rows_in(self, clause: Clause, order: str = "", take: int = EVERYTHING, skip: int = 0) -> list[Row[T]]:
+        """One page of candidates."""
+        include = f" include {', '.join(self._includes)}" if self._includes else ""
+        self.answer = answer = self.ask(clause, order + include, take, skip)
+        self.included |= answer.includes
+        return [Row(self.documents, text) for text in answer.results]
+
+    def load(self, ids: Sequence[str]) -> list[Row[T]]:
+        """The versions that documents have now, if those match."""
+        request = Load(tuple(ids), tuple(path.replace("'", "") for path in self._includes))
+        answer = read_answer(self.documents.database.backend.ask([request])[0])
+        self.included |= answer.includes
+        rows = [Row(self.documents, text) for text in answer.results if received(text) is not None]
+        return self.matches_among(rows, self._rql_parts)
+
+    # ---- the rule
+
+    def matches_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None = None) -> list[Row[T]]:
+        """unconfirmed: the parts in RQL to ask the index for. By default, those that not every candidate fulfils."""
+        parts, condition, documents = self._rql_parts, self.condition, self.documents
+        if unconfirmed is None:
+            required = condition.operands if isinstance(condition, AllOf) else [condition]
+            unconfirmed = [part for part in parts if not any(part is operand for operand in required)]
+        # The index is asked after the documents were read, so it has these versions or newer ones.
+        finds = {part: self._ids_among(rows, part) for part in unconfirmed}
+        needs_object = len(parts) < len(condition.operands) if isinstance(condition, AllOf) else True
+        matches = []
+        for row in rows:
+            confirmed = [part for part in parts if part not in finds or folded(row.stored.id) in finds[part]]
+            if (
+                documents.holds(row.stored)
+                and condition._holds(row.record if needs_object else None, confirmed)
+                and (row.fits or not documents.model.is_foreign(row.stored))
+            ):
+                matches.append(row)
+        self.has_rejected |= len(matches) < len(rows)
+        return matches
+
+    def _ids_among(self, rows: list[Row[T]], part: Rql) -> set[str]:
+        among = Clause("id() in ({})", ([row.stored.id for row in rows],)) if rows else NEVER
+        return set(map(folded, self.ids_in(all_of(among, part.clause))))
+
+    # ---- all matches
+
+    def stream(self, within: Clause = ALWAYS, order: str = "", wanted: int | None = None) -> Iterator[Row[T]]:
+        """The matches within a part of the index, in its order. wanted: how many the caller probably takes.
+
+        The first page comes from one query. Of later ones only the ids do, so that little is in memory at a time.
+        """
+        clause, take = all_of(self.upper, within), wanted or limits.BY_QUERY_BATCH
+        rows = self.rows_in(clause, order, take)
+        total = self.answer.total_results
+        yield from self.matches_among(rows)
+        if total <= take:
+            return
+        seen = {row.stored.id for row in rows}
+        while take < EVERYTHING:
+            take = min(max(take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if wanted else EVERYTHING
+            answer = self.ask(clause, f"{order} select id()", take)
+            ids = _ids_of(answer)
+            yield from self.loaded(id for id in ids if id not in seen)
+            if answer.total_results <= take:
+                return
+            seen.update(ids)
+
+    def loaded(self, ids: Iterable[str]) -> Iterator[Row[T]]:
+        """The matches among some documents, in this order."""
+        waiting, count = iter(ids), LOAD_DOCUMENTS_MIN
+        while part := list(islice(waiting, count)):
+            rows = self.load(part)
+            yield from rows
+            count = next_count(count, rows)
+
+    def certain(self) -> Clause:
+        """The documents that match without a look at their objects."""
+        model = self.documents.model
+        if not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
+            return NEVER
+        doubts = []
+        if relatives := model.relatives():
+            doubts.append(Clause("exact('@class' in ({}))", (sorted(relatives),)))
+        if self.documents.database.expires():
+            doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(SystemClock().now()),)))
+        return all_of(self._lower, *map(negated, doubts))
+
+    def is_settled(self) -> bool:
+        """Whether the candidates are exactly the matches, so that the database can work on them by itself."""
+        certain = self.certain()
+        return certain is self.upper or (
+            certain is not NEVER and not self.count_in(all_of(self.upper, negated(certain)))
+        )
+
+    def count(self, certain: Clause | None = None) -> int:
+        certain = self.certain() if certain is None else certain
+        doubtful = 0 if certain is self.upper else sum(1 for _ in self.stream(negated(certain)))
+        return self.count_in(certain) + doubtful
+
+
+def _ids_of(answer: Answer) -> list[str]:
+    return [metadata_of(text).id or "" for text in answer.results]
+
+
+def next_count(count: int, rows: Sequence[Row[Any]]) -> int:
+    """How many documents to load next, after `count` ids gave these rows."""
+    size_bytes = sum(len(row.text) for row in rows)
+    fitting = len(rows) * LOAD_SIZE_BYTES // size_bytes if size_bytes else EVERYTHING
+    return max(1, min(2 * count, fitting, limits.BY_QUERY_BATCH))

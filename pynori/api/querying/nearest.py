@@ -1,0 +1,76 @@
+"""The nearest neighbours among the matches of a condition. The condition only filters: it adds nothing to a score."""
+
+from __future__ import annotations
+
+import struct
+from binascii import a2b_base64
+from typing import Any, TypeVar
+
+from pynori.api.mapping import shapes
+from pynori.api.mapping.vector import vector_text
+from pynori.api.querying.matching import EVERYTHING, Matching, Row
+from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.rql import Clause, all_of, negated
+from pynori.errors import InvalidArgument
+
+T = TypeVar("T")
+_SAMPLE_SIZE = 16  # documents that tell whether a field without a type has words or vectors
+_GROWTH = 4
+
+
+def vector_path(root: FieldPath) -> FieldPath:
+    """The one `Vector` field of a class."""
+    declared = filter(None, map(shapes.shape_of, shapes.options_of(root.kind)))
+    fields = (field for shape in declared for field in shape.fields)
+    names = {field.attribute for field in fields if shapes.is_vector(shapes.sole(field.kind))}
+    if len(names) != 1:
+        raise InvalidArgument(f"nearest() needs field= unless the class has one Vector field, got {len(names)}")
+    return root.child(names.pop())
+
+
+def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
+    """The best first. The search is widened while candidates turn out not to match."""
+    text, question = _search_of(matching, path, to)
+    has_words = next(matching.condition._rql_parts(), None) is not None
+    within = negated(negated(matching.upper)) if has_words else matching.upper  # words in a negation have no score
+    count = k
+    while True:
+        rows = matching.rows_in(all_of(within, Clause(text, (question, count))), take=count)
+        matches = matching.matches_among(rows)
+        if len(matches) >= k or matching.answer.total_results < count or count == EVERYTHING:
+            return matches[:k]
+        count = min(count * _GROWTH, EVERYTHING)
+
+
+def _search_of(matching: Matching[Any], path: FieldPath, to: Any) -> tuple[str, str]:
+    """The text of a clause with places for the question and the number of results, and that question."""
+    embed = matching.documents.database.options.embed
+    kind, field, form = shapes.sole(path.kind), path.text, "{}"
+    if shapes.is_a(kind, str) or (kind is Any and isinstance(to, str) and _holds_words(matching, path)):
+        field = f"embedding.text({field})"
+        form = "{}" if isinstance(to, str) else "embedding.Raw({})"
+    elif isinstance(to, str) and embed is None:
+        form = "embedding.text({})"
+    elif isinstance(to, str) and embed is not None:
+        to = list(next(iter(embed([to]))))
+    try:
+        question = to if isinstance(to, str) else vector_text(to, getattr(kind, "dimensions", None))
+    except ValueError as error:
+        raise InvalidArgument(str(error)) from error
+    return f"vector.search({field}, {form}, null, {{}})", question
+
+
+def _holds_words(matching: Matching[Any], path: FieldPath) -> bool:
+    having = Clause(f"(exists({path.text}) and {path.text} != null)")
+    rows = matching.rows_in(all_of(matching.upper, having), take=_SAMPLE_SIZE)
+    values = (value for row in rows for value in path.values_of(row.record))
+    return any(isinstance(value, str) and not _is_vector(value) for value in values)
+
+
+def _is_vector(text: str) -> bool:
+    """Whether a string is the Base64 of floats. Letters that happen to be Base64 give floats of absurd sizes."""
+    try:
+        numbers = [abs(number) for (number,) in struct.iter_unpack("<f", a2b_base64(text, strict_mode=True))]
+    except (ValueError, struct.error):
+        return False
+    return bool(numbers) and all(number < 1e6 for number in numbers) and max(numbers) > 1e-6

@@ -1,0 +1,236 @@
+"""Orders matches as `sorted` orders their objects, and reads little more than the page that is asked for.
+
+An index has that order for most documents. The *irregular* ones, such as those that lack a field with a default, are
+all read. Of the others, a *run* in the order of the index is read until no later document can belong to the page.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from itertools import islice
+from typing import Any, NamedTuple, TypeVar
+
+from pynori import limits
+from pynori.api.names import folded
+from pynori.api.querying import bounds
+from pynori.api.querying.bounds import EXACT_NUMBER_MAX, EXACT_TEXT_LENGTH
+from pynori.api.querying.conditions import comparable
+from pynori.api.querying.matching import EVERYTHING, Matching, Row
+from pynori.api.querying.paths import LISTS, FieldPath, Form, Reading, has_own_order
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, negated
+from pynori.api.values import moment_of
+from pynori.errors import InvalidQuery
+
+T = TypeVar("T")
+_SPELLING_MARGIN = timedelta(days=3)  # two timestamps that are further apart are spelt in their order, in any zones
+
+
+class SortKey(NamedTuple):
+    path: FieldPath
+    is_descending: bool = False
+    ignores_case: bool = False
+
+    def __str__(self) -> str:
+        return ("-" if self.is_descending else "") + self.path.title + (".ignoring_case()" * self.ignores_case)
+
+    def of(self, row: Row[Any]) -> tuple[Any, ...]:
+        """A document with several values is sorted by the one that comes first."""
+        ranks = [rank_of(value, self.ignores_case) for value in self.path.values_of(row.record)]
+        return (max if self.is_descending else min)(ranks, default=(0,))
+
+
+class _Other:
+    """A value that is sorted by its own `<`, and ties with what it cannot be compared with."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Other) and not self < other and not other < self
+
+    def __hash__(self) -> int:
+        return 0
+
+    def __lt__(self, other: _Other) -> bool:
+        try:
+            return bool(self.value < other.value)
+        except (TypeError, ValueError):
+            return False
+
+
+def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
+    """A key for `sorted` that takes values of all types: None first, then numbers, strings, times, and the rest."""
+    if isinstance(value, Enum) and not has_own_order(type(value)):
+        value = value.value
+    if value is None:
+        return (0,)
+    if isinstance(value, Enum):
+        return 5, _Other(value)
+    if isinstance(value, int | float | Decimal):
+        return 1, value
+    if isinstance(value, str):
+        return 2, folded(value) if ignores_case else value
+    if isinstance(value, date):
+        return 3, comparable(value)
+    if isinstance(value, LISTS) and not isinstance(value, set | frozenset):
+        return 4, [rank_of(item, ignores_case) for item in value]
+    return 5, _Other(value)
+
+
+def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int | None) -> list[Row[T]]:
+    """The matches from an offset on. Without keys, they come in the order of the index."""
+    if limit == 0:
+        return []
+    end = None if limit is None else min(offset + limit, EVERYTHING)
+    try:
+        if offset >= limits.BY_QUERY_BATCH and (order := settled_order(matching, keys)) is not None:
+            return matching.matches_among(matching.rows_in(matching.upper, order, limit or EVERYTHING, offset))
+        if keys and end is not None:
+            return _first(_contenders(matching, keys, end), keys, end)[offset:]
+    except InvalidQuery:  # a server that cannot sort case-sensitively. Any other reason comes up again.
+        pass
+    if keys:
+        return _first(_every_match(matching) if end is None else matching.stream(), keys, end)[offset:]
+    return list(islice(_every_match(matching) if end is None else matching.stream(wanted=end), offset, end))
+
+
+def _every_match(matching: Matching[T]) -> Iterator[Row[T]]:
+    """From one snapshot, unless the index rules out nothing."""
+    is_scan = matching.upper is ALWAYS and matching.certain() is NEVER
+    return matching.stream(wanted=None if is_scan else EVERYTHING)
+
+
+def _first(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
+    """The first rows in order. Ties keep the order in which they came."""
+    waiting, step = iter(rows), None if count is None else max(count, limits.BY_QUERY_BATCH)
+    kept: list[Row[T]] = []
+    while part := list(islice(waiting, step)):
+        kept = list({row.stored.id: row for row in (*kept, *part)}.values())  # a write may move a row between runs
+        for key in reversed(keys):
+            kept.sort(key=key.of, reverse=key.is_descending)
+        kept = kept[:count]
+    return kept
+
+
+def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | None:
+    """The `order by` with which the database returns exactly the matches in their order, if there is one."""
+    doubts = []
+    for key in keys:
+        path = key.path
+        if _irregular(key) is ALWAYS or path.reading is not Reading.PLAIN or Decimal in path.stored_types:
+            return None
+        doubts.append(_irregular(key))
+        if _has_strings(key):
+            doubts += [bounds.timestamps(path), bounds.long_strings(path)]
+        if path.form is Form.MIXED or (path.form is Form.NUMBER and path.stored_types != {int}):
+            doubts.append(Clause(f"({path.text} >= {EXACT_NUMBER_MAX} or {path.text} <= -{EXACT_NUMBER_MAX})"))
+    if not matching.is_settled() or matching.count_in(all_of(matching.upper, any_of(*doubts))):
+        return None
+    return _order_by(keys)
+
+
+def _order_by(keys: Sequence[SortKey]) -> str:
+    parts = []
+    for key in keys:
+        field = f"exact({key.path.rql})" if _has_strings(key) and not key.ignores_case else key.path.rql
+        parts.append(field + (" desc" if key.is_descending else ""))
+    return f" order by {', '.join(parts)}" if parts else ""
+
+
+def _has_strings(key: SortKey) -> bool:
+    return key.path.form in (Form.TEXT, Form.MIXED)
+
+
+def _irregular(key: SortKey) -> Clause:
+    """The documents that the index does not sort by the value which their object has, strings like timestamps aside."""
+    path = key.path
+    is_one_value = not (path.is_list or path.is_fanned_out or path.is_id)
+    if path.reading is Reading.UNKNOWN or not path.is_ordered_as_stored or not is_one_value:
+        return ALWAYS
+    if path.is_ambiguous and len(path.steps) == 1:
+        return ALWAYS
+    if path.form is Form.TIME and path.is_lax and path.stored_types == {date, datetime}:
+        return ALWAYS
+    parts = [bounds.other_forms(path), bounds.under_other_names(path)]
+    if any(not isinstance(values, list) or any(value is not None for value in values) for values in path.fallbacks):
+        parts.append(bounds.missing(path))
+    if _has_strings(key):
+        parts.append(bounds.durations(path))
+    if path.form is Form.MIXED:
+        parts += [bounds.booleans(path), bounds.containers(path), bounds.empty_containers(path)]
+    if path.form is Form.UUID:
+        parts.append(bounds.other_uuids(path))
+    return any_of(*parts)
+
+
+def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
+    """Matches among which the first `count` are."""
+    first = keys[0]
+    if first.path.is_id and first.path.root is not Any:
+        ids = sorted(matching.ids_in(matching.upper), key=folded if first.ignores_case else None)
+        yield from islice(matching.loaded(reversed(ids) if first.is_descending else ids), count)
+        return
+    irregular = any_of(*map(_irregular, keys), *(bounds.timestamps(key.path) for key in keys[1:] if _has_strings(key)))
+    if irregular is ALWAYS:
+        yield from matching.stream()
+        return
+    timestamps = bounds.timestamps(first.path) if _has_strings(first) else NEVER
+    unusual, order = any_of(irregular, timestamps), _order_by(keys)
+    if not matching.count_in(all_of(matching.upper, unusual)):
+        yield from _run(matching.stream(ALWAYS, order, count + 1), keys, count)
+        return
+    yield from _run(matching.stream(negated(unusual), order, count + 1), keys, count)
+    yield from _run_of_timestamps(
+        matching.stream(all_of(timestamps, negated(irregular)), order, count + 1), first, count
+    )
+    yield from matching.stream(irregular)
+
+
+def _run(rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
+    """The first rows, and those that the index cannot tell from the last of them."""
+    head = list(islice(rows, count))
+    yield from head
+    if len(head) == count and (tie := _tie_of(head[-1], keys)) is not None:
+        for row in rows:
+            if [_as_indexed(key, row)[0] for key in keys[: len(tie)]] != tie:
+                return
+            yield row
+
+
+def _tie_of(row: Row[Any], keys: Sequence[SortKey]) -> list[Any] | None:
+    """The keys of a row up to the first that the index has only roughly. None: it has them all."""
+    ranks = []
+    for key in keys:
+        rank, is_exact = _as_indexed(key, row)
+        ranks.append(rank)
+        if not is_exact:
+            return ranks
+    return None
+
+
+def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
+    """A key as far as the index surely keeps it, and whether that is all of it."""
+    rank = key.of(row)
+    value = rank[-1]
+    if isinstance(value, str):
+        return value[:EXACT_TEXT_LENGTH], len(value) < EXACT_TEXT_LENGTH and key.path.reading is Reading.PLAIN
+    if rank[0] == 1:
+        is_exact = Decimal not in key.path.stored_types and abs(value) < EXACT_NUMBER_MAX
+        return max(-sys.float_info.max, min(float(Decimal(value)), sys.float_info.max)), is_exact
+    return rank, True
+
+
+def _run_of_timestamps(rows: Iterator[Row[T]], key: SortKey, count: int) -> Iterator[Row[T]]:
+    """Strings that the index sorts as points in time, whereas Python sorts them by their spelling."""
+    last: datetime | None = None
+    for number, row in enumerate(rows, 1):
+        moment = moment_of(key.path.value_of(row.record))
+        if last is not None and moment is not None and abs(moment - last) > _SPELLING_MARGIN:
+            return
+        if number >= count and last is None:
+            last = moment
+        yield row

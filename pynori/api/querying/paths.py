@@ -1,0 +1,395 @@
+"""The path of a field: how to read its value from an object, and what its stored form tells about that value."""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum, IntEnum, auto
+from functools import cached_property
+from pathlib import PurePath
+from typing import Any, Literal, NamedTuple, get_args, get_origin
+from uuid import UUID
+
+import msgspec
+
+from pynori.api.document import Document
+from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
+from pynori.api.models import ID_FIELDS, no_such_field
+from pynori.api.querying.rql import escaped, name_in_rql
+from pynori.api.values import registered, to_json
+from pynori.errors import UnknownField
+
+LISTS = (list, tuple, set, frozenset, deque)
+_NORMALIZING_OPTIONS = ("str_to_lower", "str_to_upper", "str_strip_whitespace", "coerce_numbers_to_str")
+
+
+class Reading(IntEnum):
+    """What a class does with a stored value."""
+
+    PLAIN = auto()  # it only converts the value to the type of the field
+    NORMALIZING = auto()  # its code may change the value, but not one that the class itself has stored
+    UNKNOWN = auto()  # the stored form tells nothing
+
+
+class Form(Enum):
+    """How the values of a field are stored."""
+
+    TEXT = auto()
+    NUMBER = auto()
+    BOOLEAN = auto()
+    TIME = auto()
+    UUID = auto()
+    MIXED = auto()  # as any JSON value
+    OTHER = auto()  # in a form that does not keep their order
+
+
+class Unforeseen(Enum):
+    """The value of a field that a document lacks, where no default tells it."""
+
+    RENEWED = auto()  # it differs at each read, so it equals no value that a program could know
+    DERIVED = auto()
+
+
+class Step(NamedTuple):
+    attribute: str
+    name: str  # in documents
+    rql: str  # ends with [] if the path goes on in the items of a list
+    has_typed_keys: bool = False  # it is a key of a mapping whose keys need not be strings
+
+
+@dataclass(frozen=True, eq=False)
+class FieldPath:
+    """A field at any depth, or without steps the object itself."""
+
+    root: Any  # the class of the documents
+    prefix: str  # of their ids
+    kind: Any
+    steps: tuple[Step, ...] = ()
+    start: int = 0  # the steps before it lead to a list, and the path is read from one of its items
+    writer: Shape | None = None  # the pydantic model that writes the value
+    reading: Reading = Reading.PLAIN
+    is_lax: bool = False  # pydantic reads it, which also takes a number from a string, and so on
+    is_fanned_out: bool = False  # it leads through a list, so an object has any number of values
+    is_ambiguous: bool = False  # the index also has values under this path that the object does not show
+    is_id: bool = False
+    other_names: tuple[str, ...] = ()  # paths in RQL from which the class may take the value instead
+    fallbacks: tuple[list[Any] | Unforeseen, ...] = ()  # the values of an object whose document lacks the path
+
+    @cached_property
+    def title(self) -> str:
+        """The path as the program spells it."""
+        return ".".join(step.attribute for step in self.steps)
+
+    @cached_property
+    def rql(self) -> str:
+        return ".".join(step.rql for step in self.steps)
+
+    @cached_property
+    def text(self) -> str:
+        """The path for the text of a clause."""
+        return escaped(self.rql)
+
+    @cached_property
+    def is_list(self) -> bool:
+        return shapes.is_sequence(shapes.sole(self.kind))
+
+    @cached_property
+    def is_untyped(self) -> bool:
+        return Any in self.types
+
+    @cached_property
+    def types(self) -> frozenset[Any]:
+        """The types of its values, or of the items if it is a list."""
+        return frozenset(_types_of(shapes.item_of(shapes.sole(self.kind)) if self.is_list else self.kind))
+
+    @cached_property
+    def stored_types(self) -> frozenset[Any]:
+        """The same, with the types of the values of an enumeration in its place."""
+        return frozenset(stored for kind in self.types for stored in _stored_types_of(kind))
+
+    @cached_property
+    def form(self) -> Form:
+        types = self.stored_types
+        for form, allowed in (
+            (Form.TEXT, {str}),
+            (Form.NUMBER, {int, float, Decimal}),
+            (Form.BOOLEAN, {bool}),
+            (Form.TIME, {date, datetime}),
+            (Form.UUID, {UUID}),
+            (Form.MIXED, {str, int, float, bool, Any}),
+        ):
+            if types <= allowed:
+                return form
+        return Form.OTHER
+
+    @cached_property
+    def is_address(self) -> bool:
+        """Whether its values are URLs or IP addresses, for which a condition may give their strings."""
+        return any(kind is not str and shapes.stands_for(kind) is str for kind in self.types)
+
+    @cached_property
+    def has_one_spelling(self) -> bool:
+        """Whether equal values of a type that the index does not know are stored alike."""
+        if self.writer is not None and any(field.is_custom for field in self.writer.fields):
+            return False
+        if "Serializer" in repr(self.kind) or getattr(self.writer and self.writer.of, "model_config", {}).get(
+            "json_encoders"
+        ):
+            return False
+        return (
+            len(self.types) == 1
+            and all(registered(kind) or shapes.is_a(kind, (bytes, str, int, PurePath)) for kind in self.types)
+            and not any(shapes.is_a(kind, Enum) for kind in self.types)
+        )
+
+    @cached_property
+    def is_ordered_as_stored(self) -> bool:
+        """False for an address, whose string has another order, and for an enumeration with an order of its own."""
+        return self.form is not Form.OTHER and not any(
+            has_own_order(kind)
+            for kind in self.types
+            if shapes.is_a(kind, Enum) or (shapes.stands_for(kind) is str and kind is not str)
+        )
+
+    # ---- values
+
+    def values_of(self, record: Any) -> list[Any]:
+        """The value in an object, or one for each item of the lists on the way. What is missing is None."""
+        if self.is_id and isinstance(record, Document):
+            return [record.get("id", record.id)]
+        values = [record]
+        for step in self.steps[self.start :]:
+            values = _members(values, step)
+        return values
+
+    def value_of(self, record: Any) -> Any:
+        """The same as one value, which is a list if the path leads through one."""
+        values = self.values_of(record)
+        return values[0] if len(values) == 1 and not self.is_fanned_out else values
+
+    # ---- longer paths
+
+    def item(self) -> FieldPath:
+        """The path of one item of this list, which is read from that item."""
+        kind = shapes.item_of(shapes.sole(self.kind)) if self.is_list else Any
+        return replace(self._entered(), kind=kind, start=len(self.steps), fallbacks=self._item_fallbacks())
+
+    def _item_fallbacks(self) -> tuple[list[Any] | Unforeseen, ...]:
+        return tuple(values if isinstance(values, Unforeseen) else list(items_of(values)) for values in self.fallbacks)
+
+    def _entered(self) -> FieldPath:
+        last = self.steps[-1]
+        if self.is_list and not last.rql.endswith(("'", "[]")):
+            last = last._replace(rql=last.rql + "[]")
+        return replace(self, steps=(*self.steps[:-1], last), is_fanned_out=True)
+
+    def child(self, name: str) -> FieldPath:
+        """The path of a field of this value, or of its items. Raises: UnknownField."""
+        parent = self._entered() if self.is_list else self
+        kind = shapes.item_of(shapes.sole(self.kind)) if self.is_list else self.kind
+        declared = list(filter(None, map(shape_of, shapes.options_of(kind))))
+        family = [shape for base in declared for shape in base.family()]
+        owners = [shape for shape in family if name in shape.by_attribute and shape.by_attribute[name].is_stored]
+        if owners:
+            return parent._field(name, kind, owners, len(owners) < len(family))
+        if declared:
+            known = [field.attribute for field in declared[0].fields if field.is_stored]
+            raise UnknownField(no_such_field(declared[0].of.__name__, name, known))
+        if shapes.sole(kind) is not Any and not shapes.is_mapping(shapes.sole(kind)):
+            raise UnknownField(f"the field '{self.title}' has no field '{name}'")
+        return parent._key(name, shapes.sole(kind))
+
+    def _key(self, name: str, container: Any) -> FieldPath:
+        has_typed_keys = get_args(container)[:1] not in ((), (str,), (Any,))
+        path = self._longer(Step(name, name, name_in_rql(name), has_typed_keys), shapes.item_of(container), [[None]])
+        is_nested = container is Any and bool(self.steps)
+        return replace(path, is_id=not self.steps and name == "id", is_ambiguous=path.is_ambiguous or is_nested)
+
+    def _field(self, attribute: str, container: Any, owners: list[Shape], is_partial: bool) -> FieldPath:
+        """is_partial: some classes that the value may have lack the field."""
+        fields = [shape.by_attribute[attribute] for shape in owners]
+        field, is_pydantic = fields[0], owners[0].library == "pydantic"
+        fallbacks = [fallback for shape in owners for fallback in _fallbacks_of(shape, attribute)]
+        if is_partial or type(None) in get_args(shapes.bare(container)):
+            fallbacks.append([None])
+        path = self._longer(Step(attribute, field.name, name_in_rql(field.name)), field.kind, fallbacks)
+        readings = [_reading_of(shape, attribute) for shape in owners]
+        if any((other.name, other.kind) != (field.name, field.kind) for other in fields):
+            readings.append(Reading.UNKNOWN)
+        if any(registered(shape.of) for shape in owners):
+            readings.append(Reading.UNKNOWN)
+        aliases = {alias for shape in owners for alias in _other_names_of(shape, attribute)}
+        takes_text = any(shapes.bare(option) in (str, Any) for option in shapes.options_of(field.kind))
+        id_attribute = next((name for name in ID_FIELDS if name in owners[0].by_attribute), None)
+        return replace(
+            path,
+            writer=owners[0] if is_pydantic else None,
+            reading=max(self.reading, *readings),
+            is_lax=self.is_lax or is_pydantic,
+            is_ambiguous=path.is_ambiguous or is_partial,
+            is_id=not self.steps and attribute == id_attribute and takes_text,
+            other_names=(
+                *self.other_names,
+                *(f"{self.rql}.{name_in_rql(alias)}".lstrip(".") for alias in sorted(aliases)),
+            ),
+        )
+
+    def _longer(self, step: Step, kind: Any, fallbacks: Sequence[list[Any] | Unforeseen]) -> FieldPath:
+        inherited = (values if isinstance(values, Unforeseen) else _members(values, step) for values in self.fallbacks)
+        return replace(
+            self,
+            kind=kind,
+            steps=(*self.steps, step),
+            writer=None,
+            is_id=False,
+            is_ambiguous=self.is_ambiguous or "." in step.name,
+            reading=Reading.UNKNOWN if "[" in step.name or not step.name else self.reading,  # RQL cannot name it
+            fallbacks=(*inherited, *fallbacks),
+        )
+
+    def under(self, root: FieldPath) -> FieldPath:
+        """The same field in the documents of another class or collection. Raises: UnknownField."""
+        path = root
+        for step in self.steps:
+            declared = filter(None, map(shape_of, shapes.options_of(path.kind)))
+            field = next(filter(None, (shape.by_name.get(step.name) for shape in declared)), None)
+            path = path.child(step.name if field is None else field.attribute)
+        return path
+
+
+def has_own_order(kind: Any) -> bool:
+    """Whether a class has another `<` than its values, which are strings or numbers."""
+    return not any(kind.__lt__ is vars(plain)["__lt__"] for plain in (object, int, float, str))
+
+
+def items_of(values: Iterable[Any]) -> Iterable[Any]:
+    """The values, with the items of a list in its place."""
+    for value in values:
+        if isinstance(value, LISTS):
+            yield from value
+        else:
+            yield value
+
+
+def _members(holders: Iterable[Any], step: Step) -> list[Any]:
+    """A dict in the place of an object is a TypedDict, or what is left of a document that does not fit."""
+    members = []
+    for holder in holders:
+        if isinstance(holder, dict):
+            members.append(holder[step.attribute] if step.attribute in holder else _keyed(holder, step))
+        elif isinstance(holder, LISTS):
+            members += _members(holder, step)
+        elif holder is None or isinstance(holder, str | int | float):
+            members.append(None)
+        else:
+            member = getattr(holder, step.attribute, None)
+            members.append(None if member is msgspec.UNSET else member)
+    return members
+
+
+def _keyed(holder: Mapping[Any, Any], step: Step) -> Any:
+    if not step.has_typed_keys:
+        return holder.get(step.name)
+    return next((value for key, value in holder.items() if str(getattr(key, "value", key)) == step.name), None)
+
+
+def _types_of(kind: Any) -> Iterable[Any]:
+    for option in shapes.options_of(shapes.bare(kind)):
+        if get_origin(shapes.bare(option)) is Literal:
+            yield from (type(value) for value in get_args(shapes.bare(option)) if value is not None)
+        elif option is not msgspec.UnsetType:
+            yield shapes.origin_of(option)
+
+
+def _stored_types_of(kind: Any) -> Iterable[Any]:
+    if registered(kind):
+        return [object]
+    if shapes.is_a(kind, Enum):
+        is_lenient = kind._missing_.__func__ is not Enum._missing_.__func__  # type: ignore[attr-defined]
+        types = {type(member.value) for member in kind}
+        return types if types <= {str, int} and not is_lenient else [object]
+    plain = shapes.stands_for(kind)
+    return [date if plain is datetime and kind.__name__.endswith("Date") else plain]
+
+
+def _fallbacks_of(shape: Shape, attribute: str) -> list[list[Any] | Unforeseen]:
+    """What an object has for a field that its document lacks. Nothing, if such a document does not fit."""
+    field = shape.by_attribute[attribute]
+    if shape.library == "typed dict":
+        return [] if attribute in shape.of.__required_keys__ else [[None]]
+    if shape.library == "pydantic":
+        validators = shape.of.__pydantic_decorators__
+        if validators.root_validators or any(v.info.mode != "after" for v in validators.model_validators.values()):
+            return [Unforeseen.DERIVED]
+        if shape.of.model_fields[attribute].is_required():
+            return []
+    if field.default is None:
+        return [Unforeseen.DERIVED] if _may_be_absent(shape, field) else []
+    first, second = field.default(), field.default()
+    if shapes.is_array(type(first)) or first != second:
+        return [Unforeseen.RENEWED]
+    is_derived = isinstance(first, date) or _has_object_code(shape) or _validates_default(shape, attribute)
+    return [Unforeseen.DERIVED] if is_derived else [[first]]
+
+
+def _may_be_absent(shape: Shape, field: FieldShape) -> bool:
+    """Whether a field without a known default gets a value nonetheless."""
+    if shape.library == "attrs":
+        return hasattr(getattr(shape.of.__attrs_attrs__, field.attribute).default, "factory")
+    return shape.library == "pydantic" or msgspec.UnsetType in shapes.options_of(field.kind)
+
+
+def _validates_default(shape: Shape, attribute: str) -> bool:
+    if shape.library != "pydantic":
+        return False
+    return bool(shape.of.model_fields[attribute].validate_default or shape.of.model_config.get("validate_default"))
+
+
+def _has_object_code(shape: Shape) -> bool:
+    """Whether the class runs code that may set any field."""
+    model = shape.of
+    if shape.library != "pydantic":
+        return hasattr(model, "__post_init__") or hasattr(model, "__attrs_post_init__")
+    code = model.__pydantic_decorators__
+    has_own_hook = getattr(model.model_post_init, "__module__", "").partition(".")[0] != "pydantic"
+    return bool(code.model_validators or code.root_validators or has_own_hook or model.__pydantic_custom_init__)
+
+
+def _reading_of(shape: Shape, attribute: str) -> Reading:
+    field = shape.by_attribute[attribute]
+    annotations, has_code, is_respelt = repr(field.kind), _has_object_code(shape), field.is_custom
+    if shape.library == "pydantic":
+        info, config, code = shape.of.model_fields[attribute], shape.of.model_config, shape.of.__pydantic_decorators__
+        choices = getattr(info.validation_alias, "choices", [info.validation_alias or attribute])
+        is_read_by_name = field.name == attribute and (config.get("populate_by_name") or config.get("validate_by_name"))
+        if any(not isinstance(choice, str) for choice in choices) or not (field.name in choices or is_read_by_name):
+            return Reading.UNKNOWN
+        validators = [*code.field_validators.values(), *code.validators.values()]
+        annotations += repr(info.metadata)
+        has_code = has_code or any({attribute, "*"} & set(validator.info.fields) for validator in validators)
+        has_code = has_code or any(config.get(option) for option in _NORMALIZING_OPTIONS)
+        is_respelt = is_respelt or bool(config.get("json_encoders"))
+    signs = ("Validator", "to_lower=True", "to_upper=True", "strip_whitespace=True", "to_str=True", "pydantic.networks")
+    if not has_code and not any(sign in annotations for sign in signs):
+        return Reading.PLAIN
+    return Reading.UNKNOWN if is_respelt or "Serializer" in annotations else Reading.NORMALIZING
+
+
+def _other_names_of(shape: Shape, attribute: str) -> set[str]:
+    field, config = shape.by_attribute[attribute], getattr(shape.of, "model_config", {})
+    by_name = [attribute] if config.get("populate_by_name") or config.get("validate_by_name") else []
+    return {*field.other_names, *by_name} - {field.name}
+
+
+def stored_form(path: FieldPath, value: Any) -> Any:
+    """A value of the field, or an item if it is a list, as `put` stores it. Raises: MISFITS."""
+    if path.writer is not None and not isinstance(value, bytes) and not registered(type(value)):
+        return sys.modules["pydantic_core"].to_jsonable_python(value)
+    kind = shapes.item_of(shapes.sole(path.kind)) if path.is_list else path.kind
+    dumper = codec.dumper_of(kind, path.writer)
+    return msgspec.json.decode(to_json(value if dumper is None else dumper(value)))

@@ -1,0 +1,102 @@
+"""Writes by condition. A document is written only if it matches at the moment of its write.
+
+The condition is tested on the version that is read, and the write expects that version. If another write came between,
+the document is read and tested again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from pynori import limits
+from pynori.api.backend import Command, Transaction, pause_ms
+from pynori.api.querying import ordering
+from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, Row, next_count
+from pynori.api.querying.ordering import SortKey
+from pynori.api.records import ReceivedDocument, Stored
+from pynori.errors import ConcurrencyError
+from pynori.runtime.scheduling.threads import sleep
+
+SPARE_CANDIDATES = 7  # beyond a limit, to take the place of those that a rival is writing
+TRIES_WITHOUT_PAUSE = 8
+NewBody = Callable[[Stored], bytes | None]  # None deletes the document
+
+
+class Change(NamedTuple):
+    id: str
+    version: Stored | None  # the new one; None after a delete
+
+
+def write_matches(
+    matching: Matching[Any], new_body: NewBody, keys: Sequence[SortKey], offset: int, limit: int | None
+) -> Iterator[Change]:
+    """Change a page of matches. Without an offset, later ones take the place of those that no longer match."""
+    if offset or limit == 0:
+        ids = [row.stored.id for row in ordering.page(matching, keys, offset, limit)]
+        yield from _write(matching, new_body, ids, len(ids))
+        return
+    if limit is None:
+        ids = matching.ids_in(matching.upper)
+        yield from _write(matching, new_body, ids, len(ids))
+        return
+    written: set[str] = set()
+    for attempt in range(limits.UPDATE_TRIES_MAX):
+        rows = ordering.page(matching, keys, 0, limit + SPARE_CANDIDATES)
+        ids = [row.stored.id for row in rows if row.stored.id not in written]
+        count_before = len(written)
+        for change in _write(matching, new_body, ids, limit - len(written)):
+            written.add(change.id)
+            yield change
+        if len(written) == limit or (len(written) - count_before == len(ids) and len(rows) < limit + SPARE_CANDIDATES):
+            return
+        _pause(attempt)
+    raise ConcurrencyError(f"other writes took the matching documents in each of {limits.UPDATE_TRIES_MAX} attempts")
+
+
+def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most: int) -> Iterator[Change]:
+    """Write the first of these documents that match. Transactions shrink after a conflict, and grow otherwise."""
+    waiting, count, conflicts = deque(ids), 4 * LOAD_DOCUMENTS_MIN, 0
+    while waiting and most > 0:
+        part = [waiting.popleft() for _ in range(min(count, len(waiting)))]
+        rows = matching.load(part)
+        try:
+            changes = _commit(matching, new_body, rows[:most])
+        except ConcurrencyError:
+            if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
+                raise
+            waiting.extendleft(row.stored.id for row in reversed(rows))
+            count = count if most == 1 else max(1, len(rows) // 2)
+            _pause(conflicts)
+        else:
+            yield from changes
+            most, conflicts = most - len(changes), 0
+            count = next_count(count, rows)
+
+
+def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]) -> list[Change]:
+    """A document that would stay as it is gets no new version. The transaction only checks it."""
+    documents = matching.documents
+    commands: list[Command] = []
+    kept: list[Stored] = []
+    for row in rows:
+        body = new_body(row.stored)
+        if body is not None and body == documents.changed(row.stored, None, {}):
+            kept.append(row.stored)
+        else:
+            commands.append(Command(row.stored.id, body, row.stored.change_vector))
+    if not rows:
+        return []
+    results = documents.database.write(Transaction(commands, {stored.id: stored.change_vector for stored in kept}))
+    changes = [Change(stored.id, stored) for stored in kept]
+    for command, result in zip(commands, results, strict=True):
+        changes.append(
+            Change(command.id, None if command.body is None else ReceivedDocument.written(result, command.body))
+        )
+    return changes
+
+
+def _pause(attempt: int) -> None:
+    if attempt > TRIES_WITHOUT_PAUSE:
+        sleep(pause_ms(attempt - TRIES_WITHOUT_PAUSE))

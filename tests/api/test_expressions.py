@@ -1,0 +1,217 @@
+"""Field expressions agree with Python for classes of every kind, and leave the work to the index."""
+
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, Literal
+
+import numpy
+import pydantic
+import pytest
+
+import pynori
+from pynori import errors
+from pynori.api.querying import matching
+from tests.api import differential
+
+
+@pytest.mark.parametrize(("place", "cases"), [("memory", 1_500), ("server", 300)])
+def test_generated_conditions_agree_with_python(place: str, cases: int, request: pytest.FixtureRequest) -> None:
+    with pynori.open("mem://" if place == "memory" else request.getfixturevalue("url")) as db:
+        assert differential.run(db, cases, seed=cases) == cases
+
+
+def test_untyped_values_compare_as_in_python(memory: pynori.Database) -> None:
+    rows = memory.collection("Rows")
+    values = [1000, "1e3", True, "True", [], [1000], None, "2026-01-01", "2026-01-01T00:00:00Z", "x" * 1_000 + ".pdf"]
+    ids, P = rows.put_many({"v": value} for value in values), rows.fields
+    for value in (value for value in values if not isinstance(value, list)):
+        assert rows.where(P.v == value).all() == [{"v": value}] and rows.where(P.v != value).count() == 9
+    assert rows.where(P.v.endswith(".pdf")).all().ids == ids[-1:] == rows.where(P.id == ids[-1]).all().ids
+    rows.put({"v": "2026-03-01T10:00:00+02:00"})
+    assert [rows.where(P.v.endswith(suffix)).count() for suffix in ("Z", "+02:00")] == [1, 1]
+
+
+def test_classes_with_other_spellings(memory: pynori.Database) -> None:
+    class Event(pydantic.BaseModel):
+        model_config = pydantic.ConfigDict(ser_json_temporal="milliseconds")
+        at: pydantic.AwareDatetime
+        active: bool = pydantic.Field(True, validation_alias=pydantic.AliasChoices("active", "enabled"))
+        rank: int = 5
+
+    events, noon = memory.collection(Event), datetime.fromisoformat("2026-03-01T12:00:00Z")
+    events.put_many(Event(at=noon + timedelta(hours=hours), rank=rank) for hours, rank in ((-1, 1), (8, 9)))
+    memory.put("events/old", {"at": "2026-03-01 12:00:00Z", "enabled": False})
+    P = events.fields
+    assert [events.where(test).count() for test in (P.at < noon, P.at == noon, P.active == True)] == [1, 1, 2]  # noqa: E712
+    assert [event.rank for event in events.where().order_by(P.rank).limit(3)] == [1, 5, 9]
+
+
+def test_the_documents_of_another_class_are_left_alone(memory: pynori.Database) -> None:
+    @dataclass
+    class Cat:
+        name: str
+
+    @dataclass
+    class Dog:
+        name: str
+        trained: bool = False
+
+    @dataclass
+    class Name:
+        name: str
+
+    class Fish(pydantic.BaseModel):
+        kind: Literal["fish"] = "fish"
+        fed: bool = False
+
+    class Bird(pydantic.BaseModel):
+        kind: Literal["bird"] = "bird"
+
+    cat, _ = memory.collection(Cat | Dog, "Pets").put_many([Cat("Tom"), Dog("Rex")])
+    dogs = memory.collection(Dog, "Pets")
+    assert dogs.where().count() == 1 == dogs.where(dogs.fields.trained == False).delete()  # noqa: E712
+    assert dogs.where().delete() == 0 and list(memory.collection(Name, "Pets")) == [Name("Tom")]
+    with pytest.raises(errors.DocumentDoesNotFit, match="Cat"):
+        dogs.get(cat)
+    memory.collection(Fish | Bird, "Zoo").put(Fish())
+    memory.collection(Bird, "Zoo").put(Bird())
+    fishes = memory.collection(Fish, "Zoo")
+    assert fishes.where(fishes.fields.fed == False).delete() == 1 and len(fishes) == 1  # noqa: E712
+
+
+class Job(pydantic.BaseModel):
+    number: int
+    name: str
+    due: datetime
+    state: str = "done"
+
+
+@pytest.fixture
+def reads(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """The documents that selections have received."""
+    rows: list[Any] = []
+    init = matching.Row.__init__
+    monkeypatch.setattr(matching.Row, "__init__", lambda row, *more: (rows.append(row), init(row, *more))[1])
+    return rows
+
+
+def test_common_conditions_read_little_more_than_their_result(memory: pynori.Database, reads: list[Any]) -> None:
+    start, count = datetime(2026, 1, 1), 2_000
+    memory.collection(Job).put_many(
+        Job(number=n, name=f"{'aB'[n % 2]}{n:04}", due=start + timedelta(days=n), state="done" if n else "new")
+        for n in range(count)
+    )
+    for jobs in (memory.collection(Job), memory.collection("Jobs")):
+        P, everything = jobs.fields, jobs.where()
+        for selection, call, expected in (
+            (jobs.where(P.state != "done"), pynori.Selection.count, 1),
+            (jobs.where(P.number >= 10), pynori.Selection.count, count - 10),
+            (jobs.where(P.due < start + timedelta(days=2), P.name.startswith("B")), pynori.Selection.count, 1),
+            (everything.order_by(P.name).limit(2), lambda page: page.all().total, count),
+            (everything.order_by(-P.due).limit(2), lambda page: len(list(page)), 2),
+            (everything.order_by(P.name).offset(1_500).limit(2), lambda page: len(list(page)), 2),
+            (jobs.where(P.name > "a1000").order_by(P.name), lambda rest: bool(rest.first()), True),
+        ):
+            reads.clear()
+            assert call(selection) == expected and len(reads) < 80, selection
+    jobs = memory.collection(Job)
+    reads.clear()
+    assert jobs.where().sum(jobs.fields.number) == sum(range(count)) and jobs.where().max(jobs.fields.name) == "a1998"
+    assert len(reads) < 10
+
+
+def test_a_server_without_case_sensitive_orders(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pynori.rql.ast.Order.exact_path", None)
+    rows = memory.collection("Older")
+    rows.put_many({"name": name} for name in "aBc")
+    with pytest.raises(errors.InvalidQuery):
+        rows.query("order by exact(name)")
+    first = rows.where().order_by(rows.fields.name).limit(2)
+    assert first.all() == first.select(rows.fields.name) == [{"name": "B"}, {"name": "a"}]
+
+
+def test_words_in_any_position_and_hooks(memory: pynori.Database) -> None:
+    notes = memory.collection("Notes")
+    ids = notes.put_many({"text": text, "tenant": n % 2} for n, text in enumerate(["red tea", "green tea", "red rice"]))
+    P = notes.fields
+    assert notes.where(~P.text.search("red") | (P.text == "red rice")).order_by(P.text).all().ids == ids[1:]
+    memory.session_hooks.before_query.append(lambda event: event.where("tenant = $tenant", tenant=0))
+    with memory.session() as session:
+        assert (
+            session.where(notes, P.text.search("tea")).delete() == 1
+            and session.lazy_count(notes, P.tenant >= 0).value == 2
+        )
+    assert notes.where(P.text.search("tea")).update(tenant=P.tenant + 1) == 1 and notes[ids[1]]["tenant"] == 2
+
+
+@dataclass
+class Photo:
+    text: str
+    embedding: pynori.Vector[2]
+
+
+def test_a_condition_only_filters_neighbours(memory: pynori.Database) -> None:
+    photos = memory.collection(Photo)
+    photos.put_many(
+        [Photo("lock lock thread", [0, 1]), Photo("a lock and more words", [1, 0]), Photo("other", [1, 0.1])]
+    )
+    P = photos.fields
+    for condition in (P.text.search("lock thread"), ~P.text.endswith("other")):
+        assert [round(match.score, 2) for match in photos.nearest([1, 0], 2, where=condition)] == [1, 0]
+
+
+def test_objects_with_vectors_can_be_compared(memory: pynori.Database) -> None:
+    photos, photo = memory.collection(Photo), Photo("a", numpy.array([1, 2], numpy.float32))
+    first, second = photos.put_many([photo, Photo("a", [1, 3])])
+    assert photos[first] == photos[first] == photo != photos[second]
+    vector = photos[first].embedding
+    assert (vector == photos[second].embedding).tolist() == [True, False] and type(vector.sum()) is numpy.float32
+
+
+@pytest.mark.parametrize("text", ["Kraftfahrzeughaftpflicht", "あいうえおかきくけこさしすせそた", "Donaudampfschiff"])
+def test_a_long_word_is_not_taken_for_a_vector(text: str) -> None:
+    with pynori.open("mem://", embed=lambda texts: [[len(text), 10] for text in texts]) as db:
+        notes = db.collection("Notes")
+        notes.put({"text": text})
+        assert notes.nearest("tea", field=notes.fields.text)[0].value == {"text": text}
+
+
+def test_pending_migrations_run_in_turn(memory: pynori.Database) -> None:
+    @dataclass
+    class Person:
+        first: str
+        age: int
+
+    def split_name(person: pynori.Document) -> None:
+        person["first"] = person.pop("name").split()[0]
+
+    def add_age(person: pynori.Document) -> None:
+        person.setdefault("age", 0)
+
+    memory.collection("People").put_many([{"name": "Ada Lovelace"}, {"name": "Bob Kahn", "age": 9}])
+    people = memory.collection(Person)
+    assert [people.migrate(function) for function in (split_name, add_age, split_name)] == [2, 1, 0]
+    assert sorted(person.age for person in people) == [0, 9]
+    with pytest.warns(UserWarning, match="'add_age' has finished with other code"):
+        assert people.migrate(split_name, name="add_age") == 0
+    with pytest.raises(errors.DocumentDoesNotFit):
+        people.migrate(lambda person: person.update(age="old"), name="break")
+
+
+def test_a_unique_time_is_one_value_in_any_zone_unless_it_is_a_string(memory: pynori.Database) -> None:
+    @dataclass
+    class Slot:
+        at: datetime
+
+    spellings = ["2026-03-01T10:00:00+02:00", "2026-03-01T08:00:00Z"]
+    assert len(memory.collection("Labels", unique=["at"]).put_many({"at": text} for text in spellings)) == 2
+    with pytest.raises(errors.DuplicateValue):
+        memory.collection(Slot, unique=["at"]).put_many({"at": text} for text in spellings)
+
+
+def test_a_dotted_name_sets_a_nested_key_unless_it_is_a_column(memory: pynori.Database) -> None:
+    rows = memory.collection("Rows")
+    key = rows.put({"ship.city": "Ulm"})
+    assert rows.update(key, {"a.b": 2, "ship.city": "Bern"}) == {"ship.city": "Bern", "a": {"b": 2}}
+    with pytest.raises(errors.InvalidArgument, match=r"\$set"):
+        rows.update(key, {"$set": {"a": 1}})
