@@ -11,6 +11,7 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -177,8 +178,14 @@ def enable(url: str, database: str, name: str | None) -> None:
 @URL
 @DATABASE
 @TASK
-def unschedule(url: str, database: str, name: str | None) -> None:
+@DRY_RUN
+def unschedule(url: str, database: str, name: str | None, dry_run: bool) -> None:
     """Delete the backup task of DATABASE. Its backups are kept."""
+    if dry_run:
+        url, database = _located(url, database)
+        with server_at(url) as client:
+            show_dry_run(f"delete the task '{_task(client, database, name)['TaskName']}', and keep its backups")
+        return
     say(f"The task '{_change(url, database, name, 'DELETE')}' was deleted; its backups are kept")
 
 

@@ -15,6 +15,7 @@ import click
 import msgspec
 
 from pynori.cli import exit_codes
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
@@ -191,7 +192,8 @@ def _generate(client: HttpClient, definition: dict[str, Any], password: str | No
 @command.command()
 @click.argument("name")
 @URL
-def remove(url: str, name: str) -> None:
+@DRY_RUN
+def remove(url: str, name: str, dry_run: bool) -> None:
     """Remove the client certificate with this NAME or thumbprint, and close its connections."""
     thumbprint = "".join(filter(str.isalnum, name)).upper()  # programs show it with colons or spaces
     with server_at(url) as client:
@@ -204,6 +206,9 @@ def remove(url: str, name: str) -> None:
             end(exit_codes.NOT_FOUND, f"no certificate is named '{name}'. See: pynori certificate list")
         if len(found) > 1:
             end(exit_codes.CONFLICT, f"several certificates are named '{name}'. Give one of {', '.join(found)}")
+        if dry_run:
+            show_dry_run(f"remove {known[found[0]]} ({found[0]})")
+            return
         client.request("DELETE", with_query(ROUTE, thumbprint=found[0]))
     say(f"{known[found[0]]} ({found[0]}) was removed")
 

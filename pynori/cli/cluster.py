@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
 
 from pynori.cli import maintenance, reform
+from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
-from pynori.client.http import with_query
+from pynori.client.http import RequestFailed, with_query
 
 
 @click.group
@@ -57,14 +59,36 @@ def add(url: str, address: str, tag: str | None, watcher: bool) -> None:
 @command.command()
 @URL
 @click.argument("tag")
-@click.option("--force", is_flag=True, help="Do not move its shards first. Those without another replica start empty.")
-def remove(url: str, tag: str, force: bool) -> None:
-    """Remove node TAG from the cluster. If it holds shards, wait until they have moved to other nodes."""
-    with server_at(url) as client:
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Give up the writes and databases that only this node has, and do not move its shards first. "
+    "Shards without another replica start empty.",
+)
+@YES
+@DRY_RUN
+def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
+    """Remove node TAG from the cluster, once other nodes have its writes and its shards.
+
+    The command refuses if the members that remain and respond are not a majority.
+    """
+    with server_at(url, maintenance.CALL_WAIT_MS) as client:
+        preview_path = with_query("/admin/cluster/node/remove/preview", nodeTag=tag, force=str(force).lower())
+        if dry_run:
+            preview = client.get_json(preview_path)
+            groups = f", and from the groups of {', '.join(preview['Databases'])}" if preview["Databases"] else ""
+            show_dry_run(f"remove node {tag} from the cluster{groups}", preview["Losses"])
+            return
+        losses: list[str] = []
+        with suppress(RequestFailed):  # the removal itself says why it is refused, and an older server has no preview
+            losses = client.get_json(preview_path)["Losses"]
+        if force and losses and is_at_terminal() and not yes:
+            confirm("\n".join(f"This gives up {loss}." for loss in losses), tag)
         path = with_query("/admin/cluster/node", nodeTag=tag, force="true" if force else None)
         while moving := client.call("DELETE", path):
             say(f"{moving['ShardsLeft']} shards have yet to move. To cancel the removal: pynori cluster keep {tag}")
             path = with_query("/admin/cluster/node", nodeTag=tag, wait="true")
+    say_losses(losses)
     say(f"node {tag} was removed")
 
 
@@ -91,9 +115,14 @@ def promote(url: str, tag: str) -> None:
 @command.command()
 @URL
 @click.argument("tag")
-def demote(url: str, tag: str) -> None:
-    """Make member TAG a watcher, which does not vote."""
+@DRY_RUN
+def demote(url: str, tag: str, dry_run: bool) -> None:
+    """Make member TAG a watcher, which does not vote. The members that remain and respond must be a majority."""
     with server_at(url) as client:
+        if dry_run:
+            client.request("GET", with_query("/admin/cluster/demote/preview", nodeTag=tag))
+            show_dry_run(f"make node {tag} a watcher")
+            return
         client.request("POST", with_query("/admin/cluster/demote", nodeTag=tag))
     say(f"node {tag} is a watcher")
 
@@ -128,13 +157,21 @@ def resume(url: str) -> None:
 
 @command.command("resume-voting")
 @URL
-def resume_voting(url: str) -> None:
+@DRY_RUN
+def resume_voting(url: str, dry_run: bool) -> None:
     """Let the node at --url vote although its files may be an old copy.
 
     Such a node votes again by itself when the other members are back. Use this only if one is lost for good: changes
     that only the lost member and this one had agreed on are undone.
     """
     with server_at(url) as client:
+        if dry_run:
+            known = client.get_json("/cluster/topology")
+            others = sorted(known["Topology"]["Members"].keys() - {known["NodeTag"]})
+            silent = ", ".join(tag for tag in others if not _is_live(known["Status"].get(tag)))
+            losses = [f"any changes that this node has forgotten and only node {silent} has"] if silent else []
+            show_dry_run(f"let node {known['NodeTag']} vote", losses)
+            return
         was_abstaining = client.call("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
     say("the node votes again" if was_abstaining else "the node was already voting")
 

@@ -7,10 +7,11 @@ from typing import Any
 import click
 
 from pynori.cli import exit_codes, maintenance
+from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
-from pynori.client.http import with_query
+from pynori.client.http import HttpClient, with_query
 
 VERIFY_WAIT_MS = 24 * 3_600_000  # the server reads all items before it responds
 
@@ -72,9 +73,22 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
 @URL
 @click.argument("name")
 @click.option("--keep-files", is_flag=True, help="Keep the files. A new database of this name uses them.")
-def delete(url: str, name: str, keep_files: bool) -> None:
+@YES
+@DRY_RUN
+def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> None:
     """Delete database NAME on all nodes."""
-    _delete(url, name, None, not keep_files)
+    with server_at(url) as client:
+        if dry_run or (is_at_terminal() and not yes):
+            nodes = ", ".join(_nodes_of(client, name))
+            files = "keep its files" if keep_files else "its files"
+            if dry_run:
+                show_dry_run(
+                    f"delete {name} on node {nodes}, and {files}" if nodes else f"do nothing: there is no {name}"
+                )
+                return
+            if nodes:
+                confirm(f"This deletes every copy of {name}, on node {nodes}.", name)
+    _delete(url, name, HardDelete=not keep_files)
     say(f"{name} was deleted")
 
 
@@ -96,10 +110,42 @@ def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
 @click.argument("name")
 @click.argument("node")
 @click.option("--keep-files", is_flag=True, help="Keep the files on that node.")
-def remove_node(url: str, name: str, node: str, keep_files: bool) -> None:
-    """Delete the copy of database NAME on NODE."""
-    _delete(url, name, [node], not keep_files)
-    say(f"{name} was deleted on {node}")
+@click.option("--force", is_flag=True, help="Give up the writes that only NODE has. Another complete copy must stay.")
+@YES
+@DRY_RUN
+def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, yes: bool, dry_run: bool) -> None:
+    """Delete the copy of database NAME on NODE, once another member has all its writes.
+
+    If NODE is the only node of the database, the database is deleted.
+    """
+    with server_at(url) as client:
+        if dry_run:
+            preview = maintenance.preview_removal(client, name, node, force, keep_files)
+            action = f"delete the database {name}" if preview["DeletesDatabase"] else f"delete {name} on node {node}"
+            show_dry_run(action, preview["Losses"])
+            return
+        nodes = _nodes_of(client, name)
+    is_only_copy = nodes == [node]
+    if is_only_copy and is_at_terminal() and not yes:
+        confirm(f"Node {node} has the only copy of {name}, so this deletes the database.", name)
+    _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=not is_only_copy)
+    if is_only_copy:
+        say(f"{name} was deleted on {node}. That was its only node, so the database is gone")
+    else:
+        say(f"{name} was deleted on {node}" if node in nodes else f"node {node} has no copy of {name}")
+
+
+@command.command("set-replication-factor")
+@URL
+@click.argument("name")
+@click.argument("factor", type=click.IntRange(1))
+def set_replication_factor(url: str, name: str, factor: int) -> None:
+    """Set how many copies database NAME should have. `pynori cluster spread` makes those that are missing."""
+    with server_at(url) as client:
+        if factor < len(nodes := _nodes_of(client, name)):
+            end(exit_codes.FAILED, f"{name} is on {len(nodes)} nodes. Remove a copy with: pynori database remove-node")
+        client.call("POST", with_query("/admin/databases/topology/modify", name=name), {"ReplicationFactor": factor})
+    say(f"{name} has the replication factor {factor}")
 
 
 @command.command()
@@ -136,14 +182,17 @@ def reorder(url: str, name: str, order: tuple[str, ...], fixed: bool) -> None:
     help="With --repair: what to do with an item that some members lack and may have deleted. By default it is left.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool) -> None:
+@click.option("--dry-run", is_flag=True, help="With --repair: only list the items that differ.")
+def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool, dry_run: bool) -> None:
     """Compare the members of database NAME, and list the items that differ.
 
     The database stays in use. Documents, attachments, counters, time series and revisions are compared. The exit code
-    is 7 if differences remain, or if a member could not be compared.
+    is 7 if differences remain, or if an instance was not compared.
     """
     if missing and not repair:
         raise click.UsageError("--missing requires --repair")
+    if dry_run:
+        repair, missing = False, None
     with server_at(url, VERIFY_WAIT_MS) as client:
         path = with_query("/admin/databases/verify", name=name, repair=str(repair).lower(), missing=missing)
         found = client.call("POST", path)
@@ -192,10 +241,15 @@ def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
     return lines + [f"node {tag} was not compared: {reason}" for tag, reason in found["NotCompared"].items()]
 
 
-def _delete(url: str, name: str, nodes: list[str] | None, hard: bool) -> None:
-    with server_at(url) as client:
-        answer = client.call(
-            "DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": hard, "FromNodes": nodes}
-        )
+def _nodes_of(client: HttpClient, name: str) -> list[str]:
+    """Return the tags of the nodes that hold a database; none if there is no such database."""
+    groups = {known.lower(): group for known, group in maintenance.groups_of(client).items()}
+    return list(groups[name.lower()]["Status"]) if name.lower() in groups else []
+
+
+def _delete(url: str, name: str, **parameters: Any) -> None:
+    with server_at(url, maintenance.CALL_WAIT_MS) as client:
+        answer = client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], **parameters})
+    say_losses(answer.get("Losses", ()))
     if answer["PendingDeletes"]:
         say(f"node {', '.join(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")

@@ -11,6 +11,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cli import etl_cdc, exit_codes
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.etl_targets import connection_string, kind_fields, sql_tables
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import node_with, server_at, with_tls
@@ -323,9 +324,13 @@ def retry(database: str, name: str, discard: bool) -> None:
 @DATABASE
 @NAME
 @with_tls
-def reset(database: str, name: str) -> None:
+@DRY_RUN
+def reset(database: str, name: str, dry_run: bool) -> None:
     """Send all documents again."""
     with remote_at(database) as remote:
+        if dry_run:
+            show_dry_run(f"forget the position of the task '{remote.task(name)['TaskName']}', and start it again")
+            return
         remote.call("RESET", "/admin/etl", configurationName=remote.task(name)["TaskName"])
 
 
@@ -351,10 +356,14 @@ def enable(database: str, name: str) -> None:
 @DATABASE
 @NAME
 @with_tls
-def remove(database: str, name: str) -> None:
+@DRY_RUN
+def remove(database: str, name: str, dry_run: bool) -> None:
     """Delete a task, and the connection string of its name if no other task uses that. The target keeps its data."""
     with remote_at(database) as remote:
         task, definition = remote.task(name), remote.definition(name)
+        if dry_run:
+            show_dry_run(f"delete the task '{task['TaskName']}' and its position")
+            return
         remote.call("DELETE", "/admin/tasks", id=task["TaskId"], type=task["TaskType"])
         if definition["ConnectionStringName"] == task["TaskName"]:
             with suppress(RequestFailed):

@@ -10,6 +10,7 @@ import click
 import msgspec
 
 from pynori.cli import exit_codes
+from pynori.cli.caution import DRY_RUN, say_losses, show_dry_run
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say, show, show_bytes
 from pynori.client.http import HttpClient, database_path, with_query
@@ -31,17 +32,23 @@ _STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")
 @click.argument("address")
 @click.option("--force", is_flag=True, help="Go on even if databases or writes to shards are lost with the node.")
 @WAIT
-def replace(url: str, tag: str, address: str, force: bool, wait: bool) -> None:
+@DRY_RUN
+def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: bool) -> None:
     """Replace the lost node TAG with the empty node at ADDRESS, for all its databases and shards.
 
     If the command is interrupted, run it again. The exit code is 8 if a database cannot be copied now.
     """
     with server_at(url, CALL_WAIT_MS) as client:
-        path = with_query("/admin/cluster/node/replace", nodeTag=tag, url=address, force=str(force).lower())
-        found = client.call("POST", path)
+        route = "/admin/cluster/node/replace" + ("/preview" if dry_run else "")
+        path = with_query(route, nodeTag=tag, url=address, force=str(force).lower())
+        found = client.call("GET" if dry_run else "POST", path)
         _show_moves(found["Moves"])
         if found["EmptyShards"]:
             show(f"shards that start empty: {' '.join(map(str, found['EmptyShards']))}")
+        if dry_run:
+            show_dry_run(f"replace node {tag} with the node at {address}", found["Losses"])
+            return
+        say_losses(found.get("Losses", ()))
         new, blocked = found["NodeTag"], found["Blocked"]
         say(f"node {new} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
         if wait:
@@ -67,7 +74,7 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
         blocked = found["Blocked"]
         if wait and not dry_run:
             blocked |= _wait_for_copies(client, lambda name: name not in blocked)
-            left = [name for name, nodes in _groups(client).items() if without in nodes["Status"]]
+            left = [name for name, nodes in groups_of(client).items() if without in nodes["Status"]]
             blocked = dict.fromkeys(left, f"no other node can take it from node {without}") | blocked
     _end_if_blocked(blocked)
     count = "1 move" if len(moves) == 1 else f"{len(moves)} moves"
@@ -78,7 +85,10 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
 @URL
 @click.argument("tag")
 def drain(url: str, tag: str) -> None:
-    """Move the clients, tasks and leads of node TAG to other nodes. It keeps its data, and goes on replicating."""
+    """Move the clients, tasks and leads of node TAG to other nodes. It keeps its data, and goes on replicating.
+
+    The command first waits until another member has the node's writes, and refuses if none can get them.
+    """
     with server_at(url, CALL_WAIT_MS) as client:
         kept = client.call("POST", with_query("/admin/cluster/drain", nodeTag=tag))["StillServed"]
     if kept:
@@ -230,11 +240,20 @@ class _Tried(msgspec.Struct, rename="pascal"):
 @click.argument("name")
 @click.argument("node")
 @click.option("--force", is_flag=True, help="Go on even if the instance has writes that no other member has.")
-def repair(url: str, name: str, node: str, force: bool) -> None:
+@DRY_RUN
+def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     """Replace the damaged files of database NAME on NODE with a new copy from another member."""
+    if dry_run:
+        with server_at(url) as client:
+            preview = preview_removal(client, name, node, force, keep_files=False)
+        if preview["DeletesDatabase"]:
+            end(exit_codes.FAILED, f"node {node} has the only copy of {name}. Restore a backup, or run pynori salvage.")
+        show_dry_run(f"delete the files of {name} on node {node}, and copy them again", preview["Losses"])
+        return
     (address,) = _instances(url, name, node).values()
     with server_at(address, CALL_WAIT_MS) as client:
         found = client.call("POST", with_query("/admin/databases/repair", name=name, force=str(force).lower()))
+        say_losses(found.get("Losses", ()))
         say(f"the files were deleted, and node {found['From']} sends a new copy")
         _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
     say(f"node {node} has a new copy of {name}")
@@ -244,6 +263,12 @@ OF_CLUSTER = (replace, spread, drain, undrain)
 OF_DATABASE = (
     pause_replication, resume_replication, move_task, checkpoint, move_journals, set_limits, try_merge, repair,
 )  # fmt: skip
+
+
+def preview_removal(client: HttpClient, name: str, node: str, force: bool, keep_files: bool) -> Any:
+    """Ask what the removal of an instance would do. A server that cannot tell refuses, and changes nothing."""
+    flags = {"force": str(force).lower(), "keep-files": str(keep_files).lower()}
+    return client.get_json(with_query("/admin/databases/node/remove/preview", name=name, node=node, **flags))
 
 
 def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:
@@ -259,7 +284,7 @@ def _show_moves(moves: list[dict[str, Any]]) -> None:
         show(f"{each['Database']:24} {'from ' + each['From'] if each['From'] else 'a new copy'} to {each['To']}")
 
 
-def _groups(client: HttpClient) -> dict[str, Any]:
+def groups_of(client: HttpClient) -> dict[str, Any]:
     """The nodes of each database, by its name."""
     return {each["Name"]: each["NodesTopology"] for each in client.get_json("/databases")["Databases"]}
 
@@ -284,7 +309,7 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
     while True:
         waiting = [
             (name, f"node {tag}: {status['LastError'] or 'it is being copied'}", status["LastStatus"] in _STALLED)
-            for name, nodes in _groups(client).items()
+            for name, nodes in groups_of(client).items()
             for tag, status in nodes["Status"].items()
             if is_awaited(name)
             and (status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"]))

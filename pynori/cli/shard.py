@@ -11,6 +11,7 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of
 from pynori.cli.backup_tasks import duration
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -107,9 +108,20 @@ def snapshots(url: str, place: str) -> None:
 @SHARD
 @KEY
 @click.option("--replace", is_flag=True, help="Restore although the shards have keys, which are then lost.")
-def restore(url: str, place: str, shard: int | None, backup_key_file: Path | None, replace: bool) -> None:
+@DRY_RUN
+def restore(
+    url: str, place: str, shard: int | None, backup_key_file: Path | None, replace: bool, dry_run: bool
+) -> None:
     """Restore the snapshot at PLACE, or the newest one in that folder."""
     folder, slash, name = place.rpartition("/") if place.endswith(SUFFIX) else (place, "", "")
+    if dry_run:
+        with server_at(url) as client:
+            listed = client.call("POST", f"{SHARDS}/snapshots", _settings(folder or slash, None))["Snapshots"]
+        if not (names := [snapshot["Name"] for snapshot in listed if name in ("", snapshot["Name"])]):
+            end(exit_codes.NOT_FOUND, f"there is no snapshot at {place}")
+        target = "every shard" if shard is None else f"shard {shard}"
+        show_dry_run(f"restore {target} from {names[-1]}", [f"the present keys of {target}"] if replace else [])
+        return
     body = {"Shard": shard, "Name": name, "Replace": replace, **_settings(folder or slash, backup_key_file)}
     restored = _run(url, "restore", body)
     say(f"{restored['Shards']} shards were restored from {restored['File']}")
@@ -161,9 +173,15 @@ def schedules(url: str, as_json: bool, check: bool) -> None:
 @command.command()
 @URL
 @NAME
-def unschedule(url: str, name: str) -> None:
+@DRY_RUN
+def unschedule(url: str, name: str, dry_run: bool) -> None:
     """Delete a schedule. Its snapshots are kept."""
     with server_at(url) as client:
+        if dry_run:
+            if all(known["Name"] != name for known in client.get_json(f"{SHARDS}/schedules")["Schedules"]):
+                end(exit_codes.NOT_FOUND, f"there is no schedule '{name}'")
+            show_dry_run(f"delete the schedule '{name}', and keep its snapshots")
+            return
         client.request("DELETE", with_query(f"{SHARDS}/schedules", name=name))
     say(f"The schedule '{name}' was deleted; its snapshots are kept")
 

@@ -9,6 +9,7 @@ import msgspec
 
 from pynori.api.subscriptions import STARTS, SubscriptionState
 from pynori.cli import exit_codes
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.place import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -113,13 +114,17 @@ def drop(database: str, name: str) -> None:
 @DATABASE
 @NAME
 @with_tls
-def delete(database: str, name: str) -> None:
+@DRY_RUN
+def delete(database: str, name: str, dry_run: bool) -> None:
     """Delete a subscription and its position."""
-    _change(database, "delete", name)
+    _change(database, "delete", name, dry_run=dry_run)
 
 
-def _change(database: str, action: str, name: str, **options: Any) -> None:
+def _change(database: str, action: str, name: str, *, dry_run: bool = False, **options: Any) -> None:
     with database_at(database) as db:
         if action != "create" and not (name and db.backend.operations.subscriptions(name)):
             end(exit_codes.NOT_FOUND, f"there is no subscription '{name}'")
+        if dry_run:
+            show_dry_run(f"{action} the subscription '{name}'")
+            return
         db.backend.operations.change_subscription(action, {"Name": name, **options})

@@ -16,7 +16,7 @@ from pynori_core.base import EngineError
 
 import pynori
 from pynori import limits
-from pynori.cluster.state import ClusterState
+from pynori.cluster.state import ClusterState, identity
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes
 from pynori.config import Settings
 from pynori.documents.database import DatabaseOptions
@@ -35,7 +35,7 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
-from pynori.server.databases import keys
+from pynori.server.databases import copy_reports, keys
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.loading import UnloadRules
 from pynori.server.kv.supervision import ShardSupervision
@@ -131,6 +131,7 @@ class Server:
         )
         self.databases = Databases(directory.databases if directory else None, state, options, clock, rand, ring)
         self.nodes.admit = self.databases.keys.admit
+        self.nodes.vacate = self.databases.removal.vacate
         self.databases.tenants.defaults = default_limits(settings)
         self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
@@ -142,11 +143,14 @@ class Server:
             SEED_OPERATION: self.seeds.accept,
             "replication": self.databases.accept,
             "compare": self.databases.accept_comparison,
+            identity.OPERATION: self.nodes.tell_identity,
+            copy_reports.OPERATION: self.databases.removal.reports.accept,
             keys.OPERATION: self.databases.keys.accept,
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
+        self.databases.removal.reports.is_damaged = self.scrubber.is_damaged
         self.backups = Backups(self.databases, state, settings, clock)
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)
         self.url = settings.public_url or settings.server_url

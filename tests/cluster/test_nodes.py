@@ -323,10 +323,12 @@ def test_a_removed_node_is_passive_and_can_come_back(tmp_path: Path) -> None:
         nodes = await cluster.of(3)
         for name, members in (("shared", ["C", "A", "B"]), ("alone", ["C"]), ("other", ["A"])):
             await nodes[0].server.databases.create({"DatabaseName": name, "Topology": {"Members": members}}, 1)
-        await nodes[1].server.nodes.remove("C")
+        with pytest.raises(OperationFailed, match="only complete copy of alone"):
+            await nodes[1].server.nodes.remove("C")
+        await nodes[1].server.nodes.remove("C", force=True)
         await nodes[0].state.wait_for_index(nodes[1].state.raft_index)
         assert nodes[0].topology("shared")["Members"] == ["A", "B"]
-        assert nodes[0].topology("shared")["ReplicationFactor"] == 2
+        assert nodes[0].topology("shared")["ReplicationFactor"] == 3
         await until(lambda: nodes[2].state.is_passive and not nodes[2].server.databases.open_databases())
         assert nodes[2].server.node_tag == "?" and nodes[2].server.databases.names() == []
         assert sorted(nodes[0].server.databases.names()) == ["other", "shared"]

@@ -34,7 +34,7 @@ def not_well(world: World) -> list[str]:
     waiting = [node.name for node in world.nodes if node.waits]
     if not members or waiting:
         return [f"of {len(members)} nodes there is a cluster, {waiting} wait for it"]
-    found = list(_unlike_states(members))
+    found = [*_unlike_states(members), *(world.operator.undone() if world.plan.is_operated else ())]
     if not found:
         for name in _state(members[0]).records.names():
             found += _unlike_instances(world, members, name)
@@ -86,7 +86,9 @@ def _unlike_instances(world: World, members: list[Node], name: str) -> Iterator[
             yield f"{name} at {node.name} has no link to {apart} of {len(opened) - 1}"
         if each.replication.lineage.is_recovering or _state(node).driver.guard.is_active:
             yield f"{name} at {node.name} has not recovered from an old copy"
-        if left := [problem.text for problem in each.problems() if problem.severity is not Severity.HINT]:
+        # Copies that are missing after the removal of a node wait for an operator.
+        errors = [problem for problem in each.problems() if problem.severity is not Severity.HINT]
+        if left := [problem.text for problem in errors if problem.kind != "copies"]:
             yield f"{name} at {node.name} still reports {left}"
         if each.database.conflict_count and world.plan.rule != "none":
             yield f"{name} at {node.name} has {each.database.conflict_count} conflicts left"
@@ -116,6 +118,7 @@ def problems(world: World) -> list[str]:
         *_ended_tasks(world),
         *_unlike_values(members),
         *_lost(world, members),
+        *(world.operator.problems() if world.plan.is_operated else ()),
     ]
 
 
@@ -158,7 +161,10 @@ def _lost(world: World, members: list[Node]) -> Iterator[str]:
             if write.number in work.deleted or write.number in work.resolved_away or work.is_forgotten(write):
                 continue
             removed = write.instance not in instances
-            if removed and (not write.is_replicated or work.deleted_instances[name] > 1 or work.forgotten):
+            if world.plan.is_operated:
+                if world.operator.may_have_lost(write, instances):
+                    continue
+            elif removed and (not write.is_replicated or work.deleted_instances[name] > 1 or work.forgotten):
                 continue  # the instance that took it was deleted, and its files kept if others lacked what they hold
             yield f"{write} is part of none of {versions}"
         for write, vector in work.deletions:

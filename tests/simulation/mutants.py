@@ -152,14 +152,57 @@ MUTANTS = {
         "pynori.runtime.net.channel", "if now - self._heard_at > silence_s:", "if False:"
     ),
 }  # fmt: skip
+# Each takes away one guard against an operator's slips, and is looked for in the runs that have an operator.
+GUARDS = {
+    "an instance goes without a hand-over": one(
+        "pynori.cluster.model.hand_over",
+        "for keeper in keepers if survey.has_all(keeper, needed)]",
+        "for keeper in keepers]",
+    ),
+    "a retired instance takes writes": one(
+        "pynori.server.databases.open_databases", "            if found.is_retired:", "            if False:"
+    ),
+    "a retirement need not be of the current topology": one(
+        "pynori.cluster.commands.databases",
+        'if record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:',
+        "if False:",
+    ),
+    "the supervisor finishes a removal without a hand-over": one(
+        "pynori.cluster.supervision.supervisor",
+        "if theirs is not None and change_vectors.covers(theirs, mine):\n                    if not terms",
+        "if theirs is not None:\n                    if not terms",
+    ),
+    "the files of a silent instance are deleted": one(
+        "pynori.cluster.model.hand_over",
+        'return Delete(keeper, survey.vector(keeper) or "",',
+        "return Delete(keeper, None,",
+    ),
+    "a node leaves without a hand-over": Mutant(
+        "pynori.cluster.state.nodes",
+        (
+            ("self._silent(live), False)", "self._silent(live), True)"),
+            ("sorted(losses) if force else []", "state.records.names()"),
+        ),
+    ),
+    "a node leaves without a live majority": one(
+        "pynori.cluster.commands.removals",
+        "if len(staying) - len(silent) < topology.quorum(len(staying)):",
+        "if False:",
+    ),
+    "the only node of a database is removed unasked": one(
+        "pynori.server.databases.databases", "if is_whole and keeps_database:", "if False:"
+    ),
+}
+MUTANTS |= GUARDS
 
 
 def hunt(package: str, mutant: Mutant, seeds: int) -> str:
     """Plant a bug in this process; what found it, and after how many seeds."""
     plant(mutant)
-    run = importlib.import_module(f"{package}.world").run
+    world = importlib.import_module(f"{package}.world")
+    first_seed = world.OPERATED_FROM if mutant in GUARDS.values() else FIRST_SEED
     for number in range(seeds):
-        failure = run(FIRST_SEED + number).failure
+        failure = world.run(first_seed + number).failure
         if failure:
             return f"{number + 1} | {failure[:140]}"
     return f"- | not found within {seeds} seeds"

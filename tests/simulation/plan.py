@@ -38,6 +38,8 @@ class Plan:
     faults_per_s: float
     purge_ms: int  # between two purges of tombstones
     log_kept: int  # entries of the Raft log that are kept; who lacks more gets the whole state
+    is_operated: bool = False  # see `operating.py`
+    may_force: bool = False
 
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:
@@ -66,6 +68,35 @@ class Plan:
             chance.choice((6.0, 12.0, 20.0)), chance.choice((3.0, 8.0, 16.0)), chance.choice((0.3, 0.6, 1.2)),
             chance.choice((300_000, 3_000)), chance.choice((8_192, 8_192, 60)),
         )  # fmt: skip
+
+    @classmethod
+    def draw_operated(cls, chance: random.Random, commands: dict[str, float]) -> Plan:
+        """Draw a run in which clients write, and an operator gives some of these commands, which have weights."""
+        may_force = chance.random() < 0.3
+        chosen = {name: weight for name, weight in commands.items() if chance.random() < 0.6}
+        if may_force:
+            chosen.pop("promote instance", None)  # two overrides together may name everything
+        share = chance.choice((0.03, 0.08)) / max(1.0, sum(chosen.values()))
+        weights = {"write": 0.6, "short life": 0.3, "write value": 0.05, "transact": 0.05}
+        weights |= {name: share * weight for name, weight in chosen.items()}
+        armed = tuple(kind for kind in FAULTS if kind not in ("old copy", "wrong clock") and chance.random() < 0.2)
+        return cls(
+            machines=chance.choice((3, 3, 4)),
+            nodes=3,
+            nodes_min=1,
+            factor=chance.choice((2, 3)),
+            rule=chance.choice(("none", "script")),
+            is_dynamic=chance.random() < 0.3,
+            armed=armed,
+            weights=weights,
+            active_s=chance.choice((6.0, 12.0)),
+            acts_per_s=chance.choice((20.0, 50.0)),
+            faults_per_s=chance.choice((0.2, 0.6)),
+            purge_ms=300_000,
+            log_kept=8_192,
+            is_operated=True,
+            may_force=may_force,
+        )
 
     def record(self, name: str) -> dict[str, Any]:
         """What a client gives as the record of a new database."""

@@ -40,7 +40,7 @@ class Response:
     body: bytes
 
 
-class _Exchange(asyncio.Protocol):
+class Exchange(asyncio.Protocol):
     """One request on a connection of its own. `ended` gets the response, or None."""
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class _Exchange(asyncio.Protocol):
         head, is_whole, body = self._data.partition(b"\r\n\r\n")
         first, *lines = head.decode("latin-1").split("\r\n")
         fields = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
-        if is_whole and len(body) >= int(fields["content-length"]) and not self.ended.done():
+        if is_whole and len(body) >= int(fields.get("content-length", 0)) and not self.ended.done():
             self.ended.set_result(Response(int(first.split()[1]), fields, body))
 
     def connection_lost(self, failure: Exception | None) -> None:
@@ -138,8 +138,8 @@ class Stories:
         transport = None
         try:
             async with asyncio.timeout(RESPONSE_S):
-                transport, exchange = await self.loop.create_connection(_Exchange, node.name, 8080)
-                assert isinstance(exchange, _Exchange)
+                transport, exchange = await self.loop.create_connection(Exchange, node.name, 8080)
+                assert isinstance(exchange, Exchange)
                 transport.write(f"{head}Content-Length: {len(data)}\r\n\r\n".encode() + data)
                 if not is_reset:
                     return await exchange.ended

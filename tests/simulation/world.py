@@ -19,6 +19,7 @@ from unittest import mock
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.server.databases.removal import Removal
 from pynori.server.parts.replication import verify_members
 from tests.simulation import judge
 from tests.simulation.clients import Clients, seen_in
@@ -26,6 +27,7 @@ from tests.simulation.faults import Faults
 from tests.simulation.loop import Stuck, Time
 from tests.simulation.network import Network
 from tests.simulation.node import Node
+from tests.simulation.operating import COMMANDS, Operator
 from tests.simulation.plan import Plan
 from tests.simulation.storage import simulated_engine
 from tests.simulation.stories import Stories
@@ -35,6 +37,7 @@ DB = "db"
 SETUP_S = 30.0  # within which a cluster without faults must be there
 QUIET_S = 90.0  # within which all must be well after the last fault
 LOOK_S = 0.25
+OPERATED_FROM = 2**40  # the runs of these seeds have an operator
 
 
 @dataclass
@@ -56,7 +59,7 @@ class World:
 
     def __init__(self, seed: int, directory: Path, plan: Plan | None = None, is_traced: bool = False) -> None:
         chance = random.Random(seed)
-        self.plan = plan or Plan.draw(chance)
+        self.plan = plan or (Plan.draw_operated(chance, COMMANDS) if seed >= OPERATED_FROM else Plan.draw(chance))
         self.db = DB
         self.time = Time(_child(chance))
         self.result = Result(seed, self.plan)
@@ -73,6 +76,7 @@ class World:
         self.clients = Clients(self, _child(chance), self.plan.weights)
         self.faults = Faults(self, _child(chance))
         self.stories = Stories(self, _child(chance))
+        self.operator = Operator(self, _child(chance))
         self.is_quiet = False
 
     def is_calm(self, node: Node) -> bool:
@@ -129,6 +133,8 @@ class World:
         for node in self.nodes[1 : self.plan.nodes]:
             await first.nodes.add(node.url)
         await first.databases.create(self.plan.record(DB), self.plan.factor)
+        if self.plan.is_operated:
+            await self.operator.prepare(self.nodes[0])
 
     def _work(self) -> None:
         self.note("", f"work begins: {self.plan}")
@@ -155,6 +161,10 @@ class World:
             node.want_up()
         self.network.wake()
         self._again(0.5, float("inf"), self._invite_again)
+        if self.plan.is_operated:
+            self._again(2.0, float("inf"), self.operator.tidy_up)
+            if "hang" in self.plan.armed:  # the only instance may be on a node whose channel has yet to time out
+                self._go_on(self.time.now + 1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
         began = self.time.now
         self._until("all is well", lambda: not judge.not_well(self), QUIET_S, lambda: judge.not_well(self))
         self.result.healed_s = self.time.now - began
@@ -257,6 +267,7 @@ def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Result:
                 mock.patch.object(limits, "RAFT_LOG_ENTRIES_KEPT", world.plan.log_kept),
                 mock.patch.object(limits, "RAFT_REPEAT_WINDOW", world.plan.log_kept),
                 mock.patch.object(Database, "resolve", _told_resolve(world)),
+                mock.patch.object(Removal, "_delete", world.operator.noting_losses()),
             ):
                 return world.run()
         finally:

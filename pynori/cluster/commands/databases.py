@@ -161,7 +161,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     return True
 
 
-def forget_node(view: View, tag: str, index: int) -> None:
+def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
     """A node has left the cluster. Its instances go, and so do the databases that only it had. Its files stay."""
     for key in view.keys("records"):
         record = view.get("records", key)
@@ -170,7 +170,7 @@ def forget_node(view: View, tag: str, index: int) -> None:
         if len(instances(record)) == 1:
             _forget_database(view, record)
         else:
-            put_topology(view, record, database_topology.remove(record["Topology"], tag), index)
+            put_topology(view, record, database_topology.remove(record["Topology"], tag, shrinks), index)
     instance_files.forget_node(view, tag)
 
 

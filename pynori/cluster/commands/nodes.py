@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.cluster.commands import databases
+from pynori.cluster.commands import databases, removals
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.raft.membership import MembershipChange
@@ -25,11 +25,23 @@ def put_node(view: View, fields: Fields, index: int) -> None:
         view.put(*topology.KEY, {**known, "nodes": nodes, "etag": index})
 
 
+def check_membership(view: View, change: MembershipChange) -> None:
+    """Raise OperationFailed if the guard of a change does not hold any more. Raft's membership then stays as it is."""
+    if (guarded := topology.guard_of(change)) is not None:
+        tag, leaves, guard = guarded
+        removals.check_majority(view.get(*topology.KEY), tag, guard.live)
+        if leaves:
+            removals.check_vacated(map(view.record, view.keys("records")), tag, guard.given_up)
+
+
 def change_membership(view: View, change: MembershipChange, index: int) -> None:
     """Bring the state in line with a change of Raft's membership, which has an entry of its own and is no command."""
     if not change.context:
         return
     changed, leaving = topology.changed(view.get(*topology.KEY), change, index)
     view.put(*topology.KEY, changed)
+    is_guarded = topology.guard_of(change) is not None
+    if is_guarded:
+        removals.note_level(view)
     if leaving:
-        databases.forget_node(view, leaving, index)
+        databases.forget_node(view, leaving, index, shrinks=not is_guarded)

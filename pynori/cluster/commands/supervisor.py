@@ -9,7 +9,6 @@ from __future__ import annotations
 from pynori import limits
 from pynori.cluster.commands import databases, instance_files
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model.records import Record
 from pynori.errors import OperationFailed, RaftConcurrency
 
 SETTINGS = "supervisor"  # key of the table `cluster`
@@ -33,13 +32,13 @@ def change(view: View, fields: Fields, index: int) -> None:
     databases.put_topology(view, record, fields["topology"], index)
     if fields["deleted"]:
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])
-    _note(view, record, fields, index)
+    note_decisions(view, record["DatabaseName"], fields["decisions"], fields["at"], index)
 
 
-def _note(view: View, record: Record, fields: Fields, index: int) -> None:
+def note_decisions(view: View, database: str, decisions: list[dict[str, str]], at: str, index: int) -> None:
     """Keep what was decided and why."""
-    for number, each in enumerate(fields["decisions"]):
-        entry = {**each, "database": record["DatabaseName"], "at": fields["at"], "term": fields["term"]}
+    for number, decision in enumerate(decisions):
+        entry = {**decision, "database": database, "at": at, "term": view.term}
         view.put(DECISIONS, f"{index:016x}/{number:04x}", entry)
     kept = sorted(view.keys(DECISIONS))
     for key in kept[: max(0, len(kept) - limits.DECISIONS_KEPT)]:

@@ -118,9 +118,12 @@ class Channels(ABC):
         return channel
 
     def check(self, hello: dict[str, Any]) -> None:
-        """Raises: Forbidden when the caller is not of this cluster."""
-        if hello.get("topology") != self._hello()["topology"]:
+        """Raises: Forbidden when the caller is not of this cluster, Unavailable when it means another node of it."""
+        own = self._hello()
+        if hello.get("topology") != own["topology"]:
             raise Forbidden(f"node {hello.get('node')} belongs to another cluster")
+        if hello.get("to", own["id"]) != own["id"]:
+            raise Unavailable(f"this is node {own['node']}, and not the one that node {hello.get('node')} has called")
 
     def _meet(self, node_id: int, url: str) -> None:
         """A node says where it is reached."""

@@ -12,7 +12,7 @@ from typing import Any
 
 from pynori_core.base import EngineError
 
-from pynori.cluster.commands.nodes import change_membership
+from pynori.cluster.commands.nodes import change_membership, check_membership
 from pynori.cluster.commands.table import COMMANDS, is_known
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.entries import Recent, decode_proposal
@@ -21,7 +21,7 @@ from pynori.cluster.consensus.store import Changed, Loaded, Store
 from pynori.cluster.model.compare_exchange import EXPIRY, VALUES, group_of
 from pynori.cluster.raft.membership import MembershipChange, decode_change
 from pynori.cluster.raft.types import ChangeRefused, Entry, EntryKind, Membership, Superseded
-from pynori.errors import OutcomeNotKnown, PynoriError, StorageFailed
+from pynori.errors import OperationFailed, OutcomeNotKnown, PynoriError, StorageFailed
 from pynori.runtime import log
 
 
@@ -95,14 +95,15 @@ class StateMachine:
 
     def _apply_change(self, entry: Entry, applied: Applied) -> None:
         change = decode_change(entry.kind, entry.data)
+        view = View(self.tables, applied.changes, self._store, entry.term)
         try:
+            check_membership(view, change)
             applied.membership = self._change_raft(change, entry.index)
         except Superseded:
             return  # the state as a whole is on its way, and has this change
-        except ChangeRefused as error:
+        except (ChangeRefused, OperationFailed) as error:
             log.warn("cluster", f"a membership change was refused: {error}")
             return
-        view = View(self.tables, applied.changes, self._store, entry.term)
         change_membership(view, change, entry.index)
         applied.changes.update(view.changes)
 

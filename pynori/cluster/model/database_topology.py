@@ -6,10 +6,12 @@ It is the field `Topology` of a database's record. The instances of a database a
 - A *Promotable* is new and has yet to get everything. A *Rehab* is a Member that has fallen. One Member, the mentor,
   feeds each of them. They serve no clients and run no tasks, and become the last Member when they have everything. When
   all Members are gone, only a Rehab may be called back.
-- A *retired* Rehab is one too many: it only sends what it has. A *drained* one is fed and sends, and stays a Rehab.
+- A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
+  sends, and stays a Rehab.
 
-Two fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is to
-replace it. `PausedReplication` lists the nodes whose links are paused, or ALL_NODES.
+Three fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is
+to replace it. `PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag
+of a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}.
 
 `Stamp.Index`, the raft index of the last change, tells which of two topologies of a group is the newer one.
 
@@ -23,15 +25,16 @@ import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, OperationFailed
 
 Topology = dict[str, Any]
 
 MEMBERS, PROMOTABLES, REHABS = "Members", "Promotables", "Rehabs"
 ROLES = {MEMBERS: "Member", PROMOTABLES: "Promotable", REHABS: "Rehab"}
 WAITING = "WaitingForFirstPromotion"  # what a Promotable is shown to do until the supervisor knows more
-RETIRED = "Retired"  # of a Rehab that is one too many: it sends what it has, and goes then
+RETIRED = "Retired"  # of a Rehab or a Promotable: it sends what it has, and goes then
 DRAINED = "Drained"
+UNDRAINED = "its node was drained"  # why an instance is a Rehab, until it has caught up
 ALL_NODES = "*"
 
 
@@ -93,7 +96,17 @@ def destinations(topology: Mapping[str, Any], tag: str) -> list[str]:
 
 def is_retired(topology: Mapping[str, Any], tag: str) -> bool:
     """Whether the instance only hands over what it has, and goes then."""
-    return tag in topology["Rehabs"] and topology["PromotablesStatus"].get(tag) == RETIRED
+    return tag not in topology["Members"] and topology["PromotablesStatus"].get(tag) == RETIRED
+
+
+def leaving(topology: Mapping[str, Any]) -> dict[str, dict[str, bool]]:
+    """Return the terms of the retired instances that an operator removes, by tag."""
+    return {tag: terms for tag, terms in topology.get("Leaving", {}).items() if is_retired(topology, tag)}
+
+
+def complete_copies(topology: Mapping[str, Any]) -> list[str]:
+    """Return the nodes whose instances have had all documents at some time and are to stay, the Members first."""
+    return [tag for tag in (*topology["Members"], *topology["Rehabs"]) if not is_retired(topology, tag)]
 
 
 def is_drained(topology: Mapping[str, Any], tag: str) -> bool:
@@ -128,7 +141,7 @@ def drain(topology: Mapping[str, Any], tag: str) -> Topology:
 
 
 def undrain(topology: Mapping[str, Any], tag: str) -> Topology:
-    return set_status(topology, tag, WAITING, "its node was drained") if is_drained(topology, tag) else dict(topology)
+    return set_status(topology, tag, WAITING, UNDRAINED) if is_drained(topology, tag) else dict(topology)
 
 
 def add(topology: Mapping[str, Any], tag: str, asked_mentor: str | None = None, grows: bool = True) -> Topology:
@@ -164,6 +177,35 @@ def remove(topology: Mapping[str, Any], tag: str, shrinks: bool = True) -> Topol
     return changed
 
 
+def hand_over(topology: Mapping[str, Any], tag: str, keeper: str, shrinks: bool) -> Topology:
+    """Return the topology without the instance on `tag`. Raises OperationFailed unless `keeper` has a complete copy."""
+    if keeper == tag or keeper not in complete_copies(topology):
+        raise OperationFailed(f"node {keeper} has no complete copy of the database, so the one on node {tag} must stay")
+    return remove(promote(topology, keeper) if topology["Members"] == [tag] else topology, tag, shrinks)
+
+
+def leave(topology: Mapping[str, Any], tag: str, keeps_files: bool, shrinks: bool) -> Topology:
+    """Retire an instance that an operator removes; never the last Member."""
+    changed = demote(topology, tag, "") if tag in topology["Members"] else topology
+    changed = set_status(changed, tag, RETIRED, "it is being removed, and goes once it has sent everything")
+    return {**changed, "Leaving": {**leaving(topology), tag: {"KeepsFiles": keeps_files, "Shrinks": shrinks}}}
+
+
+def stay(topology: Mapping[str, Any], tag: str, before: Mapping[str, Any]) -> Topology:
+    """Undo `leave`, which was applied to the topology `before`."""
+    if tag not in leaving(topology):
+        return dict(topology)
+    if tag in before["Members"]:
+        changed = promote(topology, tag)
+        return {**changed, "Members": ordered(changed["Members"], before["Members"])}
+    status, reason = before["PromotablesStatus"].get(tag, WAITING), before["DemotionReasons"].get(tag, "")
+    return _not_leaving(set_status(topology, tag, status, reason), tag)
+
+
+def _not_leaving(topology: Mapping[str, Any], tag: str) -> Topology:
+    return with_field(topology, "Leaving", {other: terms for other, terms in leaving(topology).items() if other != tag})
+
+
 def promote(topology: Mapping[str, Any], tag: str) -> Topology:
     """Make an instance a Member, the last in order, or at its place where the order is fixed."""
     if tag in topology["Members"]:
@@ -189,7 +231,9 @@ def demote(topology: Mapping[str, Any], tag: str, reason: str) -> Topology:
 
 def retire(topology: Mapping[str, Any], tag: str) -> Topology:
     """A Member that is one too many: clients and siblings leave it, while it hands over what it has."""
-    changed = topology if tag in topology["Rehabs"] else demote(topology, tag, "")
+    if is_retired(topology, tag):
+        return dict(topology)
+    changed = _not_leaving(topology, tag) if tag in topology["Rehabs"] else demote(topology, tag, "")
     return set_status(changed, tag, RETIRED, "there are enough members; it is removed once it has sent everything")
 
 
@@ -250,7 +294,7 @@ def _tags(asked: Mapping[str, Any], field: str) -> list[str]:
 
 
 def _without(topology: Mapping[str, Any], tag: str) -> Topology:
-    changed = dict(topology)
+    changed = _not_leaving(topology, tag)
     for field in ROLES:
         changed[field] = [each for each in topology[field] if each != tag]
     for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):

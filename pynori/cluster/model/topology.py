@@ -27,12 +27,20 @@ KEY = ("cluster", "topology")
 Node = dict[str, Any]
 
 
-class _Context(msgspec.Struct):
+class Guard(msgspec.Struct, frozen=True):
+    """What the proposer of a removal or demotion has seen. The change is applied only if that still makes it safe."""
+
+    live: list[str]  # the tags of the nodes that responded
+    given_up: list[str] = []  # the databases whose instances may go with the node
+
+
+class _Context(msgspec.Struct, omit_defaults=True):
     """What the entry of a change brings for the topology."""
 
     tag: str
     node: Node | None  # None: it leaves
     leaves_groups: bool = False  # when it leaves: its instances go from the records. (An earlier version kept them.)
+    guard: Guard | None = None  # from level 4 on
 
 
 def first(tag: str, node_id: int, url: str) -> dict[str, Any]:
@@ -85,17 +93,23 @@ def check_tag(tag: str) -> str:
     return tag
 
 
-def addition(tag: str, node_id: int, url: str, role: str) -> MembershipChange:
+def addition(tag: str, node_id: int, url: str, role: str, guard: Guard | None = None) -> MembershipChange:
     """The change by which a node joins, or gets another role or address."""
     kind = ChangeKind.ADD_VOTER if role == MEMBER else ChangeKind.ADD_LEARNER
-    context = _Context(tag, {"id": node_id, "url": url, "role": role})
+    context = _Context(tag, {"id": node_id, "url": url, "role": role}, guard=guard)
     return MembershipChange((NodeChange(kind, node_id),), context=msgspec.json.encode(context))
 
 
-def removal(tag: str, node_id: int) -> MembershipChange:
+def removal(tag: str, node_id: int, guard: Guard | None = None) -> MembershipChange:
     """The change by which a node leaves, and with it its instances of databases."""
-    context = _Context(tag, None, leaves_groups=True)
+    context = _Context(tag, None, leaves_groups=True, guard=guard)
     return MembershipChange((NodeChange(ChangeKind.REMOVE, node_id),), context=msgspec.json.encode(context))
+
+
+def guard_of(change: MembershipChange) -> tuple[str, bool, Guard] | None:
+    """Return the tag that a change is about, whether that node leaves, and the change's guard; None without one."""
+    context = msgspec.json.decode(change.context, type=_Context) if change.context else None
+    return None if context is None or context.guard is None else (context.tag, context.node is None, context.guard)
 
 
 def changed(topology: Mapping[str, Any], change: MembershipChange, index: int) -> tuple[dict[str, Any], str]:

@@ -15,7 +15,7 @@ from typing import Any, Generic, ParamSpec
 import msgspec
 
 from pynori import limits
-from pynori.cluster.commands import certificates
+from pynori.cluster.commands import certificates, removals
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
@@ -45,7 +45,7 @@ from pynori.runtime.rand import Rand, guid
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 
-LEVEL = 3  # of the commands, tasks and frames that this version knows; a hello without one has level 1
+LEVEL = 4  # of the commands, tasks and frames that this version knows; a hello without one has level 1
 P = ParamSpec("P")
 
 
@@ -93,7 +93,7 @@ class ClusterState(Replica):
         # Takes the reports of other nodes. There is one: when it refuses a report, the channel of the sender ends.
         self.on_report: Callable[[bytes], None] = lambda payload: None
 
-        self.records = DatabaseRecords(self, rand)
+        self.records = DatabaseRecords(self, rand, self.supports)
         self.files = InstanceFiles(self)
         self.definitions = Definitions(self)
         self.client_configuration = ClientConfiguration(self, self.records)
@@ -112,7 +112,7 @@ class ClusterState(Replica):
         self._election_ms = election_ms
         self._operation_ms = operation_ms
         self._tasks = Tasks()
-        self._levels: dict[str, object] = {}  # of the other nodes, by tag, as each has last said
+        self._levels: dict[int, object] = {}  # of the other nodes, by raft id, as each has last said
         self._directory: Path | None = None
         self._marking = asyncio.Lock()
         self._high_water: HighWater | None = None  # of the applied index
@@ -235,11 +235,22 @@ class ClusterState(Replica):
 
     def nodes_below(self, level: int) -> list[str]:
         """The tags of the nodes that have told a lower level. One that has told none since this start is not listed."""
-        return [tag for tag in topology.nodes(self.topology) if self._levels.get(tag, LEVEL) in range(level)]
+        nodes = topology.nodes(self.topology)
+        return [tag for tag, node in nodes.items() if self._levels.get(node["id"], LEVEL) in range(level)]
 
     def knows_all_levels(self) -> bool:
         """Whether each other node has told its level since this one started."""
-        return all(tag == self.node_tag or tag in self._levels for tag in topology.nodes(self.topology))
+        others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
+        return others <= self._levels.keys()
+
+    @property
+    def used_level(self) -> int:
+        """The level that a node needs to apply this cluster's log; 0 until an entry of level 4 or later is applied."""
+        return int(self.tables["cluster"].get(removals.LEVEL_KEY[1], 0))
+
+    def supports(self, level: int) -> bool:
+        """Return whether every node is known to have a level, also those that are down."""
+        return level <= self.used_level or (level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level))
 
     def _name_peers(self) -> None:
         nodes = topology.nodes(self.topology)
@@ -258,7 +269,8 @@ class ClusterState(Replica):
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node opens a channel for Raft. Raises: Forbidden when it is not of this cluster."""
         channel = self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
-        self._levels[str(hello.get("node"))] = hello.get("level", 1)
+        if isinstance(node_id := hello.get("id"), int):
+            self._levels[node_id] = hello.get("level", 1)
         with contextlib.suppress(msgspec.ValidationError):  # earlier versions do not tell it
             told = msgspec.convert(hello, _Position)
             if not topology.is_removed(self.topology, told.id):
@@ -347,25 +359,31 @@ class ClusterState(Replica):
         Raises: OperationFailed when this node has a cluster of its own.
         """
         old = self.driver
-        waits = not old.membership.members() and not old.hears_leader
-        if not waits and old.membership.members() != {old.node_id}:
-            raise OperationFailed("this node already belongs to a cluster of several nodes, or is joining one")
-        if self.tables["records"]:
-            count = len(self.tables["records"])
-            raise OperationFailed(f"a node must have no databases to join a cluster, and this one has {count}")
-        keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
-        if shard_table.LAYOUT in keys:
-            raise OperationFailed("a node must not have used the key-value service to join a cluster")
-        if keys - {"identity", "topology", certificates.KEY, SETTINGS, shard_table.NODES}:
-            raise OperationFailed("a node must have no server-wide settings to join a cluster")
+        if obstacle := self.obstacle_to_joining():
+            raise OperationFailed(obstacle)
         if self._is_moving or old.is_busy:
             raise OperationFailed("this node is being reconfigured. Try again.")
+        waits = not old.membership.members()
         is_same = waits and old.term == 0 and self._node["topology_id"] == topology_id
         node_id = old.node_id if is_same else _new_id(self._rand)
         node = {**self._node, "tag": tag, "topology_id": topology_id, "id": node_id}
         await self._become(node, Membership(), 0)
         self.was_removed = False
         return int(node["id"])
+
+    def obstacle_to_joining(self) -> str:
+        """Return why this node cannot join another cluster, or "" if it can."""
+        members = self.driver.membership.members()
+        if (members or self.driver.hears_leader) and members != {self.driver.node_id}:
+            return "this node already belongs to a cluster of several nodes, or is joining one"
+        if self.tables["records"]:
+            return f"a node must have no databases to join a cluster, and this one has {len(self.tables['records'])}"
+        keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
+        if shard_table.LAYOUT in keys:
+            return "a node must not have used the key-value service to join a cluster"
+        if keys - {"identity", "topology", certificates.KEY, removals.LEVEL_KEY[1], SETTINGS, shard_table.NODES}:
+            return "a node must have no server-wide settings to join a cluster"
+        return ""
 
     def _removed(self) -> None:
         self._tasks.start("turning passive", self._turn_passive())

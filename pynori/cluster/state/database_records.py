@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
+from pynori.cluster.commands import removals
 from pynori.cluster.model import database_topology, records, topology
 from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
 from pynori.cluster.state.replica import Replica
-from pynori.errors import RaftConcurrency
+from pynori.errors import OperationFailed, RaftConcurrency
 from pynori.runtime.rand import Rand, base64_id
 
 
@@ -23,8 +25,10 @@ class DatabaseRecords:
     otherwise.
     """
 
-    def __init__(self, replica: Replica, rand: Rand) -> None:
+    def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], bool]) -> None:
+        """supports: tells whether all nodes know the commands of a level."""
         self._replica = replica
+        self._supports = supports
         self._rand = rand
         # Changes of one record take turns here, so that they do not have to be repeated; gone when nobody holds one.
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -118,22 +122,48 @@ class DatabaseRecords:
     async def change_topology(self, name: str, change: Callable[[Topology], Topology]) -> int:
         """Store what `change` makes of the topology of a database; returns the raft index.
 
-        `change` may be called again on a newer one. What it raises is raised here, and nothing changes.
+        `change` may be called again on a newer one. What it raises is raised here, and nothing changes. It must not
+        drop an instance: that takes a hand-over, and `remove_instance`.
         """
         for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
             before = self._replica.record(name)["Topology"]
-            expected_index = before["Stamp"]["Index"]
-            fields = {"name": name, "topology": change(before), "expected_index": expected_index}
-            if self.is_encrypted(name):
-                database_topology.check_stays(fields["topology"])
+            changed = change(before)
+            if dropped := set(database_topology.instances(before)) - set(database_topology.instances(changed)):
+                raise OperationFailed(f"node {', '.join(sorted(dropped))} has not handed over its instance of {name}")
             try:
-                index, _ = await self._replica.driver.propose("database.topology", fields)
+                return await self.replace_topology(name, before, changed)
             except RaftConcurrency:
                 if not tries_left:
                     raise
-            else:
-                return index
         raise AssertionError("RECORD_UPDATE_TRIES_MAX is at least 1")
+
+    async def replace_topology(self, name: str, before: Mapping[str, Any], changed: Topology) -> int:
+        """Store a topology, and return the raft index. Raises RaftConcurrency if `before` is not the current one."""
+        if self.is_encrypted(name):
+            database_topology.check_stays(changed)
+        fields = {"name": name, "topology": changed, "expected_index": before["Stamp"]["Index"]}
+        index, _ = await self._replica.driver.propose("database.topology", fields)
+        return index
+
+    async def remove_instance(
+        self, name: str, before: Mapping[str, Any], tag: str, terms: Terms, step: Delete, reason: str, at: str
+    ) -> None:
+        """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
+        shrinks, hard = not terms.keeps_factor, not terms.keeps_files
+        if self._supports(removals.LEVEL):
+            fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before["Stamp"]["Index"]}
+            fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
+            await self._replica.driver.propose("database.remove_instance", fields)
+            return
+        # Earlier levels have one command that checks the topology, and another that deletes files.
+        changed = database_topology.hand_over(before, tag, step.keeper, shrinks)
+        if not hard or (step.loss and not terms.force):
+            await self.replace_topology(name, before, changed)
+            return
+        promoted = database_topology.promote(before, step.keeper)
+        await self.replace_topology(name, before, database_topology.leave(promoted, tag, False, shrinks))
+        await self.delete(name, True, [tag])
+        await self.change_topology(name, lambda known: {**known, "ReplicationFactor": changed["ReplicationFactor"]})
 
     async def delete(
         self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,

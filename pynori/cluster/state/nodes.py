@@ -11,22 +11,27 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
-import msgspec
-
 from pynori import limits
+from pynori.cluster.commands import removals
 from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState
+from pynori.cluster.state.identity import identify
+from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError, RequestTimeout
 from pynori.runtime import log
 from pynori.runtime.net.address import is_secure
-from pynori.runtime.net.channel import Channel, ChannelClosed, connect
-from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.net.channel import Channel, ChannelClosed
+from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
 
 OPERATION = "join"
 SEED_OPERATION = "seed"  # see `server/services/seeds.py`
-_ANSWER = 1  # JSON: {"id", "certificate"} or {"error"}
+# Takes a node out of the groups of databases: `Removal.vacate` of the server.
+Vacate = Callable[[str, Terms, frozenset[str], bool], Awaitable[dict[str, str]]]
+
+__all__ = ["OPERATION", "SEED_OPERATION", "Introductions", "Nodes", "answer_with", "ask_node"]
 
 
 class Introductions(Protocol):
@@ -44,6 +49,8 @@ class Introductions(Protocol):
 
 class Nodes:
     """Changes of the cluster's nodes, and this node's answer when it is asked to join one."""
+
+    vacate: Vacate  # set by the server, before any node is removed
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
@@ -88,6 +95,8 @@ class Nodes:
             await self._tell_address()
         if shard_table.NODES in state.tables["cluster"]:
             await self._require_shard_commands(url)
+        if state.used_level and (newcomer := await identify(url, state.tls)) and newcomer.level < state.used_level:
+            raise OperationFailed(f"the node at {url} runs an older version than this cluster. Upgrade it first.")
         if self.admit is not None:
             await self.admit(url)
         node_id = await self._invite(url, tag)
@@ -104,27 +113,51 @@ class Nodes:
         try:
             await ask_node(url, SEED_OPERATION, {}, self._state.tls)
         except ChannelClosed as error:
-            if "has no operation" not in error.message:
+            if not lacks_operation(error):
                 raise
             raise OperationFailed(
                 f"the node at {url} runs a version without the key-value service of this cluster. Upgrade it first."
             ) from None
 
-    async def remove(self, tag: str, drain: bool = True) -> int:
+    async def remove(self, tag: str, drain: bool = True, *, force: bool = False, is_lost: bool = False) -> int:
         """Take a node out of the cluster and of all groups of databases. It is passive then, and keeps its files.
 
         drain: its shards move to other nodes first, and the cluster's leader removes it then. Returns how many it
-        still holds after SHARD_DRAIN_WAIT_MS; 0: it was removed.
+        still holds after SHARD_DRAIN_WAIT_MS; 0: it was removed. force, is_lost: see `Terms`.
+        Raises: OperationFailed when the live majority, or without `force` a write or a database, would be lost.
         """
-        node, table = self._node(tag), self._state.tables["cluster"]
-        if len(topology.urls(self._state.topology, topology.MEMBER)) == 1 and node["role"] == topology.MEMBER:
-            raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
-        if drain and node["id"] in shard_table.members(table):
-            await self._state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
+        state = self._state
+        await state.driver.read_barrier()
+        node = self._node(tag)
+        if drain and node["id"] in shard_table.members(state.tables["cluster"]):
+            await self.preview_removal(tag, force=force, is_lost=is_lost)
+            await state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
             return await self.wait_for_removal(tag)
-        await self._change(topology.removal(tag, node["id"]), lambda: tag not in topology.nodes(self._state.topology))
+        live = await self._live_without(tag)
+        losses = await self.vacate(tag, Terms(force=force, is_lost=is_lost), self._silent(live), False)
+        guard = topology.Guard(live, sorted(losses) if force else [])
+
+        def check() -> None:
+            removals.check_majority(state.topology, tag, live)
+            removals.check_vacated(state.tables["records"].values(), tag, guard.given_up)
+
+        def is_removed() -> bool:
+            return not topology.tag_of(state.topology, node["id"])
+
+        await self._change(topology.removal(tag, node["id"], self._if_supported(guard)), is_removed, check)
         log.info("cluster", f"node {tag} was removed")
+        for name, loss in losses.items():
+            log.warn("cluster", f"the removal of node {tag} has given up {loss}", db=name)
         return 0
+
+    async def preview_removal(self, tag: str, *, force: bool = False, is_lost: bool = False) -> dict[str, str]:
+        """Return what `remove` would give up now, by database. Raises OperationFailed if it would refuse."""
+        self._node(tag)
+        live = await self._live_without(tag)
+        return await self.vacate(tag, Terms(force=force, is_lost=is_lost), self._silent(live), True)
+
+    def _silent(self, live: list[str]) -> frozenset[str]:
+        return frozenset(topology.nodes(self._state.topology)) - frozenset(live)
 
     async def keep(self, tag: str) -> None:
         """Stop draining a node."""
@@ -140,7 +173,9 @@ class Nodes:
             if not node["leaving"]:
                 raise OperationFailed(f"the removal of node '{tag}' was cancelled")
             if loop.time() > deadline:
-                return max(1, shard_table.held_by(table, node_id))
+                if not (held := shard_table.held_by(table, node_id)):
+                    await self.preview_removal(tag)  # raises what keeps the leader from removing it
+                return max(1, held)
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
         return 0
 
@@ -149,14 +184,42 @@ class Nodes:
         node = self._node(tag)
         if node["role"] == role or (role == topology.PROMOTABLE and node["role"] == topology.MEMBER):
             return
-        members = topology.urls(self._state.topology, topology.MEMBER)
-        if role == topology.WATCHER and tag in members and len(members) == 1:
-            raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
+        guard = topology.Guard(await self._live_without(tag)) if role == topology.WATCHER else None
         ends = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
         await self._change(
-            topology.addition(tag, node["id"], node["url"], role),
+            topology.addition(tag, node["id"], node["url"], role, self._if_supported(guard)),
             lambda: topology.nodes(self._state.topology).get(tag, {}).get("role") in ends,
+            lambda: None if guard is None else removals.check_majority(self._state.topology, tag, guard.live),
         )
+
+    async def preview_demotion(self, tag: str) -> None:
+        """Raise OperationFailed if the node could not become a watcher now."""
+        self._node(tag)
+        await self._live_without(tag)
+
+    async def responding(self) -> list[str]:
+        """Return the tags of the nodes that respond at their addresses now, with this one."""
+        state = self._state
+
+        async def responds(node: topology.Node) -> bool:
+            if node["id"] == state.driver.node_id:
+                return True
+            identity = await identify(node["url"], only_nodes(state.tls))
+            return identity is not None and (identity.id == node["id"] or not identity.is_told)
+
+        nodes = topology.nodes(state.topology)
+        responses = await asyncio.gather(*map(responds, nodes.values()))
+        return [tag for tag, has_responded in zip(nodes, responses, strict=True) if has_responded]
+
+    async def _live_without(self, tag: str) -> list[str]:
+        """Return the nodes that respond. Raises OperationFailed unless they are a majority without `tag`."""
+        live = await self.responding()
+        removals.check_majority(self._state.topology, tag, live)
+        return live
+
+    def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
+        """An older node would ignore the guard, and apply a change that the others refuse."""
+        return guard if self._state.supports(removals.LEVEL) else None
 
     def _node(self, tag: str) -> topology.Node:
         node = topology.nodes(self._state.topology).get(tag)
@@ -195,10 +258,13 @@ class Nodes:
             await self.introductions.meet_node(int(answer["id"]), str(answer.get("certificate")))
         return int(answer["id"])
 
-    async def _change(self, change: MembershipChange, done: Callable[[], bool]) -> None:
+    async def _change(
+        self, change: MembershipChange, done: Callable[[], bool], check: Callable[[], None] = lambda: None
+    ) -> None:
         """Propose a change until the topology shows it. One that meets another change on its way comes to nothing.
 
         A node that is removed meanwhile begins anew. It must not propose the change to itself, so this ends then.
+        check: raises when the cluster would refuse the change as things are now.
         """
         driver = self._state.driver
         loop = asyncio.get_running_loop()
@@ -213,6 +279,7 @@ class Nodes:
             if now > deadline:
                 raise OutcomeNotKnown("the cluster did not agree on the change; it is not known whether it will")
             if now >= next_try:
+                check()
                 try:
                     driver.propose_change(change)
                 except NoLeader:
@@ -248,6 +315,15 @@ class Nodes:
                 log.warn("cluster", f"node {tag} cannot be promoted now: {error}")
             return
 
+    def tell_identity(self, hello: dict[str, Any]) -> Channel:
+        """Open the channel on which another node asks who this one is."""
+
+        def respond() -> None:
+            answer_with(channel, self._state.driver.transport.hello())
+
+        channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
+        return channel
+
     # ------------------------------------------------------------ asked by another cluster
 
     def accept(self, hello: dict[str, Any]) -> Channel:
@@ -268,31 +344,3 @@ class Nodes:
         except PynoriError as error:
             answer = {"error": error.message}
         answer_with(channel, answer)
-
-
-async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientTls | None) -> dict[str, Any]:
-    """Open a channel for one answer. Raises: ChannelClosed, OperationFailed, RequestTimeout."""
-    loop = asyncio.get_running_loop()
-    answered: asyncio.Future[dict[str, Any]] = loop.create_future()
-
-    def receive(kind: int, payload: bytes) -> None:
-        if not answered.done():
-            answered.set_result(msgspec.json.decode(payload, type=dict))
-
-    def lost(reason: str) -> None:
-        if not answered.done():
-            answered.set_exception(OperationFailed(f"the node at {url} did not respond: {reason}"))
-
-    channel = await connect(url, operation, hello, receive, lost, tls)
-    try:
-        async with asyncio.timeout(limits.PEER_RESPONSE_WAIT_MS / 1_000):
-            return await answered
-    except TimeoutError:
-        raise RequestTimeout(f"the node at {url} did not respond in time") from None
-    finally:
-        channel.close()
-
-
-def answer_with(channel: Channel, answer: dict[str, Any]) -> None:
-    """The other end of `ask_node`."""
-    channel.send(_ANSWER, msgspec.json.encode(answer))

@@ -10,6 +10,7 @@ group at a time:
    of its node are not touched.
 3. When the preferred Member was not heard of for the (shorter) rotation period, the others come before it.
 4. A Promotable or Rehab becomes a Member, the last one, when it has what its mentor had and its indexes have read it.
+   A Promotable must also have what the other Members that respond had.
 5. A group with DynamicNodesDistribution may move. When a node was not heard of for the replacement period, another node
    takes its place. When there are enough Members again, one too many goes in two steps: first it is retired, which
    means that it only sends; and when all Members have what it had, its instance is deleted.
@@ -19,6 +20,8 @@ group at a time:
    to be silent. That holds for as long as the replacement period, or the rehab period if that is longer, since its disk
    may fill meanwhile and nobody learns of it. It does not hold for an instance that had told that it cannot serve.
 7. When the target of a move has become a Member, the source is retired and deleted as in rule 5, in any group.
+8. An instance that an operator removes is deleted when one Member has what it had, if the node that was asked has not
+   done so. No other rule takes it back, but rule 1.
 
 When other nodes take a node to have failed, that does not shorten its period: the periods are how long a restart may
 take. The reason of a later decision tells what the others have said.
@@ -146,6 +149,7 @@ class _Group:
             self.replace_the_lost()
             self.retire_a_surplus()
         self.delete_the_retired()
+        self.finish_removals()
         self.change.topology = self.topology
 
     def is_settled(self) -> bool:
@@ -223,7 +227,15 @@ class _Group:
         wanted, mine = _read(self.nodes[mentor].told(theirs, 2)), _read(self.nodes[tag].told(found, 1))
         if wanted is None or mine is None or not change_vectors.covers(mine, wanted):
             return BEHIND
+        if tag in self.topology["Promotables"] and not all(self.has_had(mine, other) for other in self.fresh_members()):
+            return BEHIND
         return INDEXING if found.report.stale_indexes else None
+
+    def has_had(self, counts: change_vectors.Counts, member: str) -> bool:
+        """Whether these counts include what a Member had two reports ago."""
+        instance = self.instance(member)
+        wanted = None if instance is None else _read(self.nodes[member].told(instance, 2))
+        return wanted is None or change_vectors.covers(counts, wanted)
 
     # ---- the rules
 
@@ -298,10 +310,13 @@ class _Group:
 
     def replace_the_lost(self) -> None:
         there = groups.instances(self.topology)
-        present = [tag for tag in there if not self.is_gone(tag) and not self.is_retired(tag)]
+        leaving = groups.leaving(self.topology)
+        present = [tag for tag in there if tag in leaving or not (self.is_gone(tag) or self.is_retired(tag))]
         if len(present) >= self.topology["ReplicationFactor"] or not self.fresh_members():
             return
-        retired = next((tag for tag in there if self.is_retired(tag) and self.is_fresh(tag)), None)
+        retired = next(
+            (tag for tag in there if tag not in present and self.is_retired(tag) and self.is_fresh(tag)), None
+        )
         if retired is not None:
             self.done(groups.recall(self.topology, retired), "Recall", retired, "it is needed again")
             return
@@ -329,7 +344,7 @@ class _Group:
         fresh = self.fresh_members()
         if len(fresh) > factor:
             self.done(groups.retire(self.topology, fresh[-1]), "Retire", fresh[-1], "there are enough members")
-        elif len(fresh) == factor and self.topology["Promotables"]:
+        elif len(fresh) == factor and self.topology["Promotables"] and not groups.leaving(self.topology):
             # It was to become what another one already is; it got its documents from a Member and has none alone.
             self.delete(self.topology["Promotables"][-1], "there are enough members")
 
@@ -338,6 +353,8 @@ class _Group:
         before = self.change.topology
         for tag in [tag for tag in before["Rehabs"] if groups.is_retired(before, tag) and self.is_retired(tag)]:
             members = self.topology["Members"]
+            if tag in groups.leaving(before):
+                continue
             if len(self.fresh_members()) < self.topology["ReplicationFactor"] or not self.is_fresh(tag):
                 continue
             told = [self.instance(each) for each in (tag, *members)]
@@ -346,6 +363,27 @@ class _Group:
             mine, theirs = self.counts(tag), self.members_have()
             if mine is not None and theirs is not None and change_vectors.covers(theirs, mine):
                 self.delete(tag, "the members have all that it had")
+
+    def finish_removals(self) -> None:
+        """As for `delete_the_retired`, both reports must come from after the retirement."""
+        for tag in groups.leaving(self.change.topology):
+            terms, mine = groups.leaving(self.topology).get(tag), self.current_counts(tag)
+            if terms is None or mine is None:
+                continue
+            for keeper in self.topology["Members"]:
+                theirs = self.current_counts(keeper)
+                if theirs is not None and change_vectors.covers(theirs, mine):
+                    if not terms["KeepsFiles"]:
+                        self.change.deleted[tag] = change_vectors.write(theirs)
+                    changed = groups.hand_over(self.topology, tag, keeper, terms["Shrinks"])
+                    self.done(changed, "Delete", tag, f"node {keeper} has all that it had")
+                    break
+
+    def current_counts(self, tag: str) -> change_vectors.Counts | None:
+        """What an open instance has told while it knew the topology of this round; None if it has not."""
+        instance = self.instance(tag)
+        is_current = instance is not None and instance.report.stamp >= self.change.expected_index
+        return self.counts(tag) if is_current and self.is_fresh(tag) else None
 
     def delete(self, tag: str, reason: str) -> None:
         self.change.deleted[tag] = change_vectors.write(self.members_have() or {})

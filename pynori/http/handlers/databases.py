@@ -8,6 +8,7 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import ROLES, instances, mentor
+from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
 from pynori.errors import (
     ConcurrencyError,
@@ -107,17 +108,28 @@ def addresses(request: Request, tags: list[str]) -> list[str]:
 
 
 async def delete(request: Request) -> Response:
-    """Delete databases, or their instances on some nodes, with or without their files."""
-    body = typed(request.json_object(), HardDelete=SWITCH, FromNodes=TEXTS)
+    """Delete databases, or their instances on `FromNodes` after a hand-over. `Force` gives up unsent writes."""
+    body = typed(request.json_object(), HardDelete=SWITCH, FromNodes=TEXTS, Force=SWITCH, KeepDatabase=SWITCH)
     names = name_list(body)
     nodes = body.get("FromNodes") or None
     request.note(databases=names, nodes=nodes, hard=bool(body.get("HardDelete")))
     databases = request.server.databases
-    raft_index = await databases.delete(names, bool(body.get("HardDelete")), nodes)
-    wait_s = seconds(body.get("TimeToWaitForConfirmation"), limits.DATABASE_DELETED_WAIT_MS / 1_000)
-    return json_response(
-        {"RaftCommandIndex": raft_index, "PendingDeletes": await databases.pending_deletes(names, wait_s)}
+    losses: list[str] = []
+    work = databases.delete(
+        names,
+        bool(body.get("HardDelete")),
+        nodes,
+        force=bool(body.get("Force")),
+        keeps_database=bool(body.get("KeepDatabase")),
+        on_loss=losses.append,
     )
+    raft_index = await (work if nodes is None else databases.uninterrupted("removal of instances", work))
+    if losses:
+        request.note(losses=losses)
+    wait_s = seconds(body.get("TimeToWaitForConfirmation"), limits.DATABASE_DELETED_WAIT_MS / 1_000)
+    pending = await databases.pending_deletes(names, wait_s)
+    result = {"RaftCommandIndex": raft_index, "PendingDeletes": pending}
+    return json_response({**result, "Losses": losses} if losses else result)
 
 
 def seconds(span: object, default: float) -> float:
@@ -356,9 +368,12 @@ async def modify_topology(request: Request) -> Response:
     """Replace the members, promotables and rehabs of a database, and their order."""
     name = request.named_database()
     asked = checked_topology(request.json_object())
-    named_record(request, name)
+    before = named_record(request, name)["Topology"]
     state = request.server.state
     nodes = topology.nodes(state.topology)
+    wanted = instances(database_topology.given(before, asked, nodes))
+    if dropped := [tag for tag in instances(before) if tag not in wanted]:
+        await request.server.databases.remove_instances(name, dropped, Terms(keeps_files=True))
     raft_index = await state.records.change_topology(name, lambda known: database_topology.given(known, asked, nodes))
     return changed_topology(request, name, raft_index, [])
 

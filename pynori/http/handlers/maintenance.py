@@ -8,12 +8,12 @@ from typing import Any
 
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
+from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
-from pynori.cluster.state.cluster_state import LEVEL
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.http.handlers.databases import record_of
+from pynori.http.handlers.databases import named_record, record_of
 from pynori.runtime.journal_folders import journal_folder, move_journals
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
@@ -22,12 +22,38 @@ from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_tas
 
 async def replace_node(request: Request) -> Response:
     """Replace the lost node `nodeTag` with the empty one at `url`, for all its databases and shards."""
-    server, tag, url = request.server, request.required("nodetag"), request.required("url")
     request.note(force=request.flag("force"))
+    return await _replace_node(request, is_dry_run=False)
+
+
+async def preview_replacement(request: Request) -> Response:
+    """Return what the replacement of node `nodeTag` by the one at `url` would copy and lose, or why it is refused."""
+    return await _replace_node(request, is_dry_run=True)
+
+
+async def _replace_node(request: Request, is_dry_run: bool) -> Response:
+    server, tag, url = request.server, request.required("nodetag"), request.required("url")
     new, plan = await relocation.replace_node(
-        server.state, server.nodes, server.databases, tag, url, request.flag("force")
+        server.state, server.nodes, server.databases, tag, url, request.flag("force"), is_dry_run
     )
-    return json_response({"NodeTag": new, "EmptyShards": plan.empty_shards, **_shape(request, plan)})
+    request.note(losses=plan.losses)
+    losses = {"EmptyShards": plan.empty_shards, "Losses": plan.losses}
+    return json_response({"NodeTag": new, **losses, **_shape(request, plan)})
+
+
+async def preview_removal(request: Request) -> Response:
+    """Return what the removal of database `name` from `node` would lose, or why it is refused."""
+    server, name, tag = request.server, request.named_database(), request.required("node")
+    await server.state.driver.read_barrier()
+    record = named_record(request, name)
+    held = database_topology.instances(record["Topology"])
+    if tag not in held:
+        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {record['DatabaseName']}")
+    if held == [tag]:
+        return json_response({"DeletesDatabase": True, "Losses": [f"the only copy of {record['DatabaseName']}"]})
+    terms = Terms(keeps_files=request.flag("keep-files"), force=request.flag("force"))
+    losses = await server.databases.preview_removal(name, [tag], terms)
+    return json_response({"DeletesDatabase": False, "Losses": losses})
 
 
 async def spread(request: Request) -> Response:
@@ -47,18 +73,14 @@ def _shape(request: Request, plan: relocation.Plan) -> dict[str, Any]:
 async def repair(request: Request) -> Response:
     """Replace this node's files of the database `name` with a copy from another member. `force` gives up writes."""
     from pynori.server.databases.repair import repair
-    from pynori.server.monitor.reports import Question
 
     server, name = request.server, request.required("name")
     request.note(force=request.flag("force"))
-
-    async def vector_at(tag: str) -> str | None:
-        found = await server.relay.ask_all(Question("sound-copy", name), [tag])
-        return found[0].get("ChangeVector") if found else None
-
-    work = repair(server.state, server.databases, name, vector_at, request.flag("force"))
-    source = await server.databases.uninterrupted(f"repair of {name}", work)
-    return json_response({"NodeTag": server.node_tag, "From": source})
+    work = repair(server.state, server.databases, name, request.flag("force"))
+    source, loss = await server.databases.uninterrupted(f"repair of {name}", work)
+    losses = [loss] if loss else []
+    request.note(losses=losses)
+    return json_response({"NodeTag": server.node_tag, "From": source, "Losses": losses})
 
 
 async def forget_slot(request: Request) -> Response:
@@ -69,14 +91,17 @@ async def forget_slot(request: Request) -> Response:
 
 async def drain(request: Request) -> Response:
     """Move the clients, tasks and leads of node `nodeTag` to other nodes; with `value=false`, end that."""
-    kept = await relocation.drain(request.server.state, request.required("nodetag"), request.flag("value", True))
+    server = request.server
+    kept = await relocation.drain(
+        server.state, server.databases, request.required("nodetag"), request.flag("value", True)
+    )
     return json_response({"StillServed": kept})
 
 
 async def pause_replication(request: Request) -> Response:
     """Pause all replication of the database, or that to and from `node`; with `value=false`, resume it."""
     state, node, pauses = request.server.state, request.text("node"), request.flag("value", True)
-    state.require_upgraded("pausing replication", LEVEL)
+    state.require_upgraded("pausing replication", relocation.LEVEL)
 
     def change(known: Topology) -> Topology:
         paused = set(database_topology.paused(known))

@@ -13,7 +13,6 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
-from pynori.server.databases.relocation import check_moved_off
 
 BUILD = {
     "BuildVersion": 72000,
@@ -75,12 +74,25 @@ async def add_node(request: Request) -> Response:
 
 
 async def remove_node(request: Request) -> Response:
-    """Remove a node from the cluster, after its shards unless `force` is set. After 202, repeat with `wait`."""
-    nodes, tag = request.server.nodes, request.required("nodetag")
-    if not request.flag("force") and not request.flag("wait"):
-        check_moved_off(request.server.state, tag)
-    left = await (nodes.wait_for_removal(tag) if request.flag("wait") else nodes.remove(tag, not request.flag("force")))
+    """Remove a node from the cluster, after its data unless `force` is set. After 202, repeat with `wait`."""
+    nodes, tag, force = request.server.nodes, request.required("nodetag"), request.flag("force")
+    left = await (nodes.wait_for_removal(tag) if request.flag("wait") else nodes.remove(tag, not force, force=force))
     return json_response({"ShardsLeft": left}, 202) if left else Response(204)
+
+
+async def preview_removal(request: Request) -> Response:
+    """Return what the removal of node `nodeTag` would lose, with or without `force`, or why it is refused."""
+    state, tag = request.server.state, request.required("nodetag")
+    await state.driver.read_barrier()
+    losses = await request.server.nodes.preview_removal(tag, force=request.flag("force"))
+    held = [name for name in state.records.names() if tag in state.records.instances(name)]
+    return json_response({"Databases": held, "Losses": list(losses.values())})
+
+
+async def preview_demotion(request: Request) -> Response:
+    """Return 204 if node `nodeTag` can become a watcher, or why that is refused."""
+    await request.server.nodes.preview_demotion(request.required("nodetag"))
+    return Response(204)
 
 
 async def keep_node(request: Request) -> Response:

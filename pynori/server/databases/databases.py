@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Coroutine
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -18,6 +18,7 @@ from pynori_core.base import EngineError
 from pynori import limits
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record, check_name, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import DatabaseOptions
@@ -46,6 +47,7 @@ from pynori.server.databases.ongoing import check_versions, checked_tasks
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
+from pynori.server.databases.removal import Removal
 from pynori.server.process import open_files
 
 T = TypeVar("T")
@@ -71,6 +73,7 @@ class Databases(OpenDatabases):
         super().__init__(DatabaseFiles(directory, state, options, clock, rand, ring), state, clock)
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
+        self.removal = Removal(self, self._instances, state, clock)
         self.loading = Loading(self, self._instances, clock)
         self._work = Tasks()  # on files; a stopping server waits for it
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
@@ -81,7 +84,7 @@ class Databases(OpenDatabases):
         return self._state.records.names()
 
     def problems(self) -> list[Problem]:
-        return super().problems() + self.keys.problems()
+        return super().problems() + self.keys.problems() + self._instances.problems()
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """The channel on which an instance elsewhere sends to a database of this node.
@@ -91,11 +94,12 @@ class Databases(OpenDatabases):
         name = hello.get("database")
         if not isinstance(name, str):
             raise InvalidArgument("the sender must name the receiver's database in 'database'")
-        return self.files.copies.tell_position(hello) or self.find(name).replication.accept(hello)
+        find = self.find_for_siblings if hello.get("asks") else self.find
+        return self.files.copies.tell_position(hello) or find(name).replication.accept(hello)
 
     def accept_comparison(self, hello: dict[str, Any]) -> Channel:
         """The channel on which another node compares an instance of this one. Raises: why it is refused."""
-        return self.find(str(hello.get("database"))).replication.accept_comparison(hello)
+        return self.find_for_siblings(str(hello.get("database"))).replication.accept_comparison(hello)
 
     async def catch_up(self, name: str) -> bool:
         """Follow all that the cluster has agreed on before this call; returns whether this node was behind.
@@ -148,8 +152,8 @@ class Databases(OpenDatabases):
         name = record["DatabaseName"]
         is_kept = True
         try:
-            self.unloaded.pop(name.lower(), None)  # an earlier one of this name
-            await self._instances.finish_deletion(name)
+            earlier = await self.close(name)  # of this name, whose deletion this node has not followed yet
+            await self._instances.finish_deletion(name, earlier)
             is_kept = self.files.exist(name)
             if self._instances.is_wanted(name):
                 await self.serve(name, await self.files.open(name, may_make=True))
@@ -162,12 +166,25 @@ class Databases(OpenDatabases):
                 raise from_engine(error) from error
             raise
 
-    async def delete(self, names: list[str], hard: bool, nodes: list[str] | None = None) -> int:
-        """Delete databases, or their instances on some nodes; hard: with their files.
+    async def delete(
+        self,
+        names: list[str],
+        hard: bool,
+        nodes: list[str] | None = None,
+        *,
+        force: bool = False,
+        keeps_database: bool = False,
+        on_loss: Callable[[str], None] = lambda loss: None,
+    ) -> int:
+        """Delete databases, or their instances on some nodes; hard: with their files. Unknown names are ignored.
 
-        Unknown names are ignored. Returns the raft index; -1 when locks have prevented every deletion. Raises:
-        OperationFailed when a lock forbids the deletion of one; none is deleted then.
+        A database goes if all its nodes are named, unless `keeps_database` is set. Other instances go after their
+        hand-over; force: see `Terms`; on_loss: is told the writes that are given up. Returns the raft index; -1 when
+        locks have prevented every deletion. Raises: OperationFailed when a lock forbids the deletion of one, and none
+        is deleted then; or when a write or the last complete copy would be lost.
         """
+        if nodes is not None:
+            await self._state.driver.read_barrier()
         wanted = []
         spared = False
         for name in names:
@@ -187,20 +204,48 @@ class Databases(OpenDatabases):
             wanted.append(record["DatabaseName"])
         raft_index = -1 if spared else self._state.raft_index
         for name in wanted:
-            raft_index = max(raft_index, await self._delete(name, hard, nodes))
+            if nodes is None or self._goes_with(name, nodes, keeps_database):
+                raft_index = max(raft_index, await self._delete(name, hard))
+            else:
+                for loss in await self.remove_instances(name, nodes, Terms(keeps_files=not hard, force=force)):
+                    on_loss(loss)
+                raft_index = self._state.raft_index
         return raft_index
 
-    async def _delete(self, name: str, hard: bool, nodes: list[str] | None) -> int:
+    def _goes_with(self, name: str, nodes: list[str], keeps_database: bool) -> bool:
+        """Return whether the removal from these nodes deletes the database. Raises OperationFailed if it must not."""
+        records = self._state.records
+        if not records.has(name) or records.restoring_on(name):
+            return True
+        is_whole = set(records.instances(name)) <= set(nodes)
+        if is_whole and keeps_database:
+            raise OperationFailed(f"node {', '.join(records.instances(name))} has the only copy of {name}")
+        return is_whole
+
+    async def preview_removal(self, name: str, nodes: list[str], terms: Terms) -> list[str]:
+        """Return what `remove_instances` would give up now. Raises OperationFailed if it would refuse."""
+        terms = replace(terms, with_others=frozenset(nodes))
+        return list(filter(None, [await self.removal.preview(name, tag, terms) for tag in nodes]))
+
+    async def remove_instances(self, name: str, nodes: list[str], terms: Terms) -> list[str]:
+        """Take some instances out of a group, one after the other, and return the writes that were given up."""
+        nodes = [tag for tag in self._state.records.instances(name) if tag in nodes]
+        if len(nodes) > 1:
+            await self.preview_removal(name, nodes, terms)  # so that a refusal comes before the first change
+        terms = replace(terms, with_others=frozenset(nodes))
+        return list(filter(None, [await self.removal.remove(name, tag, terms) for tag in nodes]))
+
+    async def _delete(self, name: str, hard: bool) -> int:
         """Delete one database, with the files of this node. `Instances` takes this node off the note."""
         if self._state.records.restoring_on(name):
-            hard, nodes = True, None  # no later database may take over half of the files
+            hard = True  # no later database may take over half of the files
         if restore := self._restores.get(name.lower()):
             restore.killed.set()
         async with self.turn(name):
             records, tag = self._state.records, self._state.node_tag
-            was_here = records.has(name) and records.is_here(name) and (nodes is None or tag in nodes)
+            was_here = records.has(name) and records.is_here(name)
             spared = [tag] if self.files.in_memory else []
-            raft_index, found = await records.delete(name, hard, nodes, spared)
+            raft_index, found = await records.delete(name, hard, None, spared)
             if not found or not was_here:
                 return raft_index
             database = await self.close(name)
@@ -214,10 +259,13 @@ class Databases(OpenDatabases):
                     await self.files.forget_key(name)
         return raft_index
 
-    async def add_instance(self, name: str, node: str | None, asked_mentor: str | None, source: str = "") -> str:
+    async def add_instance(
+        self, name: str, node: str | None, asked_mentor: str | None, source: str = "", mentors: Sequence[str] = ()
+    ) -> str:
         """Give a database an instance on one more node, by default on the one with the fewest; returns its tag.
 
-        source: the node whose instance goes when the new one is complete.
+        source: the node whose instance goes when the new one is complete. mentors: without `asked_mentor`, the first of
+        these that is still a member feeds the new instance.
         """
         self._refuse_restoring(name)
         state = self._state
@@ -232,9 +280,10 @@ class Databases(OpenDatabases):
                 raise InvalidArgument(f"Database '{name}' already exists on all the nodes of the cluster")
             loads = [each["Topology"] for each in map(state.records.get, state.records.names()) if each is not None]
             chosen = node or database_topology.place(1, [], free, state.away(), loads)[0]
+            mentor = asked_mentor or next((tag for tag in mentors if tag in known["Members"]), None)
             if source:
-                return database_topology.move(known, source, chosen, asked_mentor)
-            return database_topology.add(known, chosen, asked_mentor)
+                return database_topology.move(known, source, chosen, mentor)
+            return database_topology.add(known, chosen, mentor)
 
         before = state.records.instances(name)
         if state.records.is_encrypted(name):
@@ -398,6 +447,7 @@ class Databases(OpenDatabases):
     async def close_all(self) -> None:
         self.is_closing = True
         await self._instances.close()
+        await self.removal.reports.close()
         await self.keys.close()
         await self.loading.close()
         await self._work.finish()

@@ -125,16 +125,28 @@ class DatabaseFiles:
 
     async def has_more(self, name: str, covered: str) -> bool:
         """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
+        own = await self.read_vector(name)
+        return own is None or not change_vectors.covers(change_vectors.read(covered), change_vectors.read(own))
+
+    async def read_vector(self, name: str) -> str | None:
+        """Return the change vector of a closed database: "" without files, None if they cannot be read."""
         if (path := self.path(name)) is None or not path.exists():
-            return False
+            return ""
         try:
             database = await self._open(name, path)
-            mine = database.change_vector
+            vector = database.change_vector
             await database.close()
-            return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(mine))
         except (EngineError, PynoriError, OSError) as error:
-            log.warn("databases", f"the deleted instance of {name} cannot be read: {error}", db=name)
-            return True
+            log.warn("databases", f"the closed instance of {name} cannot be read: {error}", db=name)
+            return None
+        return vector
+
+    async def put_aside(self, name: str) -> Path:
+        """Rename the folder of a closed database, so that a new instance does not take it over. Return its new path."""
+        path = self.path(name)
+        assert path is not None
+        await self.remove_indexes(name)
+        return await self.copies.put_aside(path)
 
     async def remove(self, name: str, database: Database | None) -> None:
         """Remove the files of a closed database and of its indexes. database: it, if it was open."""

@@ -22,6 +22,7 @@ from pynori.documents.database import Database
 from pynori.errors import RequestTimeout, Unavailable
 from pynori.parts.assembly import has_periodic_work
 from pynori.runtime import log
+from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.ongoing import TASK_TYPES
 from pynori.server.databases.open_database import OpenDatabase
@@ -37,7 +38,8 @@ class Instances:
         self._files = databases.files
         self._state = state
         self._tasks = Tasks()
-        self._unfollowed: set[str] = set()  # lower-case names for which `_follow` has not come to its end
+        self._unfollowed: set[str] = set()  # lower-case names for which `follow` has not come to its end
+        self._kept: set[str] = set()  # names of deleted instances whose files have writes that the others lack
         state.listen(self._state_changed)
 
     # ------------------------------------------------------------ what the cluster has decided
@@ -59,15 +61,17 @@ class Instances:
                 if not self.is_wanted(key):
                     self._databases.forget_failure(key)
                 if self._is_due(key):
-                    self._tasks.start(f"record of {key}", self._follow(key))
+                    self._tasks.start(f"record of {key}", self.follow(key))
             elif table == "transactions":
                 self._apply_transactions(key)
 
     def _apply_transactions(self, place: str) -> None:
-        """Have a database apply a new cluster-wide transaction. The request does that where there is one instance."""
+        """Have a database apply a new cluster-wide transaction. On a single node the request does that."""
+        if self._state.driver.is_alone:
+            return
         for each in self._databases.open_databases():
-            is_its = place.startswith(each.group_id + "/") and self._state.records.has(each.name)
-            if is_its and len(self._state.records.instances(each.name)) > 1:
+            # Also the only instance: the request may have come to one that has just been removed.
+            if place.startswith(each.group_id + "/") and self._state.records.has(each.name):
                 each.transactions.catch_up_soon()
 
     def is_wanted(self, name: str) -> bool:
@@ -111,10 +115,10 @@ class Instances:
         opened, failure = self._databases.look_up(key)
         if opened is not None:
             is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
-            return is_another or opened.group_id in self._files.copies.shared
+            return is_another or opened.is_retired != opened.is_sealed or opened.group_id in self._files.copies.shared
         return self.is_wanted(key) and failure is None
 
-    async def _follow(self, key: str) -> None:
+    async def follow(self, key: str) -> None:
         """Do for one database what the state says."""
         # Without a leader the cluster takes no note; `look_at_notes` tries again.
         self._unfollowed.add(key)
@@ -140,7 +144,7 @@ class Instances:
             lineage = each.replication.lineage
             if lineage.is_set_back and each.database.directory is not None and not self._databases.has_turn(each.name):
                 self._files.copies.shared[each.group_id] = lineage.accepted
-                self._tasks.start(f"new id of {each.name}", self._follow(each.name.lower()))
+                self._tasks.start(f"new id of {each.name}", self.follow(each.name.lower()))
 
     # ------------------------------------------------------------ one instance; the turn is the caller's
 
@@ -171,7 +175,7 @@ class Instances:
         """
         name = self._state.files.deleted_here(key)
         if name is not None:
-            await self._remove_deleted(name, database)
+            await self._remove_deleted(name, database or await self._databases.close(key))
             self._databases.forget_failure(key)  # it was that of these files, and a new instance may be wanted by now
             await self._state.files.removed(name)
 
@@ -179,12 +183,32 @@ class Instances:
         """Remove the files of a deleted instance, unless they hold what was to be elsewhere and is not."""
         covered = self._state.files.covered(name)
         if covered is None or not await self._files.has_more(name, covered):
+            self._kept.discard(name)
             await self._files.remove(name, database)
+        elif await self._files.read_vector(name) is None:
+            aside = await self._files.put_aside(name)
+            log.warn("databases", f"the deleted instance of {name} cannot be read, so it is kept as {aside}", db=name)
         else:
             # The next instance of the database on this node takes these files over.
+            self._kept.add(name)
             log.error(
                 "databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name
             )
+
+    def problems(self) -> list[Problem]:
+        """Name the deleted instances whose files have writes that their databases lack, until one is back or gone."""
+        records, tag = self._state.records, self._state.node_tag
+        self._kept = {name for name in self._kept if records.has(name) and self._files.exist(name)}
+        return [
+            Problem(
+                "unsent-writes",
+                f"its deleted instance on node {tag} has writes that the members lack",
+                f"To get them back, run: pynori database add-node {name} {tag}. Otherwise delete its folder.",
+                database=name,
+            )
+            for name in sorted(self._kept)
+            if not records.is_here(name)
+        ]
 
     # ------------------------------------------------------------ start and end of the server
 
@@ -198,14 +222,14 @@ class Instances:
         for name in deleting:
             await self._remove_deleted(name, None)
             # The cluster may have no leader yet, since other nodes start at the same time.
-            self._tasks.start(f"deletion of {name}", self._follow(name.lower()))
+            self._tasks.start(f"deletion of {name}", self.follow(name.lower()))
         await self._files.sweep()
         gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
 
         async def open_one(name: str) -> None:
             async with gate:
                 if await self._files.copies.may_wait(name, self._files.path(name)):
-                    self._tasks.start(f"record of {name}", self._follow(name.lower()))  # this node has to listen first
+                    self._tasks.start(f"record of {name}", self.follow(name.lower()))  # this node has to listen first
                 elif self._state.files.deleted_here(name) is None:
                     async with self._databases.turn(name):
                         if self.is_wanted(name) and self._databases.look_up(name.lower())[0] is None:
@@ -228,7 +252,7 @@ class Instances:
             if self._databases.has_turn(key):
                 continue
             if self._is_due(key):
-                self._tasks.start(f"record of {key}", self._follow(key))
+                self._tasks.start(f"record of {key}", self.follow(key))
             elif self._databases.look_up(key)[0] is not None and self._state.files.is_unmade(key):
                 self.note_creation(key)
 

@@ -99,11 +99,16 @@ class OldCopies:
             return group not in self.held
         if (await _in_thread(read_mark, path)).group in ("", group):
             return False
+        aside = await self.put_aside(path)
+        log.warn("databases", f"the folder of {name} belongs to a deleted database, and is now {aside}", db=name)
+        return True
+
+    async def put_aside(self, path: Path) -> Path:
+        """Give a folder a name that no database uses, and return its new path."""
         aside = path.with_name(f"{path.name}.{self._rand.random_bytes(4).hex()}.old")
         await _in_thread(path.rename, aside)
         await _in_thread(sync_directory, path.parent)
-        log.warn("databases", f"the folder of {name} belongs to a deleted database, and is now {aside}", db=name)
-        return True
+        return aside
 
     # ------------------------------------------------------------ asking
 

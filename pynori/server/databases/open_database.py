@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from pynori.cluster.model import database_topology
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
@@ -64,6 +65,9 @@ class OpenDatabase:
         self.name: str = record["DatabaseName"]
         self.group_id = group_id(record)  # a later database of the same name has another one
         self.used_ms = clock.monotonic_ms()  # when somebody used it last
+        # A retired instance refuses requests. It is sealed if it has done so since it was opened, for only then no
+        # write of an earlier request can follow.
+        self.is_retired = self.is_sealed = database_topology.is_retired(record["Topology"], state.node_tag)
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
@@ -106,6 +110,9 @@ class OpenDatabase:
         # The record of a later database of the same name is nothing to this one, which is about to be closed.
         if record is None or group_id(record) != self.group_id:
             return
+        self.is_retired = database_topology.is_retired(record["Topology"], self._state.node_tag)
+        is_in_memory = self.database.directory is None  # it cannot be opened again
+        self.is_sealed = self.is_retired and (self.is_sealed or is_in_memory)
         self._unfollowed = []
         for part in self._parts:
             try:

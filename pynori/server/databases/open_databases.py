@@ -64,10 +64,13 @@ class OpenDatabases:
     def find(self, name: str) -> OpenDatabase:
         """The open database of this name, whatever its case.
 
-        Raises: DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded, DatabaseLoadFailure (all 503).
+        Raises: DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded, DatabaseLoadFailure (all 503);
+        DatabaseNotRelevant.
         """
         found = self._open.get(name) or self._open.get(name.lower())
         if found is not None:
+            if found.is_retired:
+                raise DatabaseNotRelevant(f"Database '{name}' is being removed from node {self._state.node_tag}")
             found.used_ms = self._clock.monotonic_ms()
             return found
         failure = self._failures.get(name.lower())
@@ -85,6 +88,10 @@ class OpenDatabases:
             raise DatabaseNotLoaded(name)
         # The record is there, and the files are being opened or closed.
         raise DatabaseLoadFailure(f"database '{name}' is being opened or closed. Try again.")
+
+    def find_for_siblings(self, name: str) -> OpenDatabase:
+        """Return the open database as `find` does, but also a retired one, which the other instances may still read."""
+        return self._open.get(name.lower()) or self.find(name)
 
     def open_databases(self) -> list[OpenDatabase]:
         return list(self._open.values())

@@ -17,10 +17,12 @@ from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.cluster_state import LEVEL
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, ask_node
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
 from pynori.server.databases.databases import Databases
+from pynori.server.databases.removal import for_databases
+
+LEVEL = 3  # of the nodes that know moves, drained nodes and paused replication
 
 
 class Move(NamedTuple):
@@ -33,6 +35,7 @@ class Plan(NamedTuple):
     moves: list[Move]
     blocked: dict[str, str]  # by database, why its copies make no progress
     empty_shards: Sequence[int] = ()  # no replica of them is left
+    losses: Sequence[str] = ()  # of databases, in words
 
 
 def plan_spread(
@@ -98,7 +101,7 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
 
 
 async def replace_node(
-    state: ClusterState, nodes: Nodes, databases: Databases, tag: str, url: str, force: bool
+    state: ClusterState, nodes: Nodes, databases: Databases, tag: str, url: str, force: bool, is_dry_run: bool = False
 ) -> tuple[str, Plan]:
     """Remove a lost node, add the one at `url`, and give that the copies which databases lack.
 
@@ -111,16 +114,26 @@ async def replace_node(
     is_up = old is not None and tag not in state.away()
     if old is not None and is_up and old["url"] != url:
         raise OperationFailed(f"node {tag} responds, so it is not lost. Stop it, or move its databases and remove it.")
-    empty_shards = []
+    empty_shards: list[int] = []
+    losses: list[str] = []
     if not is_up:
         other = _tag_at(state, url)
         if old is not None and other != tag and any(other in groups.instances(e) for e in _topologies(state).values()):
             raise InvalidArgument(f"the node at {url} is node {other} of the cluster, and has databases")
         # Nothing changes unless the new node responds, and has a master key if it needs one.
-        is_seeking = (await ask_node(url, SEED_OPERATION, {}, state.tls)).get("is_seeking")
+        response = await ask_node(url, SEED_OPERATION, {}, state.tls)
+        is_seeking = response.get("is_seeking")
+        if (obstacle := response.get("obstacle")) and other in ("", tag):
+            raise OperationFailed(f"the node at {url} cannot join: {obstacle}")
         await databases.keys.admit(url)
         if old is not None:
-            empty_shards = await _remove_lost(state, nodes, tag, force)
+            empty_shards = _check_lost(state, tag, force)
+            losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
+        if is_dry_run:
+            held = [name for name, known in _topologies(state).items() if tag in groups.instances(known)]
+            return tag, Plan([Move(name, "", tag) for name in held], {}, empty_shards, losses)
+        if old is not None:
+            await nodes.remove(tag, drain=False, force=force, is_lost=True)
         for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS if is_seeking else 0):
             if not _tag_at(state, url):
                 await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
@@ -132,15 +145,14 @@ async def replace_node(
         for name, each in _topologies(state).items()
         if new not in groups.instances(each) and len(groups.instances(each)) < each["ReplicationFactor"]
     ]
-    for move in moves:
+    for move in () if is_dry_run else moves:
         await databases.add_instance(move.database, new, _mentor(state, move.database))
-    return new, Plan(moves, _blocked(state, moves), empty_shards)
+    return new, Plan(moves, _blocked(state, moves), empty_shards, losses)
 
 
-async def _remove_lost(state: ClusterState, nodes: Nodes, tag: str, force: bool) -> list[int]:
-    """Returns the shards that only this node had."""
-    held = {name: each for name in state.records.names() if tag in (each := state.records.instances(name))}
-    alone = [name for name in held if _is_only_copy(state.records.shared(name)["Topology"], tag)]
+def _check_lost(state: ClusterState, tag: str, force: bool) -> list[int]:
+    """Return the shards that only this node has. Without `force`, raise OperationFailed if its removal loses data."""
+    alone = [name for name, known in _topologies(state).items() if groups.complete_copies(known) == [tag]]
     node_id, away = _node(state, tag)["id"], state.away()
     staying = {node["id"] for each, node in topology.nodes(state.topology).items() if each != tag}
     shards = {
@@ -155,26 +167,7 @@ async def _remove_lost(state: ClusterState, nodes: Nodes, tag: str, force: bool)
         others = ", ".join(each for each in away if each != tag)
         advice = f"Start node {others} if you can. " if others else ""
         raise OperationFailed(f"node {tag} {', and '.join(losses)}. {advice}To accept the loss, add --force.")
-    for name in sorted(name for name, each in held.items() if len(each) > 1):
-        await state.records.change_topology(name, partial(groups.remove, tag=tag, shrinks=False))
-    await nodes.remove(tag, drain=False)
     return sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["replicas"]))
-
-
-def check_moved_off(state: ClusterState, tag: str) -> None:
-    """Before a node is removed. Raises: OperationFailed while it is the only source of a move."""
-    names = [
-        name for name, each in _topologies(state).items() if tag in groups.moves(each) and _is_only_copy(each, tag)
-    ]
-    if names:
-        raise OperationFailed(
-            f"node {tag} has the only complete copy of {', '.join(names)}, which is still being moved. "
-            f"Wait with: pynori cluster spread --without {tag}"
-        )
-
-
-def _is_only_copy(known: Topology, tag: str) -> bool:
-    return [*known["Members"], *known["Rehabs"]] == [tag]
 
 
 def _tag_at(state: ClusterState, url: str) -> str:
@@ -202,10 +195,18 @@ def _blocked(state: ClusterState, moves: list[Move]) -> dict[str, str]:
     return found
 
 
-async def drain(state: ClusterState, tag: str, is_drained: bool) -> list[str]:
-    """Have a node give up its clients, tasks and leads, or take them again. Returns the databases that it must keep."""
+async def drain(state: ClusterState, databases: Databases, tag: str, is_drained: bool) -> list[str]:
+    """Have a node give up its clients, tasks and leads, or take them again. Returns the databases that it must keep.
+
+    Raises: OperationFailed, before any change, if clients would move to members that cannot get the node's writes.
+    """
     _require_level(state, "draining")
     await state.driver.read_barrier()
+    if is_drained and tag not in state.away():
+        served = [
+            name for name, known in _topologies(state).items() if tag in known["Members"] and known["Members"][1:]
+        ]
+        await for_databases(served, partial(databases.removal.wait_until_sent, tag=tag))
     node = {name: value for name, value in _node(state, tag).items() if name != topology.DRAINED}
     await state.driver.propose(
         "cluster.node", {"tag": tag, "node": node | ({topology.DRAINED: True} if is_drained else {})}

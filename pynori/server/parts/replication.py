@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
 from pynori.cluster.model import topology
-from pynori.cluster.model.database_topology import ALL_NODES, destinations, paused
+from pynori.cluster.model.database_topology import ALL_NODES, destinations, is_drained, paused, role
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.high_water import HighWater
@@ -245,7 +245,7 @@ def _side_at(state: ClusterState, tag: str, name: str, group: str) -> AbstractAs
 async def verify_members(
     state: ClusterState, name: str, local: Callable[[], Side], repairs: bool, missing: str | None
 ) -> tuple[Report, dict[str, str]]:
-    """Compare the members of a database that can be reached; see `verify`. Also returns why the others cannot be.
+    """Compare the members and drained instances that can be reached; see `verify`. Also returns why others are not.
 
     local: gives the instance on this node.
     """
@@ -253,7 +253,10 @@ async def verify_members(
     sides: dict[str, Side] = {}
     unreached: dict[str, str] = {}
     async with AsyncExitStack() as stack:
-        for tag in sorted(record["Topology"]["Members"]):
+        for tag in sorted(instances(record)):
+            if tag not in record["Topology"]["Members"] and not is_drained(record["Topology"], tag):
+                unreached[tag] = f"it is a {str(role(record['Topology'], tag)).lower()}, and not a member yet"
+                continue
             try:
                 if tag == state.node_tag:
                     sides[tag] = local()

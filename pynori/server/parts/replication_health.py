@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pynori.cluster.model import database_topology as groups
+from pynori.cluster.supervision.supervisor import BEHIND, INDEXING
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.parts.part import Part, Record
@@ -16,16 +17,29 @@ class ReplicationHealth(Part):
         self._replication = replication
         self._rehabs: dict[str, str] = {}  # by tag, why the instance is not a member
         self._paused: list[str] = []
+        self._copies = self._factor = 1
 
     def follow(self, record: Record) -> None:
         topology = record["Topology"]
         reasons = topology.get("DemotionReasons") or {}
-        fallen = [tag for tag in topology["Rehabs"] if not groups.is_drained(topology, tag)]
+        fallen = [tag for tag in topology["Rehabs"] if not _is_planned(topology, tag)]
         self._rehabs = {tag: reasons.get(tag) or "it has to catch up" for tag in fallen}
         self._paused = groups.paused(topology)
+        self._copies = len(groups.instances(topology))
+        self._factor = topology["ReplicationFactor"]
 
     def problems(self) -> list[Problem]:
-        return [*self._of_instances(), *self._of_links(), *self._of_conflicts()]
+        return [*self._of_copies(), *self._of_instances(), *self._of_links(), *self._of_conflicts()]
+
+    def _of_copies(self) -> list[Problem]:
+        if self._copies >= self._factor:
+            return []
+        text = f"it has {self._copies} of the {self._factor} copies that its replication factor asks for"
+        advice = (
+            "Add nodes if needed, and run `pynori cluster spread`. "
+            f"To accept fewer, run: pynori database set-replication-factor {self._database.name} {self._copies}"
+        )
+        return [Problem("copies", text, advice)]
 
     def _of_instances(self) -> list[Problem]:
         return [
@@ -65,3 +79,11 @@ class ReplicationHealth(Part):
             text += " in conflict: loads get 409, and queries leave them out"
             found.append(Problem("conflicts", text, advice, severity=Severity.HINT))
         return found
+
+
+def _is_planned(topology: Record, tag: str) -> bool:
+    """Return whether an instance is a rehab because of maintenance, and nothing keeps it from going on."""
+    if groups.is_drained(topology, tag) or groups.is_retired(topology, tag):
+        return True
+    is_catching_up = topology["PromotablesStatus"].get(tag) in (groups.WAITING, BEHIND, INDEXING)
+    return is_catching_up and topology["DemotionReasons"].get(tag) == groups.UNDRAINED

@@ -160,6 +160,10 @@ class Scrubber(Service):
 
     # ------------------------------------------------------------ for health and metrics
 
+    def is_damaged(self, key: str) -> bool:
+        """Return whether the database of this lower-case name is known to have damaged pages."""
+        return any(name.lower() == key and state.damaged for name, state in self._known())
+
     def problems(self) -> list[Problem]:
         """One for each database that has damaged pages."""
         found = [

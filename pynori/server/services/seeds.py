@@ -32,6 +32,7 @@ class _Answer(msgspec.Struct):
     is_seeking: bool = False
     leader: str = ""  # the URL of the node that adds others; "": none is known now
     error: str = ""  # why the caller was not added
+    obstacle: str = ""  # why this node cannot join another cluster
 
 
 class Seeds(Service):
@@ -143,7 +144,9 @@ class Seeds(Service):
         is_alone = len(topology.nodes(state.topology)) == 1 and state.driver.is_alone
         leader = state.url if is_alone or state.driver.is_leader else state.driver.transport.url(state.driver.leader_id)
         is_seeking = self._is_seeking and not self._has_cluster()
-        answer = _Answer(state.server_id, list(self._seeds), is_seeking, leader or "")
+        answer = _Answer(
+            state.server_id, list(self._seeds), is_seeking, leader or "", obstacle=state.obstacle_to_joining()
+        )
         if state.was_removed:  # its cluster is elsewhere
             answer.leader = ""
         if isinstance(url, str):

@@ -50,6 +50,7 @@ class Supervision(Service):
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
         self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
         state.on_report = self._take
+        databases.removal.reports.last_vectors = self._last_vectors
 
     async def run(self) -> None:
         """Report and decide every REPORT_MS, until cancelled."""
@@ -108,6 +109,8 @@ class Supervision(Service):
         if opened is None:
             reason = "" if failure is None else str(failure)[: limits.REPORT_REASON_SIZE_MAX]
             return InstanceReport(id, OPENING if failure is None else FAILED, reason, stamp=stamp)
+        if opened.is_retired and not opened.is_sealed:
+            return InstanceReport(id, OPENING, "", stamp=stamp)  # writes that have begun may still follow
         database = opened.database
         broken = database.failure
         state, reason = OPEN, ""
@@ -151,6 +154,11 @@ class Supervision(Service):
         node = self._nodes.get(report.tag)
         if node is not None:
             node.take(report, self._clock.monotonic_ms())
+
+    def _last_vectors(self, key: str, group: str) -> dict[str, str]:
+        """Return what the instances of a database had at their last reports, by tag, while this node leads."""
+        instances = {tag: node.instance(key, group) for tag, node in self._nodes.items()}
+        return {tag: instance.report.change_vector for tag, instance in instances.items() if instance is not None}
 
     def _ask_others(self) -> None:
         """Note what the nodes say of each other, and have gossip probe the silent ones."""

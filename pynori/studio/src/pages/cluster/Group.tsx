@@ -32,10 +32,14 @@ function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo
       )}
       {nodesOf(group).length > 1 && (
         <Action label="Remove" kind="danger" needs="operator" title={`Remove ${name} from node ${tag}?`}
-          fields={[{ name: "hard", type: "checkbox", label: `Delete its files on node ${tag}` }]}
-          call={({ hard }) => ({ method: "DELETE", path: "admin/databases", body: { DatabaseNames: [name], FromNodes: [tag], HardDelete: Boolean(hard) } })}>
-          <p>Changes that only node {tag} has will be missing from the database.</p>
-          {members.length === 1 && place === 0 && <p class="error">Node {tag} is the only member: no other node is known to have everything.</p>}
+          fields={[{ name: "hard", type: "checkbox", label: `Delete its files on node ${tag}` }, { name: "force", type: "checkbox", label: `Give up writes that only node ${tag} has` }]}
+          call={({ hard, force }) => ({
+            method: "DELETE", path: "admin/databases",
+            body: { DatabaseNames: [name], FromNodes: [tag], HardDelete: Boolean(hard), Force: Boolean(force), KeepDatabase: true },
+          })}>
+          <p>The instance is removed once another member has all its writes.</p>
+          {group.NodesTopology.Status[tag].LastStatus === "NotResponding" && <p class="error">Node {tag} does not respond. Writes that it has not sent will be missing from the database.</p>}
+          {members.length === 1 && place === 0 && <p class="error">Node {tag} is the only member. It stays until another node is a member.</p>}
         </Action>
       )}
     </>

@@ -66,7 +66,8 @@ function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { n
         </Action>
       )}
       <Action label="Remove" kind="danger" needs="clusterAdmin" title={`Remove node ${tag} from the cluster?`} done={`Node ${tag} leaves the cluster.`}
-        fields={[{ name: "force", type: "checkbox", label: "Do not wait until its key-value shards have moved" }]}
+        fields={[{ name: "force", type: "checkbox", label: "Give up what only this node has, and do not wait until its key-value shards have moved" }]}
+        typeToConfirm={alone.length ? tag : undefined}
         call={({ force }) => ({ ...change("node", { force: force || undefined }), method: "DELETE" })}>
         <p>The node at {url} keeps its files, but {databases.length ? `no longer serves ${namesOf(databases)}` : "no longer belongs to the cluster"}.</p>
         {alone.length > 0 && <p class="error">No other node has {namesOf(alone)}. To keep that data available, first add another node to its group.</p>}

@@ -1,0 +1,69 @@
+"""The rules under which an instance or a node leaves: no last complete copy goes, and a majority stays alive.
+
+They are checked when the entry is applied, so they hold for requests that were decided at the same time on different
+nodes. Nodes below LEVEL do not know them. The first entry that uses them records the level in the state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from pynori.cluster.commands import databases, instance_files, supervisor
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.records import Record, instances
+from pynori.errors import OperationFailed, RaftConcurrency
+
+LEVEL: Final = 4
+LEVEL_KEY: Final = ("cluster", "level")
+
+
+def remove_instance(view: View, fields: Fields, index: int) -> None:
+    """Take one instance out of a group in which a complete copy stays.
+
+    fields: name, node; keeper: the node that stays; expected_index: in the stamp of the topology for which the keeper's
+    writes were compared; hard: the files go, with a vector in `covered` only if they hold nothing beyond it; shrinks:
+    the replication factor follows; reason, at: for people. Raises: RaftConcurrency, OperationFailed.
+    """
+    record, tag, keeper = view.record(fields["name"]), fields["node"], fields["keeper"]
+    known = record["Topology"]
+    if known["Stamp"]["Index"] != fields["expected_index"]:
+        raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the hand-over")
+    changed = database_topology.hand_over(known, tag, keeper, fields["shrinks"])
+    databases.put_topology(view, record, changed, index)
+    if fields["hard"]:
+        covered = {} if fields["covered"] is None else {tag: fields["covered"]}
+        instance_files.note_unremoved(view, record, [tag], index, covered)
+    decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
+    supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
+    note_level(view)
+
+
+def note_level(view: View) -> None:
+    """Record that the log has entries of LEVEL, so that no older node is added."""
+    if (view.get(*LEVEL_KEY) or 0) < LEVEL:
+        view.put(*LEVEL_KEY, LEVEL)
+
+
+def check_majority(known: Mapping[str, Any], tag: str, live: Iterable[str]) -> None:
+    """Raise OperationFailed unless the `live` nodes are a majority of the members that vote once `tag` does not."""
+    voters = topology.urls(known, topology.MEMBER).keys()
+    if tag not in voters:
+        return
+    staying = voters - {tag}
+    if not staying:
+        raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
+    silent = sorted(staying - set(live))
+    if len(staying) - len(silent) < topology.quorum(len(staying)):
+        raise OperationFailed(
+            f"without node {tag} the cluster would have no majority, because node {', '.join(silent)} does not "
+            "respond. Start, remove or replace that node first."
+        )
+
+
+def check_vacated(records: Iterable[Record], tag: str, given_up: Iterable[str]) -> None:
+    """Raise OperationFailed if the node has an instance of a database that is not named as `given_up`."""
+    held = {record["DatabaseName"] for record in records if tag in instances(record)}
+    if names := sorted(held - set(given_up)):
+        raise OperationFailed(f"node {tag} has got an instance of {', '.join(names)} meanwhile. Try again.")

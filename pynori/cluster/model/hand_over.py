@@ -1,0 +1,196 @@
+"""Decides the next step of taking one instance out of its group, from the topology and from what the nodes report.
+
+An instance goes in three steps. While it still serves clients, a member catches up with it. It is then retired: it
+refuses requests, and only sends. It is deleted when a member that stays, its *keeper*, has everything that it has. The
+cluster takes the last two steps only for the topology that they were decided for, so of two removals that count on each
+other's instance the second is decided again.
+
+An instance that cannot be read or reached has no hand-over. It goes if a complete copy stays and nothing shows that it
+has unsent writes, and its node keeps the files if they hold more than the keeper had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from pynori.cluster.model import change_vectors
+from pynori.cluster.model import database_topology as groups
+from pynori.errors import OperationFailed
+
+
+class CopyReport(msgspec.Struct, frozen=True):
+    """What a node reports of its instance of one database."""
+
+    stamp: int = 0  # `Stamp.Index` of the topology that the node knows
+    vector: str | None = None  # None: the instance cannot be read
+    is_opening: bool = False  # it may be readable in a moment
+    is_sealed: bool = False  # it is retired, and no write of a client can follow `vector`
+    is_damaged: bool = False
+    last_vectors: dict[str, str] = {}  # of the leader: what each instance had at its last report, by tag
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """How an instance is to go."""
+
+    keeps_files: bool = False
+    keeps_factor: bool = False
+    force: bool = False  # writes that no other member has are given up
+    is_lost: bool = False  # an operator has said that its node is gone for good
+    with_others: frozenset[str] = frozenset()  # nodes whose instances go too, and so cannot be keepers
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Look again. `refusal` is the error if this has lasted too long."""
+
+    refusal: str
+
+
+@dataclass(frozen=True, slots=True)
+class Retire:
+    """Have the instance refuse requests and send the rest."""
+
+
+@dataclass(frozen=True, slots=True)
+class Delete:
+    """Take the instance out of the topology."""
+
+    keeper: str
+    covered: str | None  # the files go only if they hold nothing beyond this vector; None: they go in any case
+    loss: str = ""  # the writes that the database loses or may lose; "": none
+
+
+class LastCopy(OperationFailed):
+    """The instance is the only complete copy of its database."""
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """A database's group at one moment."""
+
+    name: str
+    topology: Mapping[str, Any]
+    is_disabled: bool
+    reports: Mapping[str, CopyReport]  # of the nodes that respond, by tag
+
+    def vector(self, tag: str) -> str | None:
+        """Return the change vector of an instance, or None if it cannot be read or reached."""
+        report = self.reports.get(tag)
+        return None if report is None else report.vector
+
+    def is_current(self, tag: str) -> bool:
+        """Return whether the node reported while it knew this very topology."""
+        return tag in self.reports and self.reports[tag].stamp == self.topology["Stamp"]["Index"]
+
+    def is_sound(self, tag: str) -> bool:
+        """Return whether another instance may rely on this one."""
+        return self.vector(tag) is not None and not self.reports[tag].is_damaged
+
+    def has_all(self, tag: str, vector: str) -> bool:
+        """Return whether the instance on `tag` has everything that a change vector counts."""
+        return change_vectors.covers(change_vectors.read(self.vector(tag) or ""), change_vectors.read(vector))
+
+    def standstill(self, tag: str, receivers: list[str]) -> str:
+        """Return why an instance can send nothing to any of the receivers, or "" if it can."""
+        paused = set(groups.paused(self.topology))
+        if self.is_disabled:
+            return "the database is disabled"
+        if paused & {groups.ALL_NODES, tag} or (receivers and paused.issuperset(receivers)):
+            return "its replication is paused"
+        return ""
+
+
+def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool) -> Wait | Retire | Delete:
+    """Return what to do about the instance on `tag`. Raises OperationFailed if waiting cannot help.
+
+    sampled: its change vector when the removal began. An instance that is written to is always ahead of the others, so
+    a member need only have this much for the retirement. is_late: the time for the hand-over has passed.
+    """
+    own, topology = survey.reports.get(tag), survey.topology
+    if own is not None and own.is_opening and not is_late:
+        return Wait(f"the instance of {survey.name} on node {tag} is being opened. Try again.")
+    if own is None or own.vector is None:
+        return _without_hand_over(survey, tag, terms)
+    keepers = [other for other in _staying(topology["Members"], tag, terms) if survey.is_sound(other)]
+    if not keepers:
+        return _without_keeper(survey, tag, terms)
+    is_retired = groups.is_retired(topology, tag)
+    needed = own.vector if is_retired or sampled is None else sampled
+    covering = [keeper for keeper in keepers if survey.has_all(keeper, needed)]
+    standstill = "" if covering else survey.standstill(tag, keepers)
+    if is_retired and covering and own.is_sealed and survey.is_current(tag) and survey.is_current(covering[0]):
+        return Delete(covering[0], None if own.is_damaged else survey.vector(covering[0]))
+    if terms.force and (standstill or (is_late and is_retired)):
+        return Delete(keepers[0], None, f"the writes to {survey.name} that only node {tag} has")
+    unsent = f"node {tag} has writes to {survey.name} that no other member has"
+    if standstill:
+        raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
+    sends = tag in topology["Members"] or groups.is_drained(topology, tag)
+    if not is_retired and (covering or terms.force or not sends):
+        return Retire()
+    return Wait(f"{unsent}. Check its replication links. To give them up, add --force.")
+
+
+def _staying(tags: list[str], tag: str, terms: Terms) -> list[str]:
+    return [other for other in tags if other != tag and other not in terms.with_others]
+
+
+def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
+    """The instance can be read, and no member that stays can."""
+    topology = survey.topology
+    members = _staying(topology["Members"], tag, terms)
+    if members and tag in topology["Promotables"] and (terms.force or not survey.vector(tag)):
+        return _without_hand_over(survey, tag, terms)
+    others = _staying(groups.instances(topology), tag, terms)
+    coming = [other for other in others if other in survey.reports and not groups.is_retired(topology, other)]
+    is_opening = any(survey.reports[other].is_opening for other in coming)
+    is_fed = not survey.is_disabled and any(map(survey.is_sound, coming)) and not survey.standstill(tag, coming)
+    refusal = _last_copy(survey, tag, terms)
+    if is_opening or is_fed:
+        return Wait(refusal.message)
+    raise refusal
+
+
+def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
+    """Nobody can tell what the instance has."""
+    name, topology = survey.name, survey.topology
+    holders = _staying(groups.complete_copies(topology), tag, terms)
+    sound = [holder for holder in holders if survey.is_sound(holder)]
+    deletes_blindly = terms.force and not terms.keeps_files
+    if not holders or (deletes_blindly and not sound and tag not in topology["Promotables"]):
+        raise _last_copy(survey, tag, terms)
+    keeper = (sound or holders)[0]
+    loss = f"any writes to {name} that node {tag} has not sent"
+    if deletes_blindly:
+        return Delete(keeper, None, loss)
+    if not terms.force and not terms.is_lost and _has_unsent_writes(survey, tag, sound):
+        state = "cannot read its instance" if tag in survey.reports else "does not respond"
+        raise OperationFailed(
+            f"node {tag} {state}, and may have writes to {name} that no other member has. "
+            "Bring it back first. To give them up, add --force."
+        )
+    return Delete(keeper, survey.vector(keeper) or "", f"{loss}, which stay in its files")
+
+
+def _has_unsent_writes(survey: Survey, tag: str, holders: list[str]) -> bool:
+    """Judge by the instance's last report. Without one, by whether it had anybody to send to."""
+    reported = [report.last_vectors[tag] for report in survey.reports.values() if report.last_vectors.get(tag)]
+    if reported:
+        return not any(survey.has_all(holder, reported[0]) for holder in holders)
+    is_paused = bool({groups.ALL_NODES, tag} & set(groups.paused(survey.topology)))
+    return is_paused or survey.topology["Members"] == [tag]
+
+
+def _last_copy(survey: Survey, tag: str, terms: Terms) -> OperationFailed:
+    holders = _staying(groups.complete_copies(survey.topology), tag, terms)
+    if not holders:
+        return LastCopy(f"node {tag} has the only complete copy of {survey.name}. Wait until another node is a member.")
+    return OperationFailed(
+        f"no other member has a sound copy of {survey.name} open, so the one on node {tag} must stay. "
+        f"Check node {', '.join(holders)}."
+    )

@@ -1,0 +1,40 @@
+"""Asks the node at an address who it is. An address alone proves nothing: another node, or a copy, may be there."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.state.questions import ask_node, lacks_operation
+from pynori.errors import PynoriError
+from pynori.runtime.net.sockets import ClientTls
+
+OPERATION = "identity"
+
+
+class Identity(msgspec.Struct, frozen=True):
+    """Who a node is. One below level 4 does not say, and has these defaults."""
+
+    topology: str = ""  # the id of its cluster
+    id: int = 0  # its raft id
+    node: str = ""  # its tag
+    url: str = ""
+    level: int = 0
+
+    @property
+    def is_told(self) -> bool:
+        """Whether the node has said who it is."""
+        return bool(self.id)
+
+
+async def identify(url: str, tls: ClientTls | None, hello: dict[str, object] | None = None) -> Identity | None:
+    """Return who is at an address, or None if no node responds there within NODE_QUESTION_MS."""
+    try:
+        async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
+            return msgspec.convert(await ask_node(url, OPERATION, hello or {}, tls), Identity)
+    except PynoriError as error:
+        return Identity() if lacks_operation(error) else None
+    except (TimeoutError, msgspec.ValidationError):
+        return None

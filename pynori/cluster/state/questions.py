@@ -1,0 +1,48 @@
+"""A question to another node: a channel that is opened for one response."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import OperationFailed, PynoriError, RequestTimeout
+from pynori.runtime.net.channel import Channel, ChannelClosed, connect
+from pynori.runtime.net.sockets import ClientTls
+
+_ANSWER = 1  # the kind of the response's frame, which is JSON
+
+
+async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientTls | None) -> dict[str, Any]:
+    """Open a channel for one answer. Raises: ChannelClosed, OperationFailed, RequestTimeout."""
+    loop = asyncio.get_running_loop()
+    answered: asyncio.Future[dict[str, Any]] = loop.create_future()
+
+    def receive(kind: int, payload: bytes) -> None:
+        if not answered.done():
+            answered.set_result(msgspec.json.decode(payload, type=dict))
+
+    def lost(reason: str) -> None:
+        if not answered.done():
+            answered.set_exception(OperationFailed(f"the node at {url} did not respond: {reason}"))
+
+    channel = await connect(url, operation, hello, receive, lost, tls)
+    try:
+        async with asyncio.timeout(limits.PEER_RESPONSE_WAIT_MS / 1_000):
+            return await answered
+    except TimeoutError:
+        raise RequestTimeout(f"the node at {url} did not respond in time") from None
+    finally:
+        channel.close()
+
+
+def answer_with(channel: Channel, answer: dict[str, Any]) -> None:
+    """The other end of `ask_node`."""
+    channel.send(_ANSWER, msgspec.json.encode(answer))
+
+
+def lacks_operation(error: PynoriError) -> bool:
+    """Return whether `ask_node` failed because the node runs a version that does not know the operation."""
+    return isinstance(error, ChannelClosed) and "has no operation" in error.message

@@ -1,0 +1,112 @@
+"""Tells other nodes how far this node's instance of a database is, and asks them the same, for a hand-over."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.hand_over import CopyReport, Survey
+from pynori.cluster.model.records import group_id, instances
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
+from pynori.errors import PynoriError
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.sockets import only_nodes
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.databases.open_databases import OpenDatabases
+
+OPERATION = "copy"
+
+
+class CopyReports:
+    """The reports of one node. Belongs to one event loop."""
+
+    def __init__(self, databases: OpenDatabases, state: ClusterState) -> None:
+        self.is_damaged: Callable[[str], bool] = lambda key: False
+        self.last_vectors: Callable[[str, str], dict[str, str]] = lambda key, group: {}  # see `CopyReport`
+        self._databases = databases
+        self._state = state
+        self._tasks = Tasks()
+
+    async def close(self) -> None:
+        """Finish the reports that have opened files."""
+        await self._tasks.finish()
+
+    # ------------------------------------------------------------ asking
+
+    async def survey(self, name: str, silent: frozenset[str] = frozenset()) -> Survey:
+        """Ask the nodes of a database and the leader, except the `silent` ones. Raises: DatabaseDoesNotExist."""
+        record = self._state.records.shared(name)
+        tags = sorted({*instances(record), self._state.leader_tag} - {""} - silent)
+        hello = {"database": name, "group": group_id(record), "index": record["Topology"]["Stamp"]["Index"]}
+        responses = await asyncio.gather(*(self._ask(tag, hello) for tag in tags))
+        reports = {tag: report for tag, report in zip(tags, responses, strict=True) if report is not None}
+        return Survey(record["DatabaseName"], record["Topology"], bool(record["Disabled"]), reports)
+
+    async def _ask(self, tag: str, question: dict[str, Any]) -> CopyReport | None:
+        state = self._state
+        if tag == state.node_tag:
+            return await self._report(question["database"].lower(), question["group"])
+        node = topology.nodes(state.topology).get(tag)
+        if node is None:
+            return None
+        hello = state.driver.transport.hello() | question | {"to": node["id"]}
+        try:
+            async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
+                return await self._ask_at(node["url"], hello)
+        except (PynoriError, TimeoutError, msgspec.ValidationError):
+            return None
+
+    async def _ask_at(self, url: str, hello: dict[str, Any]) -> CopyReport:
+        tls = only_nodes(self._state.tls)
+        try:
+            return msgspec.convert(await ask_node(url, OPERATION, hello, tls), CopyReport)
+        except PynoriError as error:
+            if not lacks_operation(error):
+                raise
+        # A node of level 3 tells only its vector. It never seals, so a last write can only keep its files.
+        question = {"report": "sound-copy", "database": hello["database"]}
+        response = await ask_node(url, "monitor", hello | {"question": question}, tls)
+        return CopyReport(hello["index"], response.get("ChangeVector"), is_sealed=True)
+
+    # ------------------------------------------------------------ being asked
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Open the channel on which another node asks. Raises: Forbidden when it is of another cluster."""
+        self._state.driver.transport.check(hello)
+
+        async def respond() -> None:
+            report = await self._report(str(hello.get("database")).lower(), str(hello.get("group")))
+            answer_with(channel, msgspec.to_builtins(report))
+
+        def opened() -> None:
+            self._tasks.start("report of an instance", respond())
+
+        channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
+        return channel
+
+    async def _report(self, key: str, group: str) -> CopyReport:
+        records, databases = self._state.records, self._databases
+        last_vectors = self.last_vectors(key, group)
+        if not records.has(key) or records.group_id(key) != group or not records.is_here(key):
+            return CopyReport(is_opening=True, last_vectors=last_vectors)  # this node is behind the asker
+        record = records.shared(key)
+        stamp = record["Topology"]["Stamp"]["Index"]
+        opened, failure = databases.look_up(key)
+        is_replaced = self._state.files.deleted_here(key) is not None  # the files are those of an earlier instance
+        vector, is_sealed, is_opening = None, False, False
+        if opened is not None and opened.group_id == group and not is_replaced:
+            is_sealed = opened.is_sealed
+            vector = None if opened.database.failure is not None else opened.database.change_vector
+        elif record["Disabled"] and not databases.has_turn(key) and not databases.is_closing and not is_replaced:
+            is_sealed = database_topology.is_retired(record["Topology"], self._state.node_tag)
+            async with databases.turn(key):
+                vector = await databases.files.read_vector(record["DatabaseName"])
+        else:
+            is_opening = failure is None
+        return CopyReport(stamp, vector, is_opening, is_sealed, self.is_damaged(key), last_vectors)

@@ -1,0 +1,208 @@
+"""Takes instances out of their groups without losing writes: the one way for every command that removes an instance.
+
+`cluster/model/hand_over.py` decides each step, and this module asks the nodes and proposes the steps. Any node can do
+so. If it stops halfway, the supervisor finishes the removal of an instance that is retired by then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
+from typing import TypeVar
+
+from pynori import limits
+from pynori.cluster.model import database_topology as groups
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.hand_over import Delete, LastCopy, Retire, Survey, Terms, Wait, next_step
+from pynori.cluster.state import ClusterState
+from pynori.errors import (
+    DatabaseDoesNotExist,
+    OperationFailed,
+    OutcomeNotKnown,
+    PynoriError,
+    RaftConcurrency,
+    Unavailable,
+)
+from pynori.runtime import log
+from pynori.runtime.clock import Clock, wire_time
+from pynori.server.databases.copy_reports import CopyReports
+from pynori.server.databases.instances import Instances
+from pynori.server.databases.open_databases import OpenDatabases
+
+T = TypeVar("T")
+FORCED_HAND_OVER_MS = 2_000  # even a forced removal saves what can be sent quickly
+LOOK_MS_MIN = 10  # the pause between two surveys doubles from this up to REPLICATION_NEWS_MS
+DATABASES_AT_ONCE = 16  # of a node that leaves
+
+
+class Removal:
+    """The removals that one node carries out. Belongs to one event loop."""
+
+    def __init__(self, databases: OpenDatabases, instances: Instances, state: ClusterState, clock: Clock) -> None:
+        self.reports = CopyReports(databases, state)
+        self._databases = databases
+        self._instances = instances
+        self._state = state
+        self._clock = clock
+
+    # ------------------------------------------------------------ one instance
+
+    async def preview(self, name: str, tag: str, terms: Terms, silent: frozenset[str] = frozenset()) -> str:
+        """Return the writes that `remove` would lose now, or "" for none. Raises OperationFailed if it would refuse."""
+        survey = await self.reports.survey(name, silent)
+        if tag not in groups.instances(survey.topology):
+            return ""
+        step = next_step(survey, tag, terms, None, is_late=False)
+        if groups.complete_copies(survey.topology) == [tag]:
+            raise LastCopy(f"node {tag} has the only complete copy of {survey.name}. Wait until another is complete.")
+        return step.loss if isinstance(step, Delete) else ""
+
+    async def remove(self, name: str, tag: str, terms: Terms, silent: frozenset[str] = frozenset()) -> str:
+        """Take the instance on `tag` out of its group, and return the writes that were given up, or "" for none.
+
+        Raises OperationFailed, with the instance as it was, if a write or the last complete copy would be lost.
+        """
+        records, loop = self._state.records, asyncio.get_running_loop()
+        group, cluster = records.group_id(name), self._state.topology_id
+        deadline = loop.time() + (FORCED_HAND_OVER_MS if terms.force else limits.REPAIR_HAND_OVER_MS) / 1_000
+        before: Topology | None = None  # the topology in which this call has retired the instance
+        sampled, pause_ms = None, LOOK_MS_MIN
+        try:
+            while records.has(name) and records.group_id(name) == group and tag in records.instances(name):
+                is_late = loop.time() > deadline
+                survey = await self.reports.survey(name, silent)
+                sampled = survey.vector(tag) if sampled is None else sampled
+                with contextlib.suppress(
+                    RaftConcurrency, DatabaseDoesNotExist
+                ):  # the next survey sees what has changed
+                    match self._next_step(survey, tag, terms, sampled, is_late):
+                        case Delete() as step:
+                            await self._delete(survey, tag, terms, step)
+                            return step.loss
+                        case Retire() if not (is_late and before):
+                            retired = groups.leave(survey.topology, tag, terms.keeps_files, not terms.keeps_factor)
+                            await records.replace_topology(name, survey.topology, retired)
+                            before = before or dict(survey.topology)
+                            deadline, pause_ms = max(deadline, loop.time() + FORCED_HAND_OVER_MS / 1_000), LOOK_MS_MIN
+                        case Retire():
+                            raise OperationFailed(f"the cluster has called node {tag} back into the group of {name}")
+                        case Wait(refusal) if is_late:
+                            raise OperationFailed(refusal)
+                await self._pause(pause_ms)
+                pause_ms = min(2 * pause_ms, limits.REPLICATION_NEWS_MS)
+        except OperationFailed:
+            if before is not None:
+                await self._call_back(name, tag, before)
+            raise
+        if self._state.topology_id != cluster:
+            raise OutcomeNotKnown("this node has left the cluster; it is not known whether the instance was removed")
+        await self._follow_here(name, tag, terms)
+        return ""
+
+    def _next_step(
+        self, survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool
+    ) -> Wait | Retire | Delete:
+        """A refusal must not rest on a topology that has changed while the nodes were asked."""
+        if self._state.records.shared(survey.name)["Topology"]["Stamp"] != survey.topology["Stamp"]:
+            raise RaftConcurrency(f"the topology of database '{survey.name}' has changed")
+        return next_step(survey, tag, terms, sampled, is_late)
+
+    async def _pause(self, pause_ms: float) -> None:
+        await asyncio.sleep(pause_ms / 1_000)
+        if self._databases.is_closing:
+            raise Unavailable("the server is stopping")
+
+    async def _delete(self, survey: Survey, tag: str, terms: Terms, step: Delete) -> None:
+        reason = f"this gives up {step.loss}" if step.loss else f"node {step.keeper} has all that it had"
+        at = wire_time(self._clock.now())
+        await self._state.records.remove_instance(survey.name, survey.topology, tag, terms, step, reason, at)
+        report = log.warn if step.loss else log.info
+        report("databases", f"{survey.name} was removed from node {tag}: {reason}", db=survey.name)
+        await self._follow_here(survey.name, tag, terms)
+
+    async def _follow_here(self, name: str, tag: str, terms: Terms) -> None:
+        """Have this node's own instance closed, and its files removed, before the caller is told."""
+        if tag != self._state.node_tag:
+            return
+        await self._instances.follow(name.lower())
+        async with self._databases.turn(name):
+            if terms.keeps_files and not self._instances.is_wanted(name):
+                await self._databases.files.remove_indexes(name)  # a new database that takes the files rebuilds them
+
+    async def _call_back(self, name: str, tag: str, before: Topology) -> None:
+        """Undo a retirement. If the cluster cannot be reached, the supervisor finishes the hand-over instead."""
+        with contextlib.suppress(PynoriError):
+            await self._state.records.change_topology(name, lambda known: groups.stay(known, tag, before))
+
+    async def wait_until_sent(self, name: str, tag: str) -> None:
+        """Wait until another member has what the instance on `tag` has now. Raises OperationFailed if none gets it."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + limits.REPAIR_HAND_OVER_MS / 1_000
+        survey = await self.reports.survey(name)
+        sampled = survey.vector(tag)
+        while sampled is not None and not survey.is_disabled:
+            others = [other for other in survey.topology["Members"] if other != tag and survey.is_sound(other)]
+            if not others or any(survey.has_all(other, sampled) for other in others):
+                return
+            standstill = survey.standstill(tag, others)
+            if standstill or loop.time() > deadline:
+                cause = standstill or "its replication makes no progress"
+                raise OperationFailed(f"node {tag} has writes to {survey.name} that no other member has, and {cause}")
+            await self._pause(LOOK_MS_MIN * 5)
+            survey = await self.reports.survey(name)
+
+    # ------------------------------------------------------------ all instances of a node
+
+    async def vacate(self, tag: str, terms: Terms, silent: frozenset[str], is_dry_run: bool) -> dict[str, str]:
+        """Take a node out of all groups, and return what is lost by database. Its files and the factors stay.
+
+        Nothing changes if one of the databases would refuse. With `terms.force`, an instance that no other can stand in
+        for is named among the losses and left in its group: it goes with the node.
+        """
+        terms = replace(terms, keeps_files=True, keeps_factor=True)
+        records = self._state.records
+        names = [name for name in records.names() if tag in records.instances(name)]
+        losses: dict[str, str] = {}
+        irreplaceable: list[str] = []
+
+        async def preview(name: str) -> None:
+            try:
+                losses[name] = await self.preview(name, tag, terms, silent)
+            except OperationFailed as error:
+                if isinstance(error, LastCopy):
+                    losses[name] = f"the only complete copy of {name}"
+                elif terms.force:
+                    losses[name] = f"the only copy of {name} that is available"
+                else:
+                    raise
+                irreplaceable.append(name)
+
+        async def remove(name: str) -> None:
+            losses[name] = await self.remove(name, tag, terms, silent)
+
+        await for_databases(names, preview)
+        if irreplaceable and not terms.force:
+            advice = "" if tag in silent else f"Move it first with: pynori cluster spread --without {tag}. "
+            raise LastCopy(
+                f"node {tag} has the only complete copy of {', '.join(sorted(irreplaceable))}. "
+                f"{advice}To accept the loss, add --force."
+            )
+        if not is_dry_run:
+            await for_databases((name for name in names if name not in irreplaceable), remove)
+        return {name: losses[name] for name in names if losses.get(name)}
+
+
+async def for_databases(names: Iterable[str], work: Callable[[str], Awaitable[T]]) -> None:
+    """Do the work for several databases at a time, skip those that are deleted meanwhile, and raise the first error."""
+    gate = asyncio.Semaphore(DATABASES_AT_ONCE)
+
+    async def do_one(name: str) -> None:
+        async with gate:
+            with contextlib.suppress(DatabaseDoesNotExist):
+                await work(name)
+
+    for outcome in await asyncio.gather(*map(do_one, names), return_exceptions=True):
+        if isinstance(outcome, BaseException):
+            raise outcome

@@ -1,0 +1,201 @@
+"""Removals that come too early, at once or beside a dead node wait or refuse, and overrides name what they give up."""
+
+import asyncio
+import contextlib
+import itertools
+import json
+from pathlib import Path
+
+import pytest
+
+from pynori import limits
+from pynori.cli import cluster as cluster_commands
+from pynori.cli import database as database_commands
+from pynori.cluster.commands import removals
+from pynori.cluster.model import topology
+from pynori.cluster.state import cluster_state
+from pynori.errors import OperationFailed
+from tests.backup.test_tasks import ask
+from tests.cluster.cluster_of_nodes import roles, run
+from tests.recovery.test_together import DB, command, create, stored
+from tests.waiting import until
+
+GOLDEN = Path(__file__).parents[1] / "compat" / "levels" / "4.json"
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch):
+    monkeypatch.setattr(limits, "REPORT_MS", 100)
+
+
+async def write_apart(node, nodes, id):
+    """Store a document on a node whose replication is paused."""
+    await command(node, "database", "pause-replication", "db", "--node", node.state.node_tag)
+    await until(lambda: all("PausedReplication" in other.topology() for other in nodes))
+    await ask(node, "PUT", f"{DB}/docs?id={id}", {}, 201)
+
+
+def keys_of_problems(node):
+    return {problem.key for problem in node.server.problems()}
+
+
+@pytest.mark.parametrize("level", [3, 4])
+def test_an_instance_under_writes_hands_over_all_of_them(tmp_path, monkeypatch, level):
+    """Also while the commands of level 4 cannot be used."""
+    monkeypatch.setattr(cluster_state, "LEVEL", level)
+    written = []
+
+    async def write(node, writer):
+        with contextlib.suppress(AssertionError):
+            for number in itertools.count():
+                await ask(node, "PUT", f"{DB}/docs?id={writer}/{number}", {}, 201)
+                written.append(f"{writer}/{number}")
+
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await create(a, "BA")
+        writers = asyncio.gather(*(write(b, writer) for writer in range(4)))
+        await until(lambda: len(written) > 20)
+        await command(a, "database", "remove-node", "db", "B")
+        await writers
+        assert [id for id in written if not stored(a, id)] == []
+        await until(lambda: not (b.directory / "Databases/db").exists())
+        assert a.topology()["ReplicationFactor"] == 1 and a.state.used_level == (4 if level == 4 else 0)
+
+    run(tmp_path, steps)
+
+
+def test_unsent_writes_stop_every_command_until_they_are_given_up(tmp_path):
+    async def steps(cluster):
+        a, _, c = nodes = await cluster.of(3)
+        await create(a, "ABC")
+        await write_apart(c, nodes, "own")
+        before = a.topology()
+        for words in (("database", "remove-node", "db"), ("database", "repair", "db"), ("cluster", "remove")):
+            for flags in ((), ("--dry-run",)):
+                assert "node C has writes to db that no other member has" in await command(
+                    a, *words, "C", *flags, code=1
+                )
+            preview = await command(a, *words, "C", "--force", "--dry-run")
+            assert "would lose the writes to db that only node C has" in preview
+        assert "replication is paused" in await command(a, "cluster", "drain", "C", code=1)
+        await ask(a, "POST", "/admin/databases/topology/modify?name=db", {"Members": ["A", "B"]}, 500)
+        assert "would delete db on node A, B, C" in await command(a, "database", "delete", "db", "--dry-run")
+        assert a.topology() == before and stored(c, "own") and not topology.drained(a.state.topology)
+        said = await command(a, "database", "remove-node", "db", "C", "--force")
+        assert "given up: the writes to db that only node C has" in said
+        assert "gives up the writes" in await command(a, "cluster", "decisions")
+
+    run(tmp_path, steps)
+
+
+def test_the_last_complete_copy_stays_whatever_is_forced(tmp_path):
+    async def steps(cluster):
+        a, _, c = nodes = await cluster.of(3)
+        await create(a, "ABC")
+        await ask(a, "PUT", f"{DB}/docs?id=first", {}, 201)
+        await until(lambda: all(stored(node, "first") for node in nodes))
+        repairs = (ask(node, "POST", "/admin/databases/repair?name=db&force=true") for node in nodes)
+        await asyncio.gather(*repairs, return_exceptions=True)
+        await until(lambda: len(a.topology()["Members"]) == 3 and all(stored(node, "first") for node in nodes), 60)
+
+        await create(a, "A", "one")
+        await ask(a, "PUT", "/databases/one/docs?id=first", {}, 201)
+        await cluster.stop(c)
+        await until(lambda: "C" in a.state.away() and a.state.leader_tag in ("A", "B"))
+        await command(a, "database", "add-node", "one", "C")
+        said = await command(a, "database", "remove-node", "one", "A", "--force", code=1)
+        assert "node A has the only complete copy of one" in said and stored(a, "first", "one")
+
+    run(tmp_path, steps)
+
+
+def test_the_files_of_a_silent_node_keep_its_writes(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await create(a, "ABC")
+        await until(lambda: c.server.databases.look_up("db")[0] is not None)
+        monkeypatch.setattr(c.server.supervision, "_report", lambda: None)
+        await c.server.databases.find("db").replication.close()
+        await ask(c, "PUT", f"{DB}/docs?id=own", {}, 201)
+        await c.stop()
+        assert "which stay in its files" in await command(a, "database", "remove-node", "db", "C")
+        await c.start()
+        await until(lambda: "unsent-writes" in keys_of_problems(c))
+        await command(a, "database", "add-node", "db", "C")
+        await until(lambda: stored(b, "own") and "unsent-writes" not in keys_of_problems(c), 60)
+
+    run(tmp_path, steps)
+
+
+def test_a_node_leaves_neither_with_a_database_nor_with_the_majority(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "ABC")
+        await create(a, "B", "Crm")
+        assert "node B has the only complete copy of Crm" in await command(a, "cluster", "remove", "B", code=1)
+        for module in (cluster_commands, database_commands):
+            monkeypatch.setattr(module, "is_at_terminal", lambda: True)
+        assert "gives up the only complete copy of Crm" in await command(a, "cluster", "remove", "B", "--force", code=1)
+        assert "this deletes the database" in await command(a, "database", "remove-node", "Crm", "B", code=1)
+        assert "nothing was changed" in await command(a, "database", "delete", "Crm", code=1)
+        assert "the database is gone" in await command(a, "database", "remove-node", "Crm", "B", "--yes")
+
+        await cluster.stop(c)
+        for words in (("remove", "B"), ("remove", "B", "--force"), ("demote", "B"), ("demote", "B", "--dry-run")):
+            assert "no majority, because node C does not respond" in await command(a, "cluster", *words, code=1)
+        await command(a, "cluster", "remove", "C")
+        assert a.topology()["ReplicationFactor"] == 3 and "copies" in keys_of_problems(a)
+        await command(a, "database", "set-replication-factor", "db", "2")
+        assert "copies" not in keys_of_problems(a)
+
+    run(tmp_path, steps)
+
+
+def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monkeypatch):
+    """A guard that does not hold any more stops the change on every node, and no older node joins afterwards."""
+    golden = json.loads(GOLDEN.read_text())
+
+    async def steps(cluster):
+        a, b, _ = nodes = await cluster.of(3)
+        await create(a, "ABC")
+        node_id = topology.nodes(a.state.topology)["C"]["id"]
+
+        async def propose_removal(context):
+            change = topology.removal("C", node_id, topology.Guard(**context["guard"]))
+            assert json.loads(change.context) == context
+            a.state.driver.propose_change(change)
+            await a.state.decisions.suspend(False)  # an entry after it
+            await asyncio.gather(*(node.state.wait_for_index(a.state.raft_index) for node in nodes[:2]))
+
+        for context in golden["refused"]:
+            await propose_removal(context)
+            assert all("C" in roles(node, "Members") for node in (a, b))
+        fields = golden["database.remove_instance"] | {"expected_index": a.topology()["Stamp"]["Index"]}
+        with pytest.raises(OperationFailed, match="must stay"):
+            await a.state.driver.propose("database.remove_instance", fields | {"keeper": "C"})
+        await a.state.driver.propose("database.remove_instance", fields)
+        await propose_removal(golden["applied"])
+        assert "C" not in roles(b, "Members") and b.state.used_level == removals.LEVEL
+
+        older = await cluster.add()
+        del older.server.channels["identity"]
+        with pytest.raises(OperationFailed, match="older version"):
+            await a.server.nodes.add(older.server.url)
+
+    run(tmp_path, steps)
+
+
+def test_a_replacement_that_cannot_join_leaves_the_lost_node_in_the_cluster(tmp_path):
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "ABC")
+        await cluster.stop(c)
+        await until(lambda: "C" in a.state.away())
+        used, empty = await cluster.add(), await cluster.add()
+        await create(used, "A", "own")
+        assert "must have no databases" in await command(a, "cluster", "replace", "C", used.server.url, code=1)
+        assert "would replace node C" in await command(a, "cluster", "replace", "C", empty.server.url, "--dry-run")
+        assert roles(a, "Members")["C"] == c.server.url
+
+    run(tmp_path, steps)
