@@ -94,6 +94,19 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
 
 @command.command()
 @URL
+@click.argument("address")
+def locate(url: str, address: str) -> None:
+    """Tell the node at --url that another node of its cluster is at ADDRESS now.
+
+    Use it when so many addresses have changed that the nodes do not find each other. It needs no majority.
+    """
+    with server_at(url) as client:
+        tag = client.call("POST", with_query("/admin/cluster/node/locate", url=address))["NodeTag"]
+    say(f"node {tag} is at {address}")
+
+
+@command.command()
+@URL
 @click.argument("tag")
 def keep(url: str, tag: str) -> None:
     """Cancel the removal of node TAG while its shards are still moving."""
@@ -176,7 +189,7 @@ def resume_voting(url: str, dry_run: bool) -> None:
     say("the node votes again" if was_abstaining else "the node was already voting")
 
 
-for subcommand in (*maintenance.OF_CLUSTER, reform.command):
+for subcommand in (*maintenance.OF_CLUSTER, reform.command, reform.detach):
     command.add_command(subcommand)
 
 

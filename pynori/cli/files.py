@@ -6,6 +6,7 @@ An environment is a folder that the engine opens: a database, one of its indexes
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +19,7 @@ from pynori.cli.terminal import end
 from pynori.errors import PynoriError
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+PUT_ASIDE = re.compile(r".+\.[0-9a-f]{8}\.old")  # the folder of a deleted instance that a server has kept
 
 
 def environments(directory: Path) -> list[Path]:
@@ -27,7 +29,7 @@ def environments(directory: Path) -> list[Path]:
     databases = directory / "Databases"
     found = [directory / "System"] if (directory / "System").is_dir() else []
     for path in sorted(databases.iterdir()) if databases.is_dir() else []:
-        if path.is_dir() and not path.name.startswith("."):
+        if path.is_dir() and not path.name.startswith(".") and not PUT_ASIDE.fullmatch(path.name):
             found += [path, *environments_within(path)]
     return found
 

@@ -1,23 +1,36 @@
-"""`pynori cluster reform DATA_DIR`: make a stopped node a cluster of one, when the majority is lost for good."""
+"""`pynori cluster reform` and `detach`: make a stopped node, or a copy of one, a cluster of one."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-from contextlib import AsyncExitStack, closing
+import socket
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from pynori import limits
 from pynori.cli import exit_codes
+from pynori.cli.caution import DRY_RUN
 from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import key_of, key_option
 from pynori.cli.terminal import end, say, show
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.errors import InvalidArgument
+from pynori.runtime.net.address import Address, is_secure
 
 if TYPE_CHECKING:
+    from pynori.cluster.consensus.store import Store
     from pynori.cluster.state.reforming import Reformation
+
+WRITES = click.option(
+    "--yes", is_flag=True, help="Change the files. Without it, the command only reports what it would do."
+)
+MASTER_KEY = key_option("--master-key-file", "The master key of the node, if it has one.")
+UNCHANGED = "Nothing was changed. To go on, add --yes."
 
 
 @click.command("reform")
@@ -26,23 +39,68 @@ if TYPE_CHECKING:
     "--shards-from", "others", multiple=True, type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="A copy of another survivor's data directory; repeatable. Each shard is taken from where it is newest.",
 )  # fmt: skip
-@click.option("--yes", is_flag=True, help="Change the files. Without it, the command only reports what it would do.")
-@key_option("--master-key-file", "The master key of the node, if it has one.")
-def command(directory: Path, others: tuple[Path, ...], yes: bool) -> None:
+@WRITES
+@DRY_RUN
+@click.option("--force", is_flag=True, help="Go on although something responds at the address of another node.")
+@MASTER_KEY
+def command(directory: Path, others: tuple[Path, ...], yes: bool, dry_run: bool, force: bool) -> None:
     """Make the stopped node in DIRECTORY a cluster of one, when the majority of its cluster is lost for good.
 
     All other nodes are removed from the cluster, and turn passive if they return. Changes that had not reached this
-    node are lost. Run it on one node only.
+    node are lost. Run it on one node only. It refuses while one of the other nodes responds.
     """
+    writes = yes and not dry_run
+    with _planned(directory, others) as (store, plan):
+        responding = [tag for tag, url in plan.removed.items() if not force and _responds(url, plan.topology_id)]
+        _report(plan, asyncio.run(_reform_shards(directory, others, plan, writes and not responding)))
+        if responding:
+            end(
+                exit_codes.FAILED,
+                f"node {', '.join(responding)} responds, so nothing was changed. If the cluster has a majority, start "
+                "this node as it is. Otherwise stop all survivors first.",
+            )
+        if writes:
+            store.write(plan.round, clears_log=True)
+    say(f"node {plan.tag} is a cluster of one now. Start it." if writes else UNCHANGED)
+
+
+@click.command()
+@DIRECTORY
+@WRITES
+@DRY_RUN
+@MASTER_KEY
+def detach(directory: Path, yes: bool, dry_run: bool) -> None:
+    """Make the copy of a node in DIRECTORY a separate cluster of one, for use as a test system.
+
+    It gets new ids, forgets the other nodes, and has all its backup, replication, ETL and CDC tasks disabled. The
+    cluster of the original is not contacted, and does not change.
+    """
+    from pynori.cluster.state.detaching import plan_detachment
+    from pynori.runtime.rand import SystemRand
+
+    writes = yes and not dry_run
+    with _planned(directory, ()) as (store, plan):
+        disabled = plan_detachment(store, plan, SystemRand())
+        _report(plan, asyncio.run(_reform_shards(directory, (), plan, writes)), "nodes that are forgotten")
+        if disabled:
+            show(f"tasks that are disabled: {', '.join(disabled)}")
+        if writes:
+            store.write(plan.round, clears_log=True)
+    say("the copy is a cluster of its own now. Start it at another address." if writes else UNCHANGED)
+
+
+@contextmanager
+def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store, Reformation]]:
+    """Hold the data directory of a stopped node, and give its store with the plan for a cluster of one."""
     from pynori.cluster.consensus.store import Store
     from pynori.cluster.state.reforming import plan_reformation
     from pynori.server.process.data_directory import DataDirectory
 
-    for each in (directory, *others):
-        if not os.access(each, os.R_OK | os.X_OK):
-            end(exit_codes.FAILED, f"{each} cannot be read. Run this as the server's user.")
-        if not (each / "System").is_dir():
-            end(exit_codes.NOT_FOUND, f"{each} is not the data directory of a server")
+    for path in (directory, *others):
+        if not os.access(path, os.R_OK | os.X_OK):
+            end(exit_codes.FAILED, f"{path} cannot be read. Run this as the server's user.")
+        if not (path / "System").is_dir():
+            end(exit_codes.NOT_FOUND, f"{path} is not the data directory of a server")
     if (owner := directory.joinpath("System").stat().st_uid) != os.geteuid():
         why = "because the server could not open files that another one writes"
         end(exit_codes.FAILED, f"run this as the user who owns {directory}, {why}: sudo -u '#{owner}' pynori ...")
@@ -50,14 +108,29 @@ def command(directory: Path, others: tuple[Path, ...], yes: bool) -> None:
         held = DataDirectory.acquire(directory)
         try:
             with closing(Store.open(held.system, key_of(held.system))) as store:
-                plan = plan_reformation(store)
-                lost = asyncio.run(_reform_shards(directory, others, plan, yes))
-                _report(plan, lost)
-                if yes:
-                    store.write(plan.round, clears_log=True)
+                yield store, plan_reformation(store)
         finally:
             held.release()
-    say(f"node {plan.tag} is a cluster of one now. Start it." if yes else "Nothing was changed. To go on, add --yes.")
+
+
+def _responds(url: str, topology_id: str) -> bool:
+    """Return whether a node of the cluster may be running at an address.
+
+    A secured node cannot be asked without a certificate, and a stalled one does not say. So whatever accepts a
+    connection counts, unless it says that it belongs to another cluster.
+    """
+    address = Address.parse(url)
+    try:
+        socket.create_connection((address.host, address.port), limits.NODE_QUESTION_MS / 1_000).close()
+    except OSError:
+        return False
+    if is_secure(url):
+        return True
+    try:
+        with HttpClient(url, limits.NODE_QUESTION_MS) as client:
+            return bool(client.get_json("/cluster/topology")["Topology"]["TopologyId"] == topology_id)
+    except (RequestFailed, ServerNotReachable, ValueError, KeyError, TypeError):
+        return True
 
 
 async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reformation, writes: bool) -> list[int]:
@@ -106,9 +179,9 @@ def _shards_of(directory: Path, plan: Reformation) -> Path:
     return folder
 
 
-def _report(plan: Reformation, lost: list[int]) -> None:
+def _report(plan: Reformation, lost: list[int], of_others: str = "nodes that are removed") -> None:
     lines = {
-        "nodes that are removed": plan.removed,
+        of_others: list(plan.removed),
         "databases that are kept": plan.complete,
         "databases that are kept, but had not caught up": plan.behind,
         "databases that have no files on this node": plan.absent,

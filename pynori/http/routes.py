@@ -92,6 +92,7 @@ ROUTES: tuple[Route, ...] = (
     Route("DELETE", "/admin/cluster/node", topology.remove_node, CLUSTER_ADMIN),
     Route("PUT", "/admin/cluster/node", topology.add_node, CLUSTER_ADMIN),
     Route("POST", "/admin/cluster/node/keep", topology.keep_node, CLUSTER_ADMIN),
+    Route("POST", "/admin/cluster/node/locate", topology.locate_node, CLUSTER_ADMIN),
     Route("GET", "/admin/cluster/node/remove/preview", topology.preview_removal, OPERATOR),
     Route("POST", "/admin/cluster/node/replace", maintenance.replace_node, CLUSTER_ADMIN),
     Route("GET", "/admin/cluster/node/replace/preview", maintenance.preview_replacement, CLUSTER_ADMIN),

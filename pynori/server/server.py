@@ -47,6 +47,7 @@ from pynori.server.process.log_configuration import LogConfiguration
 from pynori.server.process.pressure import PressureWatch
 from pynori.server.security.audit import AuditLog
 from pynori.server.security.master_key import open_ring
+from pynori.server.services.addresses import Addresses
 from pynori.server.services.backups.scheduler import Backups
 from pynori.server.services.cluster import ClusterService
 from pynori.server.services.databases import DatabaseService
@@ -116,6 +117,7 @@ class Server:
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.nodes = Nodes(state)
         self.seeds = Seeds(state, self.nodes, settings.seed_nodes or ())
+        self.addresses = Addresses(state, settings.seed_nodes or (), clock)
         self.query_threads = QueryThreads(settings.query_timeout_seconds * 1_000)
         self.turns = self.query_threads.shares.turns
         self.metrics = Metrics(clock, pynori.__version__)
@@ -143,7 +145,7 @@ class Server:
             SEED_OPERATION: self.seeds.accept,
             "replication": self.databases.accept,
             "compare": self.databases.accept_comparison,
-            identity.OPERATION: self.nodes.tell_identity,
+            identity.OPERATION: self.addresses.accept,
             copy_reports.OPERATION: self.databases.removal.reports.accept,
             keys.OPERATION: self.databases.keys.accept,
         }
@@ -183,6 +185,7 @@ class Server:
             self.certificate_health,
             self.cluster,
             self.seeds,
+            self.addresses,
             ShardSupervision(self.state, self.nodes, self.settings, self.clock),
             self.kv,
             self.monitor.lag,
@@ -260,6 +263,7 @@ class Server:
             if settings.node_id is not None and not settings.seed_nodes:
                 await state.found()  # settings that name the node ask for a cluster
             server = cls(settings, clock, rand, directory, state, tls, ring)
+            await server.addresses.refuse_to_be_a_copy(server.url)
             if on_demand and directory is not None:
                 idle_ms = settings.database_idle_seconds * 1_000
                 server.databases.loading.rules = UnloadRules(idle_ms, settings.databases_loaded_max)

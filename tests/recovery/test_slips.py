@@ -190,9 +190,9 @@ def test_a_replacement_that_cannot_join_leaves_the_lost_node_in_the_cluster(tmp_
     async def steps(cluster):
         a, _, c = await cluster.of(3)
         await create(a, "ABC")
+        used, empty = await cluster.add(), await cluster.add()
         await cluster.stop(c)
         await until(lambda: "C" in a.state.away())
-        used, empty = await cluster.add(), await cluster.add()
         await create(used, "A", "own")
         assert "must have no databases" in await command(a, "cluster", "replace", "C", used.server.url, code=1)
         assert "would replace node C" in await command(a, "cluster", "replace", "C", empty.server.url, "--dry-run")

@@ -2,6 +2,9 @@
 
 A channel that breaks is opened again, with pauses that grow; whether there is a channel says whether a node can be
 reached. `hurry` ends the pause when somebody has seen that the node is back. Subclasses say what the frames are.
+
+A caller names the node that it means, so a channel never ends at another one that has got its address. A node that
+calls from a new address has moved, unless its channel from the old one is still open: then it is a copy.
 """
 
 from __future__ import annotations
@@ -9,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -19,12 +23,23 @@ from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
 
 _REMOVED = 3  # the kind of the frame for a node that has left the cluster and may not know
+_UNWELCOME_PAUSE_S = 0.25  # before the sender of that frame is called again
 
 
 class _Peer:
     """One other node, by its raft id."""
 
-    __slots__ = ("channel", "is_guest", "is_moved", "is_opening", "lost_at", "next_try", "pause_s", "url")
+    __slots__ = (
+        "channel",
+        "is_guest",
+        "is_moved",
+        "is_opening",
+        "is_unwelcome",
+        "lost_at",
+        "next_try",
+        "pause_s",
+        "url",
+    )
 
     def __init__(self, url: str, is_guest: bool = False) -> None:
         self.url = url
@@ -32,6 +47,7 @@ class _Peer:
         self.is_moved = False  # its address is known by its own word, and differs from what the topology says so far
         self.channel: Channel | None = None
         self.is_opening = False
+        self.is_unwelcome = False  # it has ended the last channel by saying that this node was removed
         self.pause_s = 0.0
         self.next_try = 0.0
         self.lost_at: float | None = None  # since when there is no channel; None: there is one, or never was
@@ -42,9 +58,11 @@ class Channels(ABC):
         self._operation = operation
         self._peers: dict[int, _Peer] = {}
         self._incoming: dict[Channel, object] = {}  # with the raft ids of the callers
+        self._callers: dict[int, tuple[Channel, str]] = {}  # by raft id: its latest channel, and the address it named
+        self._refused: dict[int, tuple[str, float, float]] = {}  # by raft id: a copy's address, its first and last call
         self._hello: Callable[[], dict[str, Any]] = dict
         self.tls: ClientTls | None = None  # of a secured node
-        self.on_removed: Callable[[], None] = lambda: None  # another node says that this one has left the cluster
+        self.on_removed: Callable[[int], None] = lambda node_id: None  # that node says that this one has left
         self.on_change: Callable[[int, bool], None] = lambda node_id, is_open: None  # of the channel to a node
         self._tasks = Tasks()
         self._closed = False
@@ -66,6 +84,7 @@ class Channels(ABC):
                 and not (peer.is_moved and node_id in urls)
             ):
                 self._drop(node_id, peer)
+        self._callers = {node_id: caller for node_id, caller in self._callers.items() if caller[0] in self._incoming}
         for node_id, url in urls.items():
             peer = self._peers.setdefault(node_id, _Peer(url))
             peer.is_guest = False
@@ -106,14 +125,17 @@ class Channels(ABC):
         if self._closed:  # the channel would stay open, and the next driver would never hear this node
             raise Unavailable("this node is reopening its cluster state. Try again.")
         node_id, url = hello.get("id"), hello.get("url")
-        if isinstance(node_id, int) and isinstance(url, str) and url:
-            self._meet(node_id, url)
         channel: Channel
 
         def lost(reason: str) -> None:
             self._incoming.pop(channel, None)
 
         channel = Channel(self._receiver(node_id), lost)
+        if isinstance(node_id, int) and isinstance(url, str) and url:
+            self._refuse_copy(node_id, url)
+            self.meet(node_id, url)
+            if node_id in self._peers:
+                self._callers[node_id] = (channel, url)
         self._incoming[channel] = node_id
         return channel
 
@@ -125,8 +147,35 @@ class Channels(ABC):
         if hello.get("to", own["id"]) != own["id"]:
             raise Unavailable(f"this is node {own['node']}, and not the one that node {hello.get('node')} has called")
 
-    def _meet(self, node_id: int, url: str) -> None:
-        """A node says where it is reached."""
+    def calls_from(self, node_id: int) -> str | None:
+        """Return the address that a node has named on its channel to this one, or None if that is not open."""
+        channel, url = self._callers.get(node_id, (None, None))
+        return url if channel is not None and channel.is_open else None
+
+    def _refuse_copy(self, node_id: int, url: str) -> None:
+        original = self.calls_from(node_id)
+        if original in (None, url):
+            return
+        now = asyncio.get_running_loop().time()
+        earlier_url, first_at, last_at = self._refused.get(node_id, ("", now, now))
+        is_same_copy = earlier_url == url and now - last_at < limits.CHANNEL_SILENCE_MS / 1_000
+        self._refused[node_id] = (url, first_at if is_same_copy else now, now)
+        raise Unavailable(f"this node is connected from {original} already, so the caller at {url} is taken for a copy")
+
+    def copies(self) -> dict[int, str]:
+        """Return the addresses of the copies that keep calling, by raft id.
+
+        A node that has moved is refused too, but only until the channel of its dead process times out.
+        """
+        now, silence_s = asyncio.get_running_loop().time(), limits.CHANNEL_SILENCE_MS / 1_000
+        return {
+            node_id: url
+            for node_id, (url, first_at, last_at) in self._refused.items()
+            if last_at - first_at > 1.5 * silence_s and now - last_at < silence_s
+        }
+
+    def meet(self, node_id: int, url: str) -> None:
+        """Call a node at the address that it has named."""
         known = self._peers.get(node_id)
         if known is None or (known.is_guest and known.url != url):
             if len(self._peers) < limits.CLUSTER_NODES_MAX:
@@ -193,7 +242,7 @@ class Channels(ABC):
         earlier = peer.channel
         try:
             peer.channel = await connect(
-                peer.url, self._operation, self._hello(), self._answered,
+                peer.url, self._operation, self._hello() | {"to": node_id}, partial(self._answered, node_id, peer),
                 lambda reason: self._open_later(node_id, peer), only_nodes(self.tls),
             )  # fmt: skip
             if earlier is not None and earlier.is_open:
@@ -219,6 +268,11 @@ class Channels(ABC):
             peer.lost_at = asyncio.get_running_loop().time()
             self.on_change(node_id, False)
 
+        if peer.is_unwelcome:
+            peer.is_unwelcome = False
+            peer.pause_s = _UNWELCOME_PAUSE_S
+            peer.next_try = asyncio.get_running_loop().time() + peer.pause_s
+
         def again() -> None:
             if self._peers.get(node_id) is peer and (peer.channel is None or not peer.channel.is_open):
                 self._open(node_id, peer)
@@ -226,10 +280,11 @@ class Channels(ABC):
         # Timers may be a little early; then it would not be the time yet.
         asyncio.get_running_loop().call_later(peer.pause_s + limits.PEER_RETRY_MS_MIN / 1_000, again)
 
-    def _answered(self, kind: int, payload: bytes) -> None:
+    def _answered(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
         if kind != _REMOVED:
             raise ValueError("unexpected frame from the receiving node")
-        asyncio.get_running_loop().call_soon(self.on_removed)
+        peer.is_unwelcome = True
+        asyncio.get_running_loop().call_soon(self.on_removed, node_id)
 
 
 class _Farewell(Channel):

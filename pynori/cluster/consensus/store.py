@@ -25,6 +25,7 @@ from pynori import limits
 from pynori.cluster.consensus import wire
 from pynori.cluster.consensus.entries import Mark, marks_of
 from pynori.cluster.raft.types import Entry, HardState, Membership
+from pynori.runtime.folders import sync_directory
 from pynori.runtime.replacement import finish_replacement, replace_files
 from pynori.security.key_ring import is_encrypted
 from pynori.security.keys import Key
@@ -91,16 +92,18 @@ class Round:
     membership: Membership | None = None
     before: tuple[int, int] | None = None  # entries up to this one are no longer needed
     first_index: int = 0  # of the log before this round
+    node: Mapping[str, Any] | None = None  # what this node knows of itself from now on
 
 
 class Store:
     """The node's files. Calls block on the disk: not for the event loop, but for single reads."""
 
-    __slots__ = ("_env", "_generation", "_opener", "_tables")
+    __slots__ = ("_directory", "_env", "_generation", "_key", "_tables")
 
-    def __init__(self, env: Env, opener: Callable[[], Env] | None = None) -> None:
+    def __init__(self, env: Env, directory: Path | None = None, key: Key | None = None) -> None:
         self._env = env
-        self._opener = opener
+        self._directory = directory
+        self._key = key
         self._generation = 0  # of the trees that hold the tables
         self._tables: tuple[str, ...] = ()  # all of them, once loaded
 
@@ -109,14 +112,29 @@ class Store:
         """Open the state in `directory`, creating it when there is none; None: in memory."""
         if directory is None:
             return cls(Env.create(None))
-        return cls(_environment(directory, key), lambda: _environment(directory, key))
+        return cls(_environment(directory, key), directory, key)
 
     def reopen(self) -> None:
         """Close the files and recover them, after a failed write."""
-        if self._opener is not None:
+        if self._directory is not None:
             with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # the journal has every commit
                 self._env.close()
-            self._env = self._opener()
+            self._env = _environment(self._directory, self._key)
+
+    def keep_copy(self) -> None:
+        """Copy the state into the folder `System.removed`, in place of an earlier copy."""
+        if self._directory is None:
+            return
+        kept = self._directory.with_name(f"{self._directory.name}.removed")
+        unfinished = kept.with_name(f".{kept.name}")
+        shutil.rmtree(unfinished, ignore_errors=True)
+        try:
+            _copy_trees(self._env, unfinished, self._key)
+            shutil.rmtree(kept, ignore_errors=True)
+            unfinished.rename(kept)
+        finally:
+            shutil.rmtree(unfinished, ignore_errors=True)
+        sync_directory(kept.parent)
 
     def load(self, tables: tuple[str, ...]) -> Loaded:
         """Read what a node starts from; `tables`: the small ones."""
@@ -181,6 +199,8 @@ class Store:
                 state.put(_APPLIED_TERM_KEY, _bytes(work.applied_term))
             if work.membership is not None:
                 state.put(_MEMBERSHIP_KEY, wire.encode_membership(work.membership))
+            if work.node is not None:
+                state.put(_NODE_KEY, msgspec.json.encode(work.node))
             if work.before is not None:
                 for index in range(work.first_index, work.before[0] + 1):
                     log.delete(index)
@@ -328,8 +348,13 @@ def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Ke
 
 
 def _copy_store(directory: Path, copy: Path, key: Key) -> None:
+    with _environment(directory, None) as source:
+        _copy_trees(source, copy, key)
+
+
+def _copy_trees(source: Env, copy: Path, key: Key | None) -> None:
     tables = [_tree_name(table, generation) for table in (*SMALL_TABLES, *LARGE_TABLES) for generation in (0, 1)]
-    with _environment(directory, None) as source, _environment(copy, key) as target, source.read() as txn:
+    with _environment(copy, key) as target, source.read() as txn:
         for name in (_STATE_TREE, _LOG_TREE, *tables):
             try:
                 items = txn.tree(name).items()

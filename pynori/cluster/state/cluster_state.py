@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Generic, ParamSpec
 
 import msgspec
+from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.commands import certificates, removals
@@ -31,7 +32,9 @@ from pynori.cluster.state.definitions import Definitions
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
 from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.identities import Identities
+from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
+from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
 from pynori.cluster.state.transactions import ClusterWideTransactions
@@ -39,7 +42,7 @@ from pynori.errors import OperationFailed
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand, guid
 from pynori.runtime.scheduling.tasks import Tasks
@@ -114,6 +117,7 @@ class ClusterState(Replica):
         self._tasks = Tasks()
         self._levels: dict[int, object] = {}  # of the other nodes, by raft id, as each has last said
         self._directory: Path | None = None
+        self.origin = Origin.SAME  # of its files, at the start
         self._marking = asyncio.Lock()
         self._high_water: HighWater | None = None  # of the applied index
         self.was_removed = False  # from its cluster since its start, and it has joined no other
@@ -196,7 +200,8 @@ class ClusterState(Replica):
         driver.on_publish = self._published
         driver.on_leader = self._leader_changed
         driver.on_doubt = self._doubt_changed
-        driver.transport.on_removed = self._removed
+        driver.transport.on_removed = self._told_removed
+        self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         driver.transport.on_report = lambda payload: self.on_report(payload)
         driver.transport.tls = self.tls
         driver.transport.introduce(self._hello)
@@ -248,9 +253,16 @@ class ClusterState(Replica):
         """The level that a node needs to apply this cluster's log; 0 until an entry of level 4 or later is applied."""
         return int(self.tables["cluster"].get(removals.LEVEL_KEY[1], 0))
 
-    def supports(self, level: int) -> bool:
-        """Return whether every node is known to have a level, also those that are down."""
-        return level <= self.used_level or (level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level))
+    async def supports(self, level: int) -> bool:
+        """Return whether every node is known to have a level. Those that have not told theirs yet are asked."""
+        if level <= self.used_level:
+            return True
+        known = {self.driver.node_id, *self._levels}
+        untold = [node["url"] for node in topology.nodes(self.topology).values() if node["id"] not in known]
+        for identity in await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in untold)):
+            if identity is not None and identity.is_told:
+                self._levels[identity.id] = identity.level
+        return level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level)
 
     def _name_peers(self) -> None:
         nodes = topology.nodes(self.topology)
@@ -288,7 +300,7 @@ class ClusterState(Replica):
         if self._directory is None:
             return
         loop = asyncio.get_running_loop()
-        origin = (await loop.run_in_executor(None, read_mark, self._directory)).origin
+        self.origin = origin = (await loop.run_in_executor(None, read_mark, self._directory)).origin
         self._high_water = HighWater(self._directory, str(self.driver.node_id))
         if not self.driver.is_alone and (self._high_water.read() or 0) > self.driver.applied_index:
             self.driver.guard.begin()
@@ -385,25 +397,41 @@ class ClusterState(Replica):
             return "a node must have no server-wide settings to join a cluster"
         return ""
 
+    def _told_removed(self, sender: int) -> None:
+        driver = self.driver
+        live_leader = driver.leader_id if driver.is_leader or driver.hears_leader else 0
+        if self._notices.believes(sender, live_leader, asyncio.get_running_loop().time()):
+            self._removed()
+
+    def rivals(self) -> list[str]:
+        """Return the tags of the nodes that have re-formed this cluster, although it has a leader."""
+        rivals = self._notices.rivals(asyncio.get_running_loop().time())
+        return list(filter(None, (topology.tag_of(self.topology, node_id) for node_id in rivals)))
+
     def _removed(self) -> None:
         self._tasks.start("turning passive", self._turn_passive())
 
     async def _turn_passive(self) -> None:
-        """This node was removed from its cluster: it forgets what that has agreed on. The files of databases stay."""
+        """This node was removed from its cluster: it puts aside what that has agreed on. The databases' files stay."""
         if self._is_moving or self.is_passive:
             return
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
         self.was_removed = True
         node_id = _new_id(self._rand)
         node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id}
-        await self._become(node, Membership(frozenset((node_id,))), 1)
+        await self._become(node, Membership(frozenset((node_id,))), 1, keeps_copy=True)
 
-    async def _become(self, node: dict[str, Any], membership: Membership, index: int) -> None:
+    async def _become(self, node: dict[str, Any], membership: Membership, index: int, keeps_copy: bool = False) -> None:
         """Leave the cluster with everything that it had agreed on, and be another node."""
         self._is_moving = True
         try:
             await self.driver.leave()
             loop = asyncio.get_running_loop()
+            if keeps_copy:
+                try:
+                    await loop.run_in_executor(None, self.store.keep_copy)
+                except (EngineError, OSError) as error:
+                    log.warn("cluster", f"the last state of the cluster cannot be kept: {error}")
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
             await self._write_mark()

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster.commands import removals
+from pynori.cluster.commands import removals, supervisor
 from pynori.cluster.model import database_topology, records, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
@@ -25,7 +25,7 @@ class DatabaseRecords:
     otherwise.
     """
 
-    def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], bool]) -> None:
+    def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], Awaitable[bool]]) -> None:
         """supports: tells whether all nodes know the commands of a level."""
         self._replica = replica
         self._supports = supports
@@ -150,13 +150,20 @@ class DatabaseRecords:
     ) -> None:
         """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
         shrinks, hard = not terms.keeps_factor, not terms.keeps_files
-        if self._supports(removals.LEVEL):
+        if await self._supports(removals.LEVEL):
             fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before["Stamp"]["Index"]}
             fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
             await self._replica.driver.propose("database.remove_instance", fields)
             return
-        # Earlier levels have one command that checks the topology, and another that deletes files.
+        # Of the earlier commands only the supervisor's both checks the topology and deletes files.
         changed = database_topology.hand_over(before, tag, step.keeper, shrinks)
+        is_suspended = (self._replica.tables["cluster"].get(supervisor.SETTINGS) or {}).get("suspended")
+        if hard and step.covered is not None and not is_suspended:
+            fields = {"name": name, "topology": changed, "expected_index": before["Stamp"]["Index"], "at": at}
+            fields |= {"term": self._replica.driver.term, "deleted": {tag: step.covered}}
+            fields["decisions"] = [{"kind": "Remove", "tag": tag, "reason": reason}]
+            await self._replica.driver.propose("supervisor.change", fields)
+            return
         if not hard or (step.loss and not terms.force):
             await self.replace_topology(name, before, changed)
             return

@@ -19,7 +19,7 @@ from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
-from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError, RequestTimeout
+from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
 from pynori.runtime import log
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.net.channel import Channel, ChannelClosed
@@ -144,7 +144,7 @@ class Nodes:
         def is_removed() -> bool:
             return not topology.tag_of(state.topology, node["id"])
 
-        await self._change(topology.removal(tag, node["id"], self._if_supported(guard)), is_removed, check)
+        await self._change(topology.removal(tag, node["id"], await self._if_supported(guard)), is_removed, check)
         log.info("cluster", f"node {tag} was removed")
         for name, loss in losses.items():
             log.warn("cluster", f"the removal of node {tag} has given up {loss}", db=name)
@@ -187,7 +187,7 @@ class Nodes:
         guard = topology.Guard(await self._live_without(tag)) if role == topology.WATCHER else None
         ends = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
         await self._change(
-            topology.addition(tag, node["id"], node["url"], role, self._if_supported(guard)),
+            topology.addition(tag, node["id"], node["url"], role, await self._if_supported(guard)),
             lambda: topology.nodes(self._state.topology).get(tag, {}).get("role") in ends,
             lambda: None if guard is None else removals.check_majority(self._state.topology, tag, guard.live),
         )
@@ -217,9 +217,9 @@ class Nodes:
         removals.check_majority(self._state.topology, tag, live)
         return live
 
-    def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
+    async def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
         """An older node would ignore the guard, and apply a change that the others refuse."""
-        return guard if self._state.supports(removals.LEVEL) else None
+        return guard if guard is not None and await self._state.supports(removals.LEVEL) else None
 
     def _node(self, tag: str) -> topology.Node:
         node = topology.nodes(self._state.topology).get(tag)
@@ -228,16 +228,21 @@ class Nodes:
         return node
 
     async def _tell_when_moved(self) -> None:
-        state = self._state
-        while True:
-            known = topology.nodes(state.topology)
-            mine = known.get(state.node_tag)
-            if len(known) < 2 or mine is None or mine["url"] == state.url:
-                return
+        """Keep this node's entry right while it stays in the cluster: a late entry of the log may set it back."""
+        state, node_id, changed = self._state, self._state.driver.node_id, asyncio.Event()
+        state.listen_to_nodes(changed.set)
+        while len(topology.nodes(state.topology)) > 1 and (tag := topology.tag_of(state.topology, node_id)):
+            changed.clear()
+            registered = topology.urls(state.topology)[tag]
+            if registered == state.url:
+                await changed.wait()
+                continue
             try:
-                await self._tell_address()
-                log.info("cluster", f"this node is reached at {state.url} now; it was at {mine['url']}")
-            except (NoLeader, RequestTimeout):
+                await state.driver.read_barrier()  # the command replaces the whole entry, with its role
+                if state.driver.node_id == node_id and topology.tag_of(state.topology, node_id):
+                    await self._tell_address()
+                    log.info("cluster", f"this node is reached at {state.url} now; it was at {registered}")
+            except PynoriError:
                 await asyncio.sleep(limits.MEMBERSHIP_RETRY_MS / 1_000)
 
     async def _tell_address(self) -> None:
@@ -314,15 +319,6 @@ class Nodes:
             except PynoriError as error:
                 log.warn("cluster", f"node {tag} cannot be promoted now: {error}")
             return
-
-    def tell_identity(self, hello: dict[str, Any]) -> Channel:
-        """Open the channel on which another node asks who this one is."""
-
-        def respond() -> None:
-            answer_with(channel, self._state.driver.transport.hello())
-
-        channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
-        return channel
 
     # ------------------------------------------------------------ asked by another cluster
 

@@ -30,7 +30,7 @@ class Reformation:
     node_id: int
     topology_id: str
     known_index: int  # of the last entry in the log
-    removed: list[str]
+    removed: dict[str, str]  # the addresses of the other nodes, by tag
     complete: list[str]  # the databases of which this node was a member
     behind: list[str]  # those of which it was a rehab or a promotable
     absent: list[str]
@@ -60,6 +60,7 @@ def plan_reformation(store: Store) -> Reformation:
     for key in view.keys("identities"):
         view.put("identities", key, view.get("identities", key) + limits.REFORM_IDENTITY_GAP)
     others = {each: node for each, node in topology.nodes(known).items() if each != tag}
+    addresses = {other: node["url"] for other, node in others.items()}
     for each, node in others.items():
         nodes.change_membership(view, topology.removal(each, node["id"]), index)
     url = topology.nodes(known)[tag]["url"]
@@ -72,7 +73,7 @@ def plan_reformation(store: Store) -> Reformation:
         membership=Membership(frozenset((node_id,))), before=(index, term), first_index=index + 1,
     )  # fmt: skip
     return Reformation(
-        tag, node_id, loaded.node["topology_id"], last, list(others), by_role["Member"],
+        tag, node_id, loaded.node["topology_id"], last, addresses, by_role["Member"],
         by_role["Rehab"] + by_role["Promotable"], by_role[None], 0 if layout is None else layout["shards"], started,
         keeps_shards, work,
     )  # fmt: skip

@@ -95,6 +95,11 @@ async def preview_demotion(request: Request) -> Response:
     return Response(204)
 
 
+async def locate_node(request: Request) -> Response:
+    """Have this node call the node at `url` there, after addresses have changed. It needs no majority."""
+    return json_response({"NodeTag": await request.server.addresses.locate(request.required("url"))})
+
+
 async def keep_node(request: Request) -> Response:
     """Cancel the removal of a node whose shards are still moving."""
     await request.server.nodes.keep(request.required("nodetag"))

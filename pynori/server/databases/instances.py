@@ -186,8 +186,11 @@ class Instances:
             self._kept.discard(name)
             await self._files.remove(name, database)
         elif await self._files.read_vector(name) is None:
-            aside = await self._files.put_aside(name)
-            log.warn("databases", f"the deleted instance of {name} cannot be read, so it is kept as {aside}", db=name)
+            try:
+                kept = f"is kept as {await self._files.put_aside(name)}"
+            except OSError as error:  # its folder may be a mount point
+                kept = f"stays in place, because it cannot be renamed: {error}"
+            log.warn("databases", f"the deleted instance of {name} cannot be read, and {kept}", db=name)
         else:
             # The next instance of the database on this node takes these files over.
             self._kept.add(name)

@@ -132,13 +132,16 @@ class DatabaseReplication(Replication, Part):
             raise Forbidden(f"database '{name}' of node {node} is not the same as the database of that name here")
 
     def _check_node(self, hello: Mapping[str, Any]) -> None:
-        """Raises: Forbidden, for a sender that has left the cluster and may not know."""
+        """Raises: Forbidden, for a sender that has left the cluster and may not know, or is a copy of a node."""
         known, node, url = self._state.topology, str(hello.get("node")), hello.get("url")
         # Its tag may be another node's by now. A node that has just started does not know its address yet.
         # One that has heard of its removal is passive, and may dial once more before its databases are closed.
         is_removed = node == PASSIVE_TAG or any(each["tag"] == node for each in topology.removed(known))
         if is_removed and topology.urls(known).get(node) != url:
             raise Forbidden(f"node {node} was removed from the cluster, or has not told its address yet")
+        node_id = topology.nodes(known).get(node, {}).get("id", 0)
+        if (original := self._state.driver.transport.calls_from(node_id)) not in (None, url):
+            raise Forbidden(f"node {node} is connected from {original}, so this sender is taken for a copy of it")
 
     # ------------------------------------------------------------ being fed again
 

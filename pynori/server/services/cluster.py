@@ -99,7 +99,12 @@ class ClusterService(Service):
     def _has_lost_its_state(self) -> bool:
         """The other nodes keep dialling the address of a member."""
         is_claimed = self._clock.monotonic_ms() - self._claimed_ms < 3 * limits.PEER_RETRY_MS_MAX
-        return is_claimed and self._state.driver.is_alone and not self._state.tables["records"]
+        return (
+            is_claimed
+            and not self._state.was_removed
+            and self._state.driver.is_alone
+            and not self._state.tables["records"]
+        )
 
     def _clock_problems(self, failed: list[str]) -> list[Problem]:
         if (doubt := self._clock_watch.doubt()) not in ("", NOT_COMPARED):

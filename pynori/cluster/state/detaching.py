@@ -1,0 +1,52 @@
+"""Makes a copy of a node a cluster of its own that touches neither its original's peers nor its targets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pynori.cluster.commands import backups, cdc_slots
+from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.store import SMALL_TABLES, Store
+from pynori.cluster.model import records, shard_table, topology
+from pynori.cluster.state.reforming import Reformation
+from pynori.runtime.rand import Rand, guid
+
+
+def plan_detachment(store: Store, plan: Reformation, rand: Rand) -> list[str]:
+    """Extend a re-formation by new ids for cluster and server, and disable all tasks. Return their names. Blocks."""
+    loaded = store.load(SMALL_TABLES)
+    assert loaded.node is not None
+    view = View(loaded.tables, {}, store, plan.round.applied_term)
+    view.changes = dict(plan.round.changes)
+    topology_id = guid(rand)
+    view.put("cluster", "identity", {"topology_id": topology_id})
+    view.put(*topology.KEY, {**view.get(*topology.KEY), "removed": []})
+    # The slots are the original's. An entry would have this node drop one when its task is deleted.
+    view.delete("cluster", cdc_slots.KEY)
+    disabled = _disable_server_wide_tasks(view)
+    for key in sorted(view.keys("records")):
+        record = records.complete(view.record(key))
+        for task in records.all_tasks(record):
+            if isinstance(task, dict) and not task.get("Disabled"):
+                task["Disabled"] = True
+                disabled.append(f"{record['DatabaseName']}/{task.get('Name') or task['TaskId']}")
+        view.put_record(record, plan.round.applied)
+    plan.round.changes = view.changes
+    plan.round.node = {**loaded.node, "topology_id": topology_id, "server_id": guid(rand)}
+    return disabled
+
+
+def _disable_server_wide_tasks(view: View) -> list[str]:
+    """Return the names of the snapshot schedules. Those of the backups are listed with their copies in the records."""
+    if server_wide := view.get("cluster", backups.SERVER_WIDE):
+        view.put("cluster", backups.SERVER_WIDE, list(map(_disabled, server_wide)))
+    schedules = view.get("cluster", shard_table.SCHEDULES) or {}
+    if schedules:
+        stopped = {name: {**schedule, "task": _disabled(schedule["task"])} for name, schedule in schedules.items()}
+        view.put("cluster", shard_table.SCHEDULES, stopped)
+    return sorted(schedules)
+
+
+def _disabled(task: Mapping[str, Any]) -> dict[str, Any]:
+    return {**task, "Disabled": True}

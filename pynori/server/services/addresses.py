@@ -1,0 +1,116 @@
+"""Keeps nodes and addresses apart: finds nodes that have moved, and keeps a copy of a node from taking its place."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.model import topology
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.folder_marks import Origin
+from pynori.cluster.state.identity import identify
+from pynori.cluster.state.nodes import SEED_OPERATION
+from pynori.cluster.state.questions import answer_with, ask_node
+from pynori.errors import CannotStart, InvalidArgument, NodesNotReachable, PynoriError
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.net.address import with_scheme
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.problems import Problem
+from pynori.server.base.service import Service
+
+COPY_REPORTED_MS = 300_000  # after the last sign of a copy
+DETACH = "To use a copy as a test system, stop it and run: pynori cluster detach DIRECTORY"
+
+
+class Addresses(Service):
+    """The addresses of one node's peers. Belongs to one event loop."""
+
+    def __init__(self, state: ClusterState, seeds: tuple[str, ...], clock: Clock) -> None:
+        self._state = state
+        self._seeds = seeds
+        self._clock = clock
+        self._copy_started_ms: float | None = None  # when a copy of this node last tried to start
+
+    # ------------------------------------------------------------ copies
+
+    async def refuse_to_be_a_copy(self, own_url: str) -> None:
+        """Raise CannotStart if this node responds at its registered address. Call it before listening."""
+        state = self._state
+        nodes = topology.nodes(state.topology)
+        if len(nodes) < 2 or (tag := topology.tag_of(state.topology, state.driver.node_id)) == "":
+            return
+        url = nodes[tag]["url"]
+        if state.origin is Origin.SAME and url == own_url.rstrip("/"):
+            return  # the lock of the data directory has shown that no other process uses these files
+        if await self._has_this_node(url):
+            raise CannotStart(
+                f"the data directory is a copy of that of node {tag}, which is running at {url}. {DETACH}"
+            )
+
+    async def _has_this_node(self, url: str) -> bool:
+        state = self._state
+        identity = await identify(url, state.tls, {"starts_as": state.driver.node_id})
+        if identity is None or identity.is_told:
+            return identity is not None and identity.id == state.driver.node_id
+        try:
+            return bool((await ask_node(url, SEED_OPERATION, {}, state.tls)).get("id") == state.server_id)
+        except PynoriError:
+            return False
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Open the channel on which somebody asks who this node is."""
+        if hello.get("starts_as") == self._state.driver.node_id:
+            self._copy_started_ms = self._clock.monotonic_ms()
+            log.warn("cluster", "a server was started on a copy of this node's data directory, and was refused")
+
+        def respond() -> None:
+            answer_with(channel, self._state.driver.transport.hello())
+
+        channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
+        return channel
+
+    def problems(self) -> list[Problem]:
+        state, problems = self._state, []
+        if self._copy_started_ms is not None and self._clock.monotonic_ms() - self._copy_started_ms < COPY_REPORTED_MS:
+            text = "a server was started on a copy of this node's data directory, and was refused"
+            problems.append(Problem(f"clone/{state.node_tag}", text, DETACH))
+        for node_id, url in state.driver.transport.copies().items():
+            tag = topology.tag_of(state.topology, node_id)
+            problems.append(Problem(f"clone/{tag}", f"a copy of node {tag} runs at {url}, and is refused", DETACH))
+        for tag in state.rivals():
+            text = f"node {tag} was re-formed as a cluster of its own, although this cluster has a majority"
+            advice = f"Stop node {tag}, export what was written to it, and replace it: pynori cluster replace"
+            problems.append(Problem(f"split-cluster/{tag}", text, advice))
+        return problems
+
+    # ------------------------------------------------------------ nodes that have moved
+
+    async def run(self) -> None:
+        """While a node cannot be reached, look for it at the addresses of the seed nodes."""
+        while self._seeds:
+            await asyncio.sleep(limits.PEER_RETRY_MS_MAX / 1_000)
+            if self._state.url and self._state.away():
+                await asyncio.gather(*map(self._try_seed, self._seeds))
+
+    async def _try_seed(self, seed: str) -> None:
+        with contextlib.suppress(PynoriError):
+            await self.locate(with_scheme(seed))
+
+    async def locate(self, url: str) -> str:
+        """Call the node at an address there from now on, unless it is reached elsewhere, and return its tag.
+
+        Raises: NodesNotReachable; InvalidArgument if it is not a node of this cluster.
+        """
+        state = self._state
+        identity = await identify(url.rstrip("/"), state.tls)
+        if identity is None:
+            raise NodesNotReachable(f"no node responds at {url}")
+        tag = topology.tag_of(state.topology, identity.id) if identity.topology == state.topology_id else ""
+        if not tag:
+            raise InvalidArgument(f"the node at {url} does not belong to this cluster, or runs an older version")
+        if tag in state.away() and identity.url:
+            state.driver.transport.meet(identity.id, identity.url)
+        return tag

@@ -1,0 +1,164 @@
+"""A copy of a node does not take its place, a re-formed node does not end a live cluster, and nodes may move."""
+
+import asyncio
+import shutil
+
+import pytest
+from click.testing import CliRunner
+
+from pynori import limits
+from pynori.cli.main import cli
+from pynori.cluster.model import topology
+from pynori.errors import CannotStart
+from pynori.server.services.addresses import Addresses
+from tests.backup.test_tasks import ask
+from tests.cluster.cluster_of_nodes import Node, run
+from tests.recovery.test_slips import keys_of_problems
+from tests.recovery.test_together import DB, command, create, stored
+from tests.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch):
+    monkeypatch.setattr(limits, "PEER_RETRY_MS_MAX", 200)
+
+
+async def offline(*words, code=0):
+    result = await asyncio.to_thread(CliRunner().invoke, cli, ["cluster", *map(str, words)])
+    assert result.exit_code == code, result.output or repr(result.exception)
+    return result.output
+
+
+async def clone_of(node, nodes, directory):
+    await until(lambda: all(stored(other, "first") for other in nodes))
+    await node.stop()
+    shutil.copytree(node.directory, directory)
+    await node.start()
+    await until(lambda: not any(other.state.away() for other in nodes) and node.state.leader_tag)
+    return Node(directory, {})
+
+
+async def with_a_document(cluster):
+    nodes = await cluster.of(3)
+    await create(nodes[0], "ABC")
+    await ask(nodes[0], "PUT", f"{DB}/docs?id=first", {}, 201)
+    return nodes
+
+
+def have_their_addresses(nodes):
+    urls = {node.state.node_tag: node.server.url for node in nodes}
+    return all(topology.urls(node.state.topology) == urls and not node.state.away() for node in nodes)
+
+
+def test_a_clone_starts_only_when_it_is_detached(tmp_path):
+    async def steps(cluster):
+        a, _, c = nodes = await with_a_document(cluster)
+        task = {"Name": "nightly", "FullBackupFrequency": "0 3 1 1 *", "LocalSettings": {"FolderPath": str(tmp_path)}}
+        await ask(c, "POST", f"{DB}/admin/periodic-backup", task, 201)
+        clone = await clone_of(c, nodes, tmp_path / "clone")
+        with pytest.raises(CannotStart, match=r"copy of that of node C.*cluster detach"):
+            await clone.start()
+        assert "clone/C" in keys_of_problems(c)
+        assert "tasks that are disabled: db/nightly" in await offline("detach", clone.directory)
+        with pytest.raises(CannotStart):
+            await clone.start()
+
+        await offline("detach", clone.directory, "--yes")
+        cluster.nodes.append(await clone.start())
+        await until(lambda: stored(clone, "first"))
+        await ask(clone, "DELETE", f"{DB}/docs?id=first", None, 204)
+        await create(clone, "C", "trial")
+        assert clone.state.topology_id != a.state.topology_id and clone.state.server_id != c.state.server_id
+        assert clone.state.records.shared("db")["PeriodicBackups"][0]["Disabled"]
+        assert not clone.server.databases.find("db").replication.outgoing
+        assert have_their_addresses(nodes) and all(stored(node, "first") for node in nodes)
+
+    run(tmp_path, steps)
+
+
+def test_a_clone_that_cannot_ask_its_original_is_refused_by_the_others(tmp_path, monkeypatch):
+    async def unreachable(self, url):
+        return False
+
+    monkeypatch.setattr(Addresses, "_has_this_node", unreachable)
+    monkeypatch.setattr(limits, "CHANNEL_SILENCE_MS", 3_000)
+
+    async def steps(cluster):
+        a, b, c = nodes = await with_a_document(cluster)
+        clone = await clone_of(c, nodes, tmp_path / "clone")
+        cluster.nodes.append(await clone.start())
+        await until(lambda: stored(clone, "first"))
+        await ask(clone, "DELETE", f"{DB}/docs?id=first", None, 204)
+        await until(lambda: all("clone/C" in keys_of_problems(node) for node in (a, b)), 30)
+        assert have_their_addresses(nodes) and all(stored(node, "first") for node in nodes)
+
+    run(tmp_path, steps)
+
+
+def test_a_node_that_is_re_formed_beside_a_majority_does_not_end_it(tmp_path):
+    async def steps(cluster):
+        a, b, c = await with_a_document(cluster)
+        await c.stop()
+        await until(lambda: a.state.leader_tag in ("A", "B"))
+        assert "node A, B responds" in await offline("reform", c.directory, "--yes", code=1)
+        await offline("reform", c.directory, "--yes", "--force")
+        await c.start()
+        await until(lambda: all("split-cluster/C" in keys_of_problems(node) for node in (a, b)), 30)
+        await create(b, "AB", "later")
+        assert stored(a, "first") and stored(b, "first")
+
+    run(tmp_path, steps)
+
+
+def test_a_removed_node_keeps_its_last_state(tmp_path):
+    """Its cluster can be made again from it, if the removal was the mistake."""
+
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await create(a, "AB")
+        await ask(b, "PUT", f"{DB}/cmpxchg?key=k&index=0", {"Object": 1})
+        await asyncio.gather(a.stop(), b.stop())
+        await offline("reform", a.directory, "--yes")
+        await a.start()
+        await b.start()
+        await until(lambda: b.state.is_passive)
+        assert "lost-state" not in keys_of_problems(b)
+        await cluster.stop(a)
+        await b.stop()
+        shutil.rmtree(b.directory / "System")
+        (b.directory / "System.removed").rename(b.directory / "System")
+        await offline("reform", b.directory, "--yes")
+        await b.start()
+        assert b.state.compare_exchange.get("db", "k") is not None
+
+    run(tmp_path, steps)
+
+
+def test_two_nodes_swap_their_addresses(tmp_path):
+    async def steps(cluster):
+        a, b, c = nodes = await with_a_document(cluster)
+        await asyncio.gather(b.stop(), c.stop())
+        b.port, c.port = c.port, b.port
+        await asyncio.gather(b.start(), c.start())
+        await until(lambda: have_their_addresses(nodes), 30)
+        await ask(a, "PUT", f"{DB}/docs?id=second", {}, 201)
+        await until(lambda: all(stored(node, "second") for node in nodes), 30)
+
+    run(tmp_path, steps)
+
+
+def test_all_nodes_move_and_find_each_other_by_a_seed_or_a_command(tmp_path):
+    async def steps(cluster):
+        a, b, c = nodes = await with_a_document(cluster)
+        await asyncio.gather(*(node.stop() for node in nodes))
+        a.port = b.port = c.port = 0
+        await a.start()
+        b.settings = {"seed_nodes": (a.server.url,)}
+        await asyncio.gather(b.start(), c.start())
+        await until(lambda: "B" not in a.state.away())
+        assert "node C is at" in await command(a, "cluster", "locate", c.server.url)
+        await until(lambda: have_their_addresses(nodes), 30)
+        stranger = await cluster.add()
+        assert "does not belong" in await command(a, "cluster", "locate", stranger.server.url, code=1)
+
+    run(tmp_path, steps)
