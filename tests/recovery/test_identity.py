@@ -54,7 +54,7 @@ def test_a_clone_starts_only_when_it_is_detached(tmp_path):
     async def steps(cluster):
         a, _, c = nodes = await with_a_document(cluster)
         task = {"Name": "nightly", "FullBackupFrequency": "0 3 1 1 *", "LocalSettings": {"FolderPath": str(tmp_path)}}
-        await ask(c, "POST", f"{DB}/admin/periodic-backup", task, 201)
+        await ask(c, "POST", f"{DB}/admin/periodic-backup", task)
         clone = await clone_of(c, nodes, tmp_path / "clone")
         with pytest.raises(CannotStart, match=r"copy of that of node C.*cluster detach"):
             await clone.start()
