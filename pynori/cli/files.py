@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -40,6 +40,20 @@ def environments_within(directory: Path) -> list[Path]:
     return sorted(path for path in found if not any(part.startswith(".") for part in path.relative_to(directory).parts))
 
 
+def require_owner(folder: Path) -> None:
+    """End the program if root is about to open another user's database or data directory.
+
+    Opening one may create files, which its owner could not open afterwards.
+    """
+    if os.geteuid() != 0:
+        return
+    for marker in (folder / "data.pynori", folder / "PYNORI"):
+        with suppress(OSError):
+            if owner := marker.stat().st_uid:
+                why = "because that user could not open the files that root writes"
+                end(exit_codes.FAILED, f"run this as the user who owns {folder}, {why}: sudo -u '#{owner}' pynori ...")
+
+
 @contextmanager
 def using(path: Path) -> Iterator[None]:
     """Use the engine on files. An error of it, or of the disk, ends the program with a line that begins with `path`.
@@ -50,6 +64,7 @@ def using(path: Path) -> Iterator[None]:
 
     from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 
+    require_owner(path)
     try:
         if path.is_dir():
             from pynori.runtime.replacement import finish_replacement

@@ -9,6 +9,7 @@ from pathlib import Path
 import pynori
 from pynori import errors
 from pynori.cli import exit_codes
+from pynori.cli.files import require_owner
 from pynori.cli.keys import key_of
 from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
@@ -28,6 +29,7 @@ CODES = {
 def database_at(
     place: str, *, create: bool = False, find_key: Callable[[Path], Key | None] = key_of
 ) -> Iterator[pynori.Database]:
+    require_owner(Path(place))
     with ending_on_errors():
         key = find_key(Path(place))
         with pynori.open(place, create=create, cache="none", topology_cache=False, key=key, **tls_keywords()) as opened:

@@ -487,7 +487,8 @@ OPTIONS: tuple[Option, ...] = (
         "rotate_after_seconds",
         _integer(2, 100_000),
         ("rotate-after",),
-        "How long the preferred node of a database may be silent before clients are sent to another member.",
+        "How long the preferred node of a database may be silent before clients are sent to another member. After "
+        "the same time, the other members take over the tasks and subscriptions of any silent member.",
         "seconds",
     ),
     Option(
@@ -743,7 +744,8 @@ OPTIONS: tuple[Option, ...] = (
         "health_details",
         SWITCH,
         ("health-details",),
-        "Health.Url also serves /health and /metrics to anybody. They show the names and sizes of databases.",
+        "Health.Url also serves /health and /metrics to anybody. They show the names and sizes of databases, and "
+        "the kinds of problems without their causes.",
     ),
     Option(
         "Monitoring.SlowQueryInMs",

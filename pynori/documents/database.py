@@ -434,6 +434,12 @@ class Database:
         return None if found is None else from_engine(found)
 
     @with_our_errors
+    def write_counts(self) -> tuple[int, int]:
+        """Return how many transactions the writer has got, and a number that grows while it makes progress."""
+        counters = self._writer.counters()
+        return counters["transactions"], counters["commits"]
+
+    @with_our_errors
     def statistics(self) -> DatabaseStatistics:
         """Counts, sizes and counters of this moment."""
         documents, tombstones, last_etag, _ = self._store.counts()

@@ -2,7 +2,7 @@
 
 A line has a time, a level, a source (the part of the program), the node, a message and named fields. Levels are trace,
 debug, info, warn and error; a start without problems writes no warnings. A full or closed stream raises no error, for
-it must not fail the work that is reported.
+it must not fail the work that is reported. One that stands still loses lines: see `log_output.py`.
 
 Names that users give may hold anything, also line breaks and the sequences that command a terminal. Every line passes
 `one_line`, which shows such characters as escapes.
@@ -49,13 +49,15 @@ def one_line(text: str) -> str:
 
 def configure(level: str, form: str, node: str, directory: Path | None = None, stream: TextIO | None = None) -> None:
     """Send lines from `level` up to `stream` (stderr) as `form`, "text" or "json", and to files in `directory`."""
+    from pynori.runtime.log_output import DescriptorHandler, DroppingHandler
+
     stream = stream or sys.stderr
-    formatter = JsonFormatter(node) if form == "json" else TextFormatter(stream.isatty())
-    terminal = logging.StreamHandler(stream)
-    terminal.setFormatter(formatter)
+    is_inherited = stream is sys.__stderr__
+    terminal = DescriptorHandler(stream.fileno()) if is_inherited else logging.StreamHandler(stream)
+    terminal.setFormatter(JsonFormatter(node) if form == "json" else TextFormatter(stream.isatty()))
     recent = _RecentLines()
     recent.setFormatter(JsonFormatter(node))
-    handlers: list[logging.Handler] = [terminal, recent]
+    handlers: list[logging.Handler] = [DroppingHandler(terminal) if is_inherited else terminal, recent]
     if directory is not None:
         from logging.handlers import RotatingFileHandler
 
@@ -67,7 +69,7 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
             encoding="utf-8",
         )
         file.setFormatter(JsonFormatter(node))
-        handlers.append(file)
+        handlers.append(DroppingHandler(file))
     for old in list(_logger.handlers):
         _logger.removeHandler(old)
         old.close()

@@ -6,6 +6,7 @@ node has a replica of shard 0, that entry shows the cluster's own state, which i
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from pynori import limits
@@ -35,9 +36,9 @@ def ready(server: Server) -> tuple[int, bytes]:
     return live(server) if is_ready else (503, b"UNAVAILABLE")
 
 
-def full(server: Server) -> dict[str, Any]:
+def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
     """The body of `/health`; `status` is healthy, passive, degraded (see `problems`) or unhealthy."""
-    problems = server.problems()
+    problems = server.problems() if has_causes else list(map(_without_cause, server.problems()))
     if not server.is_running:
         text = "the server is starting or stopping"
         problems.append(Problem("server", text, severity=Severity.CRITICAL, since=server.clock.now()))
@@ -52,6 +53,11 @@ def full(server: Server) -> dict[str, Any]:
         **({} if certificate is None else {"certificate": certificate.shape()}),
         **_lists(problems),
     }
+
+
+def _without_cause(problem: Problem) -> Problem:
+    """Keep the kind, the severity and the database. The rest may quote documents, scripts or addresses."""
+    return replace(problem, key=problem.kind, text=problem.kind, advice="")
 
 
 def of_databases(server: Server, names: list[str]) -> dict[str, Any]:

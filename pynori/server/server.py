@@ -53,6 +53,7 @@ from pynori.server.services.cluster import ClusterService
 from pynori.server.services.databases import DatabaseService
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.etl import EtlService
+from pynori.server.services.file_watch import FileWatch
 from pynori.server.services.imports import Imports
 from pynori.server.services.scrubber import Scrubber
 from pynori.server.services.seeds import Seeds
@@ -150,6 +151,7 @@ class Server:
             keys.OPERATION: self.databases.keys.accept,
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)
+        self.file_watch = None if directory is None else FileWatch(directory.system, self.databases, state, clock)
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
         self.databases.removal.reports.is_damaged = self.scrubber.is_damaged
@@ -181,6 +183,7 @@ class Server:
             self.supervision,
             self.audit,
             self.disk_watch,
+            self.file_watch,
             self.pressure,
             self.certificate_health,
             self.cluster,

@@ -11,7 +11,7 @@ import pytest
 from pynori import limits
 from pynori.cli import cluster as cluster_commands
 from pynori.cli import database as database_commands
-from pynori.cluster.commands import removals
+from pynori.cluster.commands import levels
 from pynori.cluster.model import topology
 from pynori.cluster.state import cluster_state
 from pynori.errors import OperationFailed
@@ -176,7 +176,7 @@ def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monke
             await a.state.driver.propose("database.remove_instance", fields | {"keeper": "C"})
         await a.state.driver.propose("database.remove_instance", fields)
         await propose_removal(golden["applied"])
-        assert "C" not in roles(b, "Members") and b.state.used_level == removals.LEVEL
+        assert "C" not in roles(b, "Members") and b.state.used_level == levels.LEVEL
 
         older = await cluster.add()
         del older.server.channels["identity"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.cluster.commands import databases, removals
+from pynori.cluster.commands import databases, levels, removals
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.raft.membership import MembershipChange
@@ -42,6 +42,6 @@ def change_membership(view: View, change: MembershipChange, index: int) -> None:
     view.put(*topology.KEY, changed)
     is_guarded = topology.guard_of(change) is not None
     if is_guarded:
-        removals.note_level(view)
+        levels.note_level(view)
     if leaving:
         databases.forget_node(view, leaving, index, shrinks=not is_guarded)

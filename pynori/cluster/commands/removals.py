@@ -1,22 +1,19 @@
 """The rules under which an instance or a node leaves: no last complete copy goes, and a majority stays alive.
 
 They are checked when the entry is applied, so they hold for requests that were decided at the same time on different
-nodes. Nodes below LEVEL do not know them. The first entry that uses them records the level in the state.
+nodes. Nodes below level 4 do not know them: see `levels.py`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Any
 
-from pynori.cluster.commands import databases, instance_files, supervisor
+from pynori.cluster.commands import databases, instance_files, levels, supervisor
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.records import Record, instances
 from pynori.errors import OperationFailed, RaftConcurrency
-
-LEVEL: Final = 4
-LEVEL_KEY: Final = ("cluster", "level")
 
 
 def remove_instance(view: View, fields: Fields, index: int) -> None:
@@ -37,13 +34,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
         instance_files.note_unremoved(view, record, [tag], index, covered)
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
-    note_level(view)
-
-
-def note_level(view: View) -> None:
-    """Record that the log has entries of LEVEL, so that no older node is added."""
-    if (view.get(*LEVEL_KEY) or 0) < LEVEL:
-        view.put(*LEVEL_KEY, LEVEL)
+    levels.note_level(view)
 
 
 def check_majority(known: Mapping[str, Any], tag: str, live: Iterable[str]) -> None:

@@ -106,6 +106,7 @@ class Driver:
         self._tick_s = election_ms / limits.RAFT_ELECTION_TICKS / 1_000
         self.leaders = Leaders(max(limits.LEADERLESS_WAIT_MS, 4 * election_ms) / 1_000)
         self.applied_index = loaded.applied
+        self.rounds_begun = self.rounds_written = 0  # they differ while the disk has a write
         self.on_publish: Callable[[Changed], None] = lambda changed: None
         self.on_leader: Callable[[], None] = lambda: None
         self.on_doubt: Callable[[], None] = lambda: None  # the guard has begun or ended
@@ -476,7 +477,9 @@ class Driver:
         try:
             applied = await self._apply(due) if due else None
             self._add_applied(work, applied)
+            self.rounds_begun += 1
             await self._loop.run_in_executor(self._executor, self._store.write, work)
+            self.rounds_written += 1
         except Exception as error:
             self._fail(error)
             return

@@ -9,9 +9,10 @@ It is the field `Topology` of a database's record. The instances of a database a
 - A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
   sends, and stays a Rehab.
 
-Three fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is
+Four fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is
 to replace it. `PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag
-of a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}.
+of a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent` lists the Members whose
+tasks other Members run, because their nodes have stopped responding.
 
 `Stamp.Index`, the raft index of the last change, tells which of two topologies of a group is the newer one.
 
@@ -107,6 +108,18 @@ def leaving(topology: Mapping[str, Any]) -> dict[str, dict[str, bool]]:
 def complete_copies(topology: Mapping[str, Any]) -> list[str]:
     """Return the nodes whose instances have had all documents at some time and are to stay, the Members first."""
     return [tag for tag in (*topology["Members"], *topology["Rehabs"]) if not is_retired(topology, tag)]
+
+
+def silent(topology: Mapping[str, Any]) -> list[str]:
+    """Return the Members whose tasks the others have taken over."""
+    return [tag for tag in topology.get("Silent", ()) if tag in topology["Members"]]
+
+
+def task_runner(topology: Mapping[str, Any], member: str, number: int) -> str:
+    """Return the Member that runs a task of `member`: itself, unless it is silent. `number` spreads such tasks."""
+    away = silent(topology)
+    others = sorted(set(topology["Members"]) - set(away))
+    return others[number % len(others)] if member in away and others else member
 
 
 def is_drained(topology: Mapping[str, Any], tag: str) -> bool:

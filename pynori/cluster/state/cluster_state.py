@@ -16,7 +16,7 @@ import msgspec
 from pynori_core.base import EngineError
 
 from pynori import limits
-from pynori.cluster.commands import certificates, removals
+from pynori.cluster.commands import certificates, levels
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
@@ -251,7 +251,7 @@ class ClusterState(Replica):
     @property
     def used_level(self) -> int:
         """The level that a node needs to apply this cluster's log; 0 until an entry of level 4 or later is applied."""
-        return int(self.tables["cluster"].get(removals.LEVEL_KEY[1], 0))
+        return int(self.tables["cluster"].get(levels.KEY, 0))
 
     async def supports(self, level: int) -> bool:
         """Return whether every node is known to have a level. Those that have not told theirs yet are asked."""
@@ -262,7 +262,11 @@ class ClusterState(Replica):
         for identity in await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in untold)):
             if identity is not None and identity.is_told:
                 self._levels[identity.id] = identity.level
-        return level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level)
+        return self.is_known_to_support(level)
+
+    def is_known_to_support(self, level: int) -> bool:
+        """Return whether every node is known to have a level, without asking any."""
+        return level <= self.used_level or (level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level))
 
     def _name_peers(self) -> None:
         nodes = topology.nodes(self.topology)
@@ -393,7 +397,7 @@ class ClusterState(Replica):
         keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
         if shard_table.LAYOUT in keys:
             return "a node must not have used the key-value service to join a cluster"
-        if keys - {"identity", "topology", certificates.KEY, removals.LEVEL_KEY[1], SETTINGS, shard_table.NODES}:
+        if keys - {"identity", "topology", certificates.KEY, levels.KEY, SETTINGS, shard_table.NODES}:
             return "a node must have no server-wide settings to join a cluster"
         return ""
 

@@ -8,7 +8,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster.commands import removals, supervisor
+from pynori.cluster.commands import levels, supervisor
 from pynori.cluster.model import database_topology, records, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
@@ -150,7 +150,7 @@ class DatabaseRecords:
     ) -> None:
         """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
         shrinks, hard = not terms.keeps_factor, not terms.keeps_files
-        if await self._supports(removals.LEVEL):
+        if await self._supports(levels.LEVEL):
             fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before["Stamp"]["Index"]}
             fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
             await self._replica.driver.propose("database.remove_instance", fields)

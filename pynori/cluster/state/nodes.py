@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 from pynori import limits
-from pynori.cluster.commands import removals
+from pynori.cluster.commands import levels, removals
 from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.raft.membership import MembershipChange
@@ -219,7 +219,7 @@ class Nodes:
 
     async def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
         """An older node would ignore the guard, and apply a change that the others refuse."""
-        return guard if guard is not None and await self._state.supports(removals.LEVEL) else None
+        return guard if guard is not None and await self._state.supports(levels.LEVEL) else None
 
     def _node(self, tag: str) -> topology.Node:
         node = topology.nodes(self._state.topology).get(tag)

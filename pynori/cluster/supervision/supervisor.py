@@ -22,6 +22,8 @@ group at a time:
 7. When the target of a move has become a Member, the source is retired and deleted as in rule 5, in any group.
 8. An instance that an operator removes is deleted when one Member has what it had, if the node that was asked has not
    done so. No other rule takes it back, but rule 1.
+9. A Member that was not heard of for the takeover period is listed as silent, so the others run its tasks. It gets them
+   back when it has what they had.
 
 When other nodes take a node to have failed, that does not shorten its period: the periods are how long a restart may
 take. The reason of a later decision tells what the others have said.
@@ -32,6 +34,7 @@ to lead before any period has passed, and what it has proposed holds only in its
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -62,6 +65,7 @@ class Periods:
     rotate_ms: float
     rehab_ms: float
     replace_ms: float
+    takeover_ms: float = math.inf  # infinity: tasks move only when a Member becomes a Rehab
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +146,7 @@ class _Group:
         self.call_back_a_rehab()
         self.demote_the_lost()
         self.rotate()
+        self.take_over_tasks()
         self.promote_the_complete()
         self.restore_order()
         self.finish_moves()
@@ -157,7 +162,7 @@ class _Group:
         topology = self.topology
         return (
             not topology["Promotables"] and not topology["Rehabs"] and not topology["PriorityOrder"]
-            and "Moves" not in topology
+            and "Moves" not in topology and "Silent" not in topology
             and len(topology["Members"]) <= topology["ReplicationFactor"]
             and (not topology["DynamicNodesDistribution"] or len(topology["Members"]) == topology["ReplicationFactor"])
             and all(self.is_fresh(tag) for tag in topology["Members"])
@@ -267,6 +272,20 @@ class _Group:
             order = [*fresh, *(tag for tag in members if tag not in fresh)]
             reason = f"it is the preferred one, and {self.silence(members[0])}"
             self.done({**self.topology, "Members": order}, "Rotate", members[0], reason)
+
+    def take_over_tasks(self) -> None:
+        listed, working = self.topology.get("Silent", []), self.fresh_members()
+        for tag in listed:
+            counts = self.counts(tag) if tag in working else None
+            has_caught_up = counts is not None and all(self.has_had(counts, other) for other in working)
+            if has_caught_up or tag not in self.topology["Members"]:
+                left = [other for other in self.topology["Silent"] if other != tag]
+                reason = "it runs its tasks again" if has_caught_up else "it is not a member, and has no tasks"
+                self.done(groups.with_field(self.topology, "Silent", left), "Status", tag, reason)
+        for tag in self.topology["Members"] if working else ():
+            if tag not in listed and self.silent_ms(tag) > self.periods.takeover_ms and not self.is_spared(tag):
+                changed = {**self.topology, "Silent": [*self.topology.get("Silent", ()), tag]}
+                self.done(changed, "Status", tag, f"the other members run its tasks: {self.silence(tag)}")
 
     def promote_the_complete(self) -> None:
         for tag in (*self.topology["Promotables"], *self.topology["Rehabs"]):

@@ -8,7 +8,10 @@ from __future__ import annotations
 from pynori import limits
 from pynori.http.connection.deadlines import ListenerLimits
 from pynori.http.connection.listener import Listener
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Route
 from pynori.http.core.router import Router
+from pynori.http.handlers import monitoring
 from pynori.http.routes import ROUTES
 from pynori.runtime.net.address import Address
 
@@ -19,7 +22,10 @@ DETAILS = ("/health", "/metrics")  # they name databases
 class _ProbeListener(Listener):
     def __init__(self, main: Listener) -> None:
         paths = QUICK + DETAILS if main.server.settings.health_details else QUICK
-        router = Router([route for route in ROUTES if route.path in paths], is_whole_api=False)
+        routes = [route for route in ROUTES if route.path in paths and route.path != "/health"]
+        if "/health" in paths:
+            routes.append(Route("GET", "/health", monitoring.without_causes, Permission.NONE))
+        router = Router(routes, is_whole_api=False)
         bounds = ListenerLimits(limits.PROBE_CONNECTIONS_MAX, idle_timeout_ms=limits.HEADER_TIMEOUT_MS)
         super().__init__(main.server, router, bounds)
 

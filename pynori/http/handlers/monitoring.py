@@ -36,6 +36,11 @@ def full(request: Request) -> Response:
     return json_response(health.of_databases(request.server, own))
 
 
+def without_causes(request: Request) -> Response:
+    """Return the health of the node with the kinds of its problems, but not their causes."""
+    return json_response(health.full(request.server, has_causes=False))
+
+
 def metrics(request: Request) -> Response:
     """Return the metrics in Prometheus' text format."""
     content = request.server.metrics.render()

@@ -109,4 +109,5 @@ class CopyReports:
                 vector = await databases.files.read_vector(record["DatabaseName"])
         else:
             is_opening = failure is None
-        return CopyReport(stamp, vector, is_opening, is_sealed, self.is_damaged(key), last_vectors)
+        is_damaged = self.is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
+        return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors)

@@ -68,6 +68,8 @@ class OpenDatabase:
         # A retired instance refuses requests. It is sealed if it has done so since it was opened, for only then no
         # write of an earlier request can follow.
         self.is_retired = self.is_sealed = database_topology.is_retired(record["Topology"], state.node_tag)
+        self.disk_failure = ""  # why clients should use another instance for the time being
+        self.files_lost = ""  # why it takes no documents any more
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now

@@ -71,6 +71,8 @@ class OpenDatabases:
         if found is not None:
             if found.is_retired:
                 raise DatabaseNotRelevant(f"Database '{name}' is being removed from node {self._state.node_tag}")
+            if found.disk_failure:
+                raise DatabaseLoadFailure(f"database '{name}' cannot be served here: {found.disk_failure}")
             found.used_ms = self._clock.monotonic_ms()
             return found
         failure = self._failures.get(name.lower())

@@ -88,7 +88,12 @@ class DiskWatch(Service):
 
     def measure(self) -> DiskSpace:
         """The free space of the data directory's disk now."""
-        space = self._measure_at(self._directory)
+        try:
+            space = self._measure_at(self._directory)
+        except FileNotFoundError:
+            if self.last is None:
+                raise
+            return self.last  # the directory was deleted, which `FileWatch` reports
         if space.refuse_bytes and not self._reserve.exists():
             # The blocks of the reserve are not for documents: the file is made again first.
             return replace(space, refuse_bytes=space.refuse_bytes + limits.DISK_RESERVE_BYTES)
@@ -178,13 +183,16 @@ class DiskWatch(Service):
 
     async def look(self) -> None:
         """Look once: measure the free space, and tell the databases whether they take documents."""
-        opened = [each.database for each in self._databases.open_databases()]
+        opened = [each.database for each in self._databases.open_databases() if not each.files_lost]
         directories = [each.directory for each in opened if each.directory is not None]
         look = functools.partial(self._measure_and_reserve, directories)
         space, apart = await asyncio.get_running_loop().run_in_executor(None, look)
         self.last = space
         reason = _refusal(self._directory, space)
+        lost = {instance.database for instance in self._databases.open_databases() if instance.files_lost}
         for database in opened:
+            if database in lost:
+                continue
             own = None if database.directory is None else apart.get(database.directory)
             database.growth_refused = reason if own is None else _refusal(str(database.directory), own)
         if space.refuses == self._refusing:

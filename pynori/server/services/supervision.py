@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from pynori import limits
+from pynori.cluster.commands import levels
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.supervision import reports
@@ -20,12 +22,13 @@ from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import Problem
+from pynori.runtime.problems import Problem, Severity
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 
 Disk = Callable[[], tuple[int, int]]  # free and total bytes
+SUSPENSION_EXPECTED_MS = 3_600_000  # a longer one is a problem, and not only a hint
 
 
 class Supervision(Service):
@@ -49,6 +52,7 @@ class Supervision(Service):
         self._leads_since_ms = 0.0
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
         self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
+        self._suspended_since_ms: float | None = None  # as far as this node has seen
         state.on_report = self._take
         databases.removal.reports.last_vectors = self._last_vectors
 
@@ -64,7 +68,19 @@ class Supervision(Service):
                     log.warn("supervisor", f"a round of supervision failed: {error}")
 
     def problems(self) -> list[Problem]:
-        return self._state.copy_problems()
+        return self._state.copy_problems() + self._of_suspension()
+
+    def _of_suspension(self) -> list[Problem]:
+        """A suspension that is forgotten leaves the cluster without failover."""
+        now_ms = self._clock.monotonic_ms()
+        if not self._state.decisions.are_suspended:
+            self._suspended_since_ms = None
+            return []
+        if self._suspended_since_ms is None:
+            self._suspended_since_ms = now_ms
+        severity = Severity.ERROR if now_ms - self._suspended_since_ms > SUSPENSION_EXPECTED_MS else Severity.HINT
+        text, advice = "the supervisor is suspended, so nothing fails over", "Run: pynori cluster resume"
+        return [Problem("suspended", text, advice, severity=severity)]
 
     async def round(self) -> None:
         """Send one report, and look once at all groups if this node leads."""
@@ -116,6 +132,8 @@ class Supervision(Service):
         state, reason = OPEN, ""
         if broken is not None:
             state, reason = FAILED, str(broken)[: limits.REPORT_REASON_SIZE_MAX]
+        elif sickness := opened.disk_failure or opened.files_lost:
+            state, reason = FAILED, sickness[: limits.REPORT_REASON_SIZE_MAX]
         elif database.growth_refused is not None:
             state, reason = FULL, "its disk is full"
         last_etag = database.last_etag
@@ -179,7 +197,10 @@ class Supervision(Service):
 
     async def _decide(self) -> None:
         self._ask_others()
-        changes = decide(self._state.records.topologies(), self._nodes, self._clock.monotonic_ms(), self._periods)
+        periods = self._periods
+        if self._state.is_known_to_support(levels.LEVEL):
+            periods = replace(periods, takeover_ms=periods.rotate_ms)
+        changes = decide(self._state.records.topologies(), self._nodes, self._clock.monotonic_ms(), periods)
         for start in range(0, len(changes), limits.DECISIONS_STEP):
             step = changes[start : start + limits.DECISIONS_STEP]
             await asyncio.gather(*(self._propose(change, self._term) for change in step))

@@ -8,6 +8,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
+from pynori.cluster.model.database_topology import is_retired, task_runner
 from pynori.cluster.model.records import all_tasks, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StoredDocument
@@ -21,18 +22,22 @@ def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
     """The tag of the member that does a task; "" when nobody can.
 
     A task's mentor does it while it is a member. The members take the other tasks in turn, so each has as many as the
-    others. When a member fails, those that are left take all of them in turn. A task that is pinned stays with its
-    mentor for as long as that has an instance.
+    others. The tasks of a silent member go to the others. When it becomes a rehab, those that are left take all tasks
+    in turn. A task that is pinned stays with its mentor for as long as that has an instance that serves.
     """
     members: list[str] = sorted(record["Topology"]["Members"])
     mentors = {task["TaskId"]: task.get("MentorNode") or "" for task in all_tasks(record)}
     if not members or task_id not in mentors:
         return ""
     is_pinned = any(task["TaskId"] == task_id and task.get("PinToMentorNode") for task in all_tasks(record))
-    if mentors[task_id] in (instances(record) if is_pinned else members):
-        return mentors[task_id]
-    free = sorted(id for id, mentor in mentors.items() if mentor not in members)
-    return members[free.index(task_id) % len(members)]
+    topology, mentor = record["Topology"], mentors[task_id]
+    if is_pinned and mentor in instances(record) and not is_retired(topology, mentor):
+        return mentor
+    if mentor in members:
+        return task_runner(topology, mentor, task_id)
+    free = sorted(id for id, tag in mentors.items() if tag not in members)
+    turn, place = divmod(free.index(task_id), len(members))
+    return task_runner(topology, members[place], turn)
 
 
 class ClusterHost(Host):

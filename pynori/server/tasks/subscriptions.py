@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from pynori.cluster.commands.subscriptions import TABLE, key_of
+from pynori.cluster.model.database_topology import is_retired, task_runner
 from pynori.cluster.model.records import instances
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, NodesNotReachable
@@ -42,13 +43,17 @@ class ClusterSubscriptions(Store):
         """Its mentor, else the instance of its slot. Only the subscriptions of a member that fails move."""
         record = self._state.records.shared(self._database)
         members, everyone = sorted(record["Topology"]["Members"]), sorted(instances(record))
-        if entry["MentorNode"] in (everyone if entry["PinToMentorNode"] else members):
-            return str(entry["MentorNode"])
+        topology, mentor = record["Topology"], str(entry["MentorNode"])
+        if entry["PinToMentorNode"] and mentor in everyone and not is_retired(topology, mentor):
+            return mentor
+        if mentor in members:
+            return task_runner(topology, mentor, entry["Slot"])
         if not members:
             return ""
         # From the last node backwards, because the tasks of the record begin with the first.
         turn, place = divmod(entry["Slot"], len(everyone))
-        return str(home if (home := everyone[-1 - place]) in members else members[turn % len(members)])
+        home = everyone[-1 - place]
+        return task_runner(topology, home if home in members else members[turn % len(members)], turn)
 
     def check_mentor(self, tag: str) -> None:
         if tag not in instances(self._state.records.shared(self._database)):

@@ -1,0 +1,16 @@
+"""Records in the state that the log has entries of level 4, so that no node of an earlier level is added."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from pynori.cluster.commands.view import View
+
+LEVEL: Final = 4
+KEY: Final = "level"  # in the table `cluster`
+
+
+def note_level(view: View) -> None:
+    """Note that the entry which is being applied needs LEVEL."""
+    if (view.get("cluster", KEY) or 0) < LEVEL:
+        view.put("cluster", KEY, LEVEL)
