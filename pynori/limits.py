@@ -469,6 +469,7 @@ REPLICATION_FAILING_MS: Final = 3_000  # a link that fails for so long is a prob
 REPLICATION_SETTLED_MS: Final = 1_000  # a link that holds for so long has recovered
 POSITION_ASK_MS: Final = 1_000  # for a receiver to tell an instance that opens how far it has that instance's id
 REBOOT_PEERS_WAIT_MS: Final = 20_000  # after a reboot, for all receivers; then the instance takes a new id
+POWER_CUT_WAIT_MS: Final = 5_000  # a majority that has rebooted together waits so long for the other nodes
 REBOOT_VOTE_WAIT_MS: Final = 120_000  # after a reboot, for a leader or all voters; then the node votes anyway
 INSTANCE_IDS_MAX: Final = 64  # ids in a database's change vector, from which on a mere doubt adds none
 COMPARISON_PAGE_ITEMS: Final = 250_000  # hashes that an instance lists in one pass over its items

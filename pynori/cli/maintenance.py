@@ -9,17 +9,19 @@ from typing import Any, BinaryIO
 import click
 import msgspec
 
+from pynori import limits
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, say_losses, show_dry_run
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say, show, show_bytes
-from pynori.client.http import HttpClient, database_path, with_query
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import threads
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
 STALL_MS = 45_000  # a copy whose source or target is down for so long is not waited for
 LOOK_MS = 250
+ON_NODE = "/admin/databases/on-node"
 WAIT = click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the copies are complete.")
 NODE = click.option("--node", metavar="TAG", help="Only this node. By default, every node that holds the database.")
 JSON_FILE = click.File("rb")
@@ -146,8 +148,10 @@ def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | 
 def checkpoint(url: str, name: str, node: str | None) -> None:
     """Write the committed changes of database NAME from the journals to the data file now."""
     for tag, address in _instances(url, name, node).items():
-        with server_at(address, CALL_WAIT_MS) as client:
-            client.call("POST", database_path(name, "/admin/checkpoint"))
+        if _is_reached(address, tag):
+            _call(address, "POST", database_path(name, "/admin/checkpoint"))
+        else:
+            _call(url, "POST", with_query(ON_NODE, name=name, node=tag, action="checkpoint"))
         say(f"node {tag} has made a checkpoint")
 
 
@@ -162,8 +166,10 @@ def move_journals(url: str, name: str, folder: str | None, node: str | None) -> 
     One instance after the other is closed for the time of the copy.
     """
     for tag, address in _instances(url, name, node).items():
-        with server_at(address, CALL_WAIT_MS) as client:
-            moved = client.call("PUT", database_path(name, "/admin/journals", {"folder": folder}))
+        if _is_reached(address, tag):
+            moved = _call(address, "PUT", database_path(name, "/admin/journals", {"folder": folder}))
+        else:
+            moved = _call(url, "POST", with_query(ON_NODE, name=name, node=tag, action="journals", folder=folder))
         show(f"{tag:4} {moved['Path']}")
 
 
@@ -251,8 +257,11 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
         show_dry_run(f"delete the files of {name} on node {node}, and copy them again", preview["Losses"])
         return
     (address,) = _instances(url, name, node).values()
-    with server_at(address, CALL_WAIT_MS) as client:
-        found = client.call("POST", with_query("/admin/databases/repair", name=name, force=str(force).lower()))
+    is_reached = _is_reached(address, node)
+    route = "/admin/databases/repair" if is_reached else ON_NODE
+    passed_on = {} if is_reached else {"node": node, "action": "repair"}
+    with server_at(address if is_reached else url, CALL_WAIT_MS) as client:
+        found = client.call("POST", with_query(route, name=name, force=str(force).lower(), **passed_on))
         say_losses(found.get("Losses", ()))
         say(f"the files were deleted, and node {found['From']} sends a new copy")
         _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
@@ -297,6 +306,20 @@ def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
     if only is not None and only not in urls:
         end(exit_codes.NOT_FOUND, f"node '{only}' has no instance of {name}; these have one: {', '.join(urls)}")
     return urls if only is None else {only: urls[only]}
+
+
+def _is_reached(address: str, tag: str) -> bool:
+    """Return whether this program finds a node at its own address. Behind a forwarded port it does not."""
+    with server_at(address, limits.NODE_QUESTION_MS) as client:
+        try:
+            return bool(client.get_json("/cluster/topology")["NodeTag"] == tag)
+        except (RequestFailed, ServerNotReachable):
+            return False
+
+
+def _call(url: str, method: str, path: str) -> Any:
+    with server_at(url, CALL_WAIT_MS) as client:
+        return client.call(method, path)
 
 
 def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> dict[str, str]:

@@ -47,6 +47,7 @@ class Settings:
     election_timeout_ms: int = limits.RAFT_ELECTION_MS
     operation_timeout_seconds: int = limits.PROPOSAL_WAIT_MS // 1_000
     probe_period_ms: int = limits.SWIM_PERIOD_MS
+    trust_power_cuts: bool = True
     rotate_after_seconds: int = 5
     rehab_after_seconds: int = 60
     replace_after_seconds: int = 900
@@ -481,6 +482,15 @@ OPTIONS: tuple[Option, ...] = (
         "How often each node probes another one. A node that does not respond is suspected after this time, and "
         "counts as failed a few periods later.",
         "milliseconds",
+    ),
+    Option(
+        "Cluster.TrustPowerCuts",
+        "trust_power_cuts",
+        SWITCH,
+        ("trust-power-cuts",),
+        "When a majority of the members have rebooted together and another node is missing, they trust their files "
+        "after 5 seconds. Turn it off where machines are restored from snapshots: they then wait for two minutes, and "
+        "their databases take new ids.",
     ),
     Option(
         "Cluster.TimeBeforeRotatingPreferredNodeInSec",

@@ -117,6 +117,7 @@ ROUTES: tuple[Route, ...] = (
     whole("POST", "/admin/databases/enable", databases.enable, OPERATOR),
     Route("PUT", "/admin/databases/node", databases.add_node, OPERATOR),
     Route("GET", "/admin/databases/node/remove/preview", maintenance.preview_removal, OPERATOR),
+    Route("POST", "/admin/databases/on-node", maintenance.on_node, OPERATOR),
     Route("POST", "/admin/databases/promote", databases.promote, OPERATOR),
     whole("POST", "/admin/databases/reorder", databases.reorder, OPERATOR),
     Route("POST", "/admin/databases/repair", maintenance.repair, OPERATOR),

@@ -11,12 +11,17 @@ from pynori.errors import OperationFailed
 from pynori.runtime.net.sockets import ClientTls, only_nodes
 
 
-async def relay(url: str, tls: ClientTls | None, path: str, query: Mapping[str, object]) -> bytes | None:
-    """The answer to a POST without a body; None: the node does not answer. Raises: OperationFailed when it refuses."""
+async def relay(
+    url: str, tls: ClientTls | None, path: str, query: Mapping[str, object], method: str = "POST", wait_ms: int = 0
+) -> bytes | None:
+    """The answer to a request without a body; None: the node does not answer. Raises: OperationFailed when it refuses.
+
+    wait_ms: 0 for as long as a change of the cluster may take.
+    """
 
     def post() -> bytes:
-        with HttpClient(url, limits.PEER_RESPONSE_WAIT_MS, only_nodes(tls)) as client:
-            return client.request("POST", with_query(path, **query))
+        with HttpClient(url, wait_ms or limits.PEER_RESPONSE_WAIT_MS, only_nodes(tls)) as client:
+            return client.request(method, with_query(path, **query))
 
     try:
         return await asyncio.to_thread(post)

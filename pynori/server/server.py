@@ -112,6 +112,7 @@ class Server:
         self.rand = rand
         self.data_directory = directory
         self.state = state
+        state.power_cut.is_trusted = settings.trust_power_cuts
         self.tasks = Tasks()
         self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
         self.operations = Operations(clock)

@@ -4,13 +4,18 @@ import asyncio
 import contextlib
 import itertools
 import json
+import os
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+import pynori
 from pynori import limits
 from pynori.cli import cluster as cluster_commands
 from pynori.cli import database as database_commands
+from pynori.cli import maintenance
+from pynori.cli.main import cli
 from pynori.cluster.commands import levels
 from pynori.cluster.model import topology
 from pynori.cluster.state import cluster_state
@@ -199,3 +204,32 @@ def test_a_replacement_that_cannot_join_leaves_the_lost_node_in_the_cluster(tmp_
         assert roles(a, "Members")["C"] == c.server.url
 
     run(tmp_path, steps)
+
+
+def test_one_forwarded_port_reaches_every_instance(tmp_path, monkeypatch):
+    monkeypatch.setattr(maintenance, "_is_reached", lambda address, tag: False)
+    (disk := tmp_path / "disk").mkdir()
+
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await create(a, "AB")
+        await ask(b, "PUT", f"{DB}/docs?id=own", {}, 201)
+        assert "node B has made a checkpoint" in await command(a, "database", "checkpoint", "db")
+        await command(a, "database", "move-journals", "db", str(disk), "--node", "B")
+        assert (b.directory / "Databases/db/journals").is_symlink()
+        await command(a, "database", "repair", "db", "B")
+        assert stored(b, "own") and not list(disk.iterdir())
+        await command(a, "cluster", "suspend")
+        assert "suspended" in keys_of_problems(a)
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("words", [("compact",), ("check",), ("query", "from Orders")])
+def test_root_does_not_open_the_folder_of_another_user(tmp_path, monkeypatch, words):
+    pynori.open(folder := tmp_path / "db").close()
+    if os.geteuid() == 0:
+        os.chown(folder / "data.pynori", 1_234, -1)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    result = CliRunner().invoke(cli, [words[0], str(folder), *words[1:]])
+    assert result.exit_code == 1 and "sudo -u" in result.output, result.output

@@ -52,7 +52,7 @@ class Node:
 
     def __init__(
         self, name: str, directory: Path, time: Time, network: Network, chance: random.Random,
-        note: Callable[[str, str], None], observe: Callable[[Node], None],
+        note: Callable[[str, str], None], observe: Callable[[Node], None], has_snapshots: bool = False,
     ) -> None:  # fmt: skip
         self.name = name
         self.server: Server | None = None  # while one runs
@@ -67,7 +67,12 @@ class Node:
         self._chance = chance
         self._note = lambda text: note(name, text)
         self._observe = observe
-        self._settings = Settings(data_dir=directory / name / "data", server_url=f"http://{name}:8080", **SETTINGS)
+        self._settings = Settings(
+            data_dir=directory / name / "data",
+            server_url=f"http://{name}:8080",
+            trust_power_cuts=not has_snapshots,
+            **SETTINGS,
+        )
         self._listener: Listener | None = None
         self._starting: asyncio.Task[None] | None = None
         self.storage = Storage(directory / name, chance, self._note)

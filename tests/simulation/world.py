@@ -69,8 +69,9 @@ class World:
         self._chance = _child(chance)
         self.network = Network(self.time, _child(chance), lambda text: self.note("", text))
         self.watch = Watch(lambda: self.time.now)
+        has_snapshots = "old copy" in self.plan.armed
         self.nodes = [
-            Node(name, directory, self.time, self.network, _child(chance), self.note, self.watch.look)
+            Node(name, directory, self.time, self.network, _child(chance), self.note, self.watch.look, has_snapshots)
             for name in "abcdefg"[: self.plan.machines]
         ]
         self.clients = Clients(self, _child(chance), self.plan.weights)

@@ -68,6 +68,11 @@ class Leaders:
         self._heard_at = 0.0  # when the leader spoke last
         self.changes = 0  # the first leader not counted
 
+    @property
+    def has_any(self) -> bool:
+        """Whether a leader has been known since the start."""
+        return self._last != 0
+
     def see(self, leader: int, now: float) -> bool:
         """The core knows of this leader, 0: of none. Returns whether it is another one than the last."""
         self._gone_since = None if leader else self._gone_since or now

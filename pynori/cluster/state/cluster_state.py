@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -34,6 +35,7 @@ from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
+from pynori.cluster.state.power_cuts import PowerCut
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
@@ -80,6 +82,7 @@ class _Position(msgspec.Struct):
     id: int
     log: tuple[int, int, int]
     voters: set[int]
+    rebooted: bool = False
 
 
 class ClusterState(Replica):
@@ -118,6 +121,7 @@ class ClusterState(Replica):
         self._levels: dict[int, object] = {}  # of the other nodes, by raft id, as each has last said
         self._directory: Path | None = None
         self.origin = Origin.SAME  # of its files, at the start
+        self.power_cut = PowerCut()
         self._marking = asyncio.Lock()
         self._high_water: HighWater | None = None  # of the applied index
         self.was_removed = False  # from its cluster since its start, and it has joined no other
@@ -225,7 +229,11 @@ class ClusterState(Replica):
             "level": LEVEL,
             "log": self.driver.position,
             "voters": self._voters(),
+            "rebooted": self._has_just_rebooted(),
         }
+
+    def _has_just_rebooted(self) -> bool:
+        return self.origin is Origin.REBOOTED and not self.driver.guard.is_certain and not self.driver.leaders.has_any
 
     def _voters(self) -> list[int]:
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
@@ -292,7 +300,20 @@ class ClusterState(Replica):
             if not topology.is_removed(self.topology, told.id):
                 self.driver.guard.hear(told.id, told.log[0], told.log[1:])
                 self.driver.guard.hear_voters(told.id, told.voters)
+                if told.rebooted and self._has_just_rebooted():
+                    self._hear_of_reboot(told.id)
         return channel
+
+    def _hear_of_reboot(self, node_id: int) -> None:
+        driver = self.driver
+        self.power_cut.hear(node_id, driver.node_id, driver.membership.voters, asyncio.get_running_loop().time())
+        driver.guard.until = min(driver.guard.until, self.power_cut.ends_doubt_at)
+
+    def power_cut_wait_ms(self) -> float:
+        """Return for how long a missing node is still waited for after a power cut; infinity if none is known."""
+        if self.driver.guard.is_certain or not self.away():
+            return math.inf
+        return max(0.0, self.power_cut.ends_doubt_at - asyncio.get_running_loop().time()) * 1_000
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
         """Another node is about to send its whole state. Raises: Forbidden, Unavailable."""

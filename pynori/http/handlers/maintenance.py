@@ -5,19 +5,23 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
-from pynori.errors import InvalidArgument, OperationFailed
+from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record, record_of
+from pynori.replication.relay import relay
 from pynori.runtime.journal_folders import journal_folder, move_journals
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task
+
+PASSED_ON_WAIT_MS = 3_600_000  # moving large journals takes long
 
 
 async def replace_node(request: Request) -> Response:
@@ -81,6 +85,28 @@ async def repair(request: Request) -> Response:
     losses = [loss] if loss else []
     request.note(losses=losses)
     return json_response({"NodeTag": server.node_tag, "From": source, "Losses": losses})
+
+
+async def on_node(request: Request) -> Response:
+    """Pass `action` (checkpoint, journals or repair) for the database `name` on to `node`, and return its response."""
+    state, tag, action = request.server.state, request.required("node"), request.required("action")
+    name = named_record(request, request.named_database())["DatabaseName"]
+    path = f"/databases/{quote(name, safe='')}/admin/{action}"
+    requests: dict[str, tuple[str, str, dict[str, str]]] = {
+        "checkpoint": ("POST", path, {}),
+        "journals": ("PUT", path, {"folder": request.text("folder")}),
+        "repair": ("POST", "/admin/databases/repair", {"name": name, "force": str(request.flag("force")).lower()}),
+    }
+    if action not in requests:
+        raise InvalidArgument(f"'action' must be one of {', '.join(requests)}, got '{action[:40]}'")
+    if tag not in state.records.instances(name):
+        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {name}")
+    method, path, query = requests[action]
+    request.note(database=name, node=tag, passed_on=action, **query)
+    body = await relay(state.node_urls(state.url)[tag], state.tls, path, query, method, PASSED_ON_WAIT_MS)
+    if body is None:
+        raise NodesNotReachable(f"node {tag} does not respond")
+    return Response(200, body)
 
 
 async def forget_slot(request: Request) -> Response:

@@ -3,7 +3,8 @@
 The other instances are asked how far they have its id. It keeps the id if none has more, and either all have responded
 or the folder's mark and high-water mark show that these are the very files of the last run. In a new container, which
 has no high-water mark, one response is needed. Otherwise it gets a new id. After a reboot and in a new container the
-others are given time to come up, so that the restart of a whole cluster adds no ids to the change vectors.
+others are given time to come up, so that the restart of a whole cluster adds no ids to the change vectors. After a
+power cut (`cluster/state/power_cuts.py`) the responses of those that are up are enough.
 `replication/PROTOCOL.md`, "Old copies", has what follows.
 """
 
@@ -15,6 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
+from shutil import disk_usage
 from typing import Any, TypeVar
 
 from pynori_core.base import EngineError
@@ -26,7 +28,7 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.folder_marks import FolderMark, Origin, read_mark, write_mark
 from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.errors import PynoriError, Unavailable
+from pynori.errors import DiskFull, PynoriError, Unavailable
 from pynori.indexes.folders import IndexFolders
 from pynori.replication import rows
 from pynori.replication.lineage import Lineage, counts_of, fill_from, tell_position
@@ -191,10 +193,16 @@ class OldCopies:
             silent = [each for each, etag in zip(silent, etags, strict=True) if etag is None]
             if is_one_enough and len(silent) < len(etags):
                 return ahead, []
+            if origin is Origin.REBOOTED and not is_one_enough and self._is_after_power_cut(silent):
+                return ahead, []
             if ahead or not silent or loop.time() >= deadline:
                 return ahead, [_named(each) for each in silent]
             await asyncio.sleep(limits.REPLICATION_NEWS_MS / 1_000)
             self._check_running()
+
+    def _is_after_power_cut(self, silent: list[Destination]) -> bool:
+        """Return whether a power cut has ended the last run, and all receivers that are up have responded."""
+        return not self._state.power_cut_wait_ms() and {receiver.name for receiver in silent} <= set(self._state.away())
 
     async def _etag_at(self, receiver: Destination, database: Database, record: Record) -> int | None:
         """How far a receiver has the instance's id; None: it does not respond."""
@@ -229,6 +237,7 @@ class OldCopies:
         copy = path.with_name(f".renewing-{path.name}")
         create: Callable[..., Awaitable[Database]] = partial(Database.create, clock=self._clock, rand=self._rand)
         await _in_thread(shutil.rmtree, copy, True)
+        await _in_thread(_require_space_for_copy, old.name, path)
         try:
             new = await create(copy, old.name, old.options, fill=partial(fill_from, old, shared, self._check_running))
             try:
@@ -241,6 +250,16 @@ class OldCopies:
             await _in_thread(shutil.rmtree, copy, True)
         await _in_thread(_hand_over_indexes, indexes, old.id, new.id, old.options)
         return await Database.open(path, old.name, old.options, clock=self._clock)
+
+
+def _require_space_for_copy(name: str, path: Path) -> None:
+    """Raise DiskFull unless the data file fits once more. The copy would fill the disk for all databases. Blocks."""
+    needed = sum(file.stat().st_size for file in path.glob("data.pynori")) + limits.DISK_RESERVE_BYTES
+    if (free := disk_usage(path.parent).free) < needed:
+        raise DiskFull(
+            f"database '{name}' may be an old copy and needs a new id, which takes {needed:,} bytes of disk space, but "
+            f"{free:,} are free. It opens when there is space, or when its other nodes confirm its files."
+        )
 
 
 async def begin_recovery(database: Database) -> None:

@@ -181,7 +181,13 @@ class OpenDatabases:
         found = self._open.pop(name.lower(), None)
         if found is None:
             return None
-        await found.close()
+        try:
+            await found.close()
+        except (EngineError, PynoriError) as error:
+            # Damaged or missing files may fail their last checkpoint, which must not keep them from being replaced.
+            if not (found.files_lost or found.is_retired or self._state.files.deleted_here(name)):
+                raise
+            log.warn("databases", f"closing database {found.name} failed: {error}", db=found.name)
         return found.database
 
     async def unload(self, opened: OpenDatabase) -> None:

@@ -202,8 +202,9 @@ class Hosting:
             self.host.engine.after_sync(self._doubt_stored)
         elif origin is Origin.REBOOTED:
             waited_ms = self._around.clock.monotonic_ms() - self._around.started_ms  # for the cluster's state
-            if waited_ms < limits.REBOOT_VOTE_WAIT_MS:
-                self.host.doubt(limits.REBOOT_VOTE_WAIT_MS - waited_ms)
+            wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.power_cut_wait_ms())
+            if wait_ms > 0:
+                self.host.doubt(wait_ms)
 
     def _doubt_stored(self) -> None:
         if self.folder is not None:

@@ -75,7 +75,7 @@ class FileWatch(Service):
         if self._system.has_vanished:
             advice = "The next start would forget the cluster. Back up the databases, then replace or restore the node."
             problems.append(Problem("vanished-files", _vanish_text(self._system), advice, severity=Severity.CRITICAL))
-        advice = "It can be read until it is closed. Back it up before a restart, or run `pynori database repair`."
+        advice = "It can still be read. Back it up at once, or run `pynori database repair`."
         return problems + [
             Problem("vanished-files", _vanish_text(writer), advice, severity=Severity.CRITICAL, database=opened.name)
             for opened, writer in self._writers.items()

@@ -1,0 +1,80 @@
+"""After a power cut, two nodes of three serve documents and keys soon and rewrite nothing, but notice a rollback."""
+
+import asyncio
+import shutil
+from types import SimpleNamespace
+
+import pytest
+
+from pynori import limits
+from pynori.cluster.state import folder_marks
+from pynori.cluster.state.high_water import HighWater
+from pynori.server.databases import old_copies
+from tests.backup.test_tasks import ask
+from tests.cluster.cluster_of_nodes import run
+from tests.cluster.test_old_copies import roll_back, take_copy
+from tests.kv_service import in_process
+from tests.recovery.test_identity import with_a_document
+from tests.recovery.test_slips import keys_of_problems
+from tests.recovery.test_together import DB, stored
+from tests.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch):
+    monkeypatch.setattr(limits, "POWER_CUT_WAIT_MS", 500)
+    monkeypatch.setattr(limits, "REBOOT_PEERS_WAIT_MS", 120_000)
+
+
+def reboot_machines(monkeypatch):
+    monkeypatch.setattr(folder_marks, "boot_id", lambda folder: "another boot")
+    monkeypatch.setattr(HighWater, "read", lambda _: None)
+
+
+def id_at(node):
+    return node.server.databases.find("db").database.id
+
+
+def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
+    keys = {b"key-%d" % number: b"value" for number in range(20)}
+
+    async def steps(cluster):
+        a, b, c = nodes = await cluster.of(3)
+        await a.server.databases.create({"DatabaseName": "db"}, 3)
+        await a.server.databases.find("db").database.put("first", b"{}")
+        await a.put(keys)
+        await until(lambda: all(stored(node, "first") for node in nodes))
+        ids = [id_at(a), id_at(b)]
+        for node in (c, a, b):
+            await cluster.stop(node)
+        reboot_machines(monkeypatch)
+        await cluster.start(a)
+        await cluster.start(b)
+        await until(lambda: stored(a, "first") and stored(b, "first") and a.state.leader_tag, 60)
+        await until(lambda: a.kv.is_ready() and b.kv.is_ready(), 60)
+        assert await b.get(keys) == keys
+        assert [id_at(a), id_at(b)] == ids and "old-copy" not in keys_of_problems(a) | keys_of_problems(b)
+
+    in_process.run(tmp_path, steps)
+
+
+def test_a_rollback_is_noticed_in_a_power_cut_and_waits_for_space(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await with_a_document(cluster)
+        await until(lambda: stored(b, "first"))
+        copy, old_id = await take_copy(cluster, b), id_at(b)
+        await ask(b, "PUT", f"{DB}/docs?id=later", {}, 201)
+        await until(lambda: stored(a, "later"))
+        await cluster.stop(c)
+        await a.stop()
+        await roll_back(cluster, b, copy)
+        reboot_machines(monkeypatch)
+        monkeypatch.setattr(old_copies, "disk_usage", lambda path: SimpleNamespace(free=1_000))
+        cluster.nodes.append(b)
+        await asyncio.gather(a.start(), b.start())
+        await until(lambda: "needs a new id" in b.server.databases.failures().get("db", ""), 60)
+        monkeypatch.setattr(old_copies, "disk_usage", shutil.disk_usage)
+        await until(lambda: stored(b, "later"), 60)
+        assert id_at(b) != old_id
+
+    run(tmp_path, steps)
