@@ -672,6 +672,7 @@ SHARD_CALLS_MAX: Final = 131_072  # that wait on one node; a page of a scan take
 SHARD_CALLS_SIZE_BYTES_MAX: Final = 256 * MIB
 SHARD_QUICK_ATTEMPTS: Final = 4  # of a call, after which each redirection costs it a tick
 SHARD_UNSYNCED_SIZE_BYTES_MAX: Final = 64 * MIB  # of entries that wait for the disk; then further ones wait elsewhere
+SHARD_SYNC_HANG_MS: Final = 10_000  # a sync of the shards that takes longer counts as a failure of the disk
 SHARD_THROTTLE_MS: Final = 100  # by which a round is delayed just before compaction stalls the writes
 SHARD_LOGS_SIZE_BYTES: Final = 256 * MIB  # on disk, of all shards of a node: for followers, retries and watches
 SHARD_LOG_ENTRIES_MIN: Final = 64  # that each log keeps, unless they are large

@@ -10,8 +10,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 
-from pynori_core.base import EngineError, Poisoned, UnknownOutcome
-from pynori_core.shards import IS_EAGER, IS_LOW, IS_UNFIT, Call, Follower, Group, Peer
+from pynori_core.base import DiskError, EngineError, Poisoned, UnknownOutcome
+from pynori_core.shards import IS_EAGER, IS_LOW, IS_STALLED, IS_UNFIT, Call, Follower, Group, Peer
 
 from pynori import limits
 from pynori.errors import Overloaded, Unavailable, from_engine
@@ -22,8 +22,9 @@ from pynori.shards.deadlines import Deadlines
 from pynori.shards.doubts import Doubts
 from pynori.shards.elections import Elections
 from pynori.shards.moves import Moves
-from pynori.shards.node import Node, is_routed
+from pynori.shards.node import Node, is_healthy, is_routed
 from pynori.shards.replicas import Replicas
+from pynori.shards.retention import Retention
 from pynori.shards.roles import Roles
 from pynori.shards.routing import Routing
 from pynori.shards.snapshots import Snapshots
@@ -32,6 +33,8 @@ from pynori.shards.watches import Watches
 
 _STOPPING = "the key-value service of this node is stopping"
 _SESSIONS_MAX = 8  # earlier processes of a peer whose frames are still recognised
+_STALL_S_MAX = 2.0  # a node whose disk has taken no entries for longer gives its leads away
+_SWEEP_S_MAX = 1.0  # of a longer pause between two sweeps, the rest is this process's own and not the disk's
 
 
 class Control(Callbacks):
@@ -47,6 +50,7 @@ class Control(Callbacks):
         self.elections = Elections(node, replicas, routing, roles, self.doubts, self.snapshots)
         self.moves = Moves(node, replicas, roles, self.snapshots)
         self.deadlines = Deadlines(node)
+        self.retention = Retention(node, replicas)
         self.watches = Watches(node, self.flags_changed)
         self.on_leaders: Callable[[], object] = lambda: None
         self.is_closed = False
@@ -59,6 +63,8 @@ class Control(Callbacks):
         self._dropped: dict[Peer, None] = {}  # whose entries were dropped
         self._early: dict[int, dict[tuple[Peer, type], bytes]] = {}  # messages that came before their shard's founders
         self._must_sync_again = False
+        self._syncing_s = self._stalled_s = 0.0  # for how long the running sync, and the present stall, have lasted
+        self._health: dict[int, tuple[bool, bool]] = {}  # by raft id: whether it is healthy, and whether it is low
         node.disk.listen(self._synced)
         if self.doubts.is_stored:
             self.doubts.begin(None)
@@ -156,7 +162,9 @@ class Control(Callbacks):
         is_any_low = any(peer.flags & IS_LOW for peer in node.peers.values())
         engine.is_restricted = engine.is_stalled or is_any_low or bool(node.low_disk)
         is_unfit = has_failed or node.is_leaving or bool(self.doubts.guards)
+        engine.is_lagging = has_failed or bool(node.low_disk)
         flags = bool(node.low_disk) * IS_LOW | is_unfit * IS_UNFIT | bool(self.watches.feeds) * IS_EAGER
+        flags |= engine.is_stalled * IS_STALLED
         if flags != engine.flags:
             engine.flags = flags
             for peer in node.peers.values():
@@ -166,6 +174,22 @@ class Control(Callbacks):
                 peer.gaps += 1
                 engine.notify(peer, True)
             self._dropped.clear()
+        self._review_followers()
+
+    def _review_followers(self) -> None:
+        """Let the leaders here decide again which followers they spare, if the health of a node has changed."""
+        node = self.node
+        health = {peer.id: (is_healthy(peer), bool(peer.flags & IS_LOW)) for peer in node.peers.values()}
+        health[node.id] = (not node.is_sick, bool(node.low_disk))
+        earlier, self._health = self._health, health
+        if health == earlier:
+            return
+        recovered = [node_id for node_id, (_, was_low) in earlier.items() if was_low and not health[node_id][1]]
+        for node_id in recovered:
+            node.changed_at[node_id] = node.loop.time()  # it gets its leads back only once it has been steady
+        if recovered or any(is_low for _, is_low in health.values()):
+            for group in node.led():
+                self.roles.spare_followers(group)
 
     def meet(self, peer: Peer, session: int) -> None:
         """A frame comes from another process of a peer than the last."""
@@ -338,6 +362,8 @@ class Control(Callbacks):
         self._ticked_at = now
         if any(peer.is_late or peer.flags & IS_UNFIT for peer in node.peers.values() if not peer.is_down):
             self._ask_again()
+        if not engine.wall_offset:
+            self._read_wall()
         self.routing.tick(now)
         self.roles.tick(now)
         self.snapshots.tick(now)
@@ -345,6 +371,7 @@ class Control(Callbacks):
         if node.searches:
             self.elections.search()
         if now - self._swept_at >= 0.9 * self._sweep_s:
+            self._watch_disk(min(now - self._swept_at, _SWEEP_S_MAX))
             self._swept_at = now
             self._sweep(now)
         self.moves.tick()
@@ -369,6 +396,8 @@ class Control(Callbacks):
             if peer.id in node.placement.nodes:
                 self._engine.notify(peer, True)
         self.doubts.sweep()
+        if node.is_leaving or node.failure is not None or node.low_disk or self._stalled_s > _STALL_S_MAX:
+            self.moves.give_away()
         self.moves.sweep(now)
         if is_slow_due:
             self._sweep_groups(now, {peer.id for peer in down if now - node.changed_at[peer.id] > node.election_s})
@@ -385,19 +414,43 @@ class Control(Callbacks):
         self.deadlines.sweep(now)
         node.machine.sweep(False)
         try:
-            self.replicas.sweep(self.snapshots.held())
+            self.retention.sweep(self.snapshots.held())
         except EngineError as error:
             log.error("shards", f"truncating a log has failed: {error}")
 
     def _read_wall(self) -> None:
-        wall_ms = self.node.wall_ms()
-        self._engine.wall_offset = wall_ms and wall_ms - int(self.node.loop.time() * 1_000)
+        node, engine = self.node, self._engine
+        wall_ms, was_known = node.wall_ms(), bool(engine.wall_offset)
+        engine.wall_offset = wall_ms - int(node.loop.time() * 1_000) if wall_ms else 0
+        if was_known or not wall_ms:
+            return
+        # What was stored without a time of day could not count an outage, and elections may have waited for it.
+        for shard, search in node.searches.items():
+            if (group := node.groups[shard]).stored_wall_offset:
+                search.at = min(search.at, node.loop.time() + node.rank(group) * node.election_s / 4)
+        for group in node.groups.values():
+            if group.last and not group.is_halted:
+                engine.touch(group)
+                engine.after_sync(lambda: None)
 
     # ------------------------------------------------------------ the disk
+
+    @property
+    def is_hanging(self) -> bool:
+        return self._syncing_s >= limits.SHARD_SYNC_HANG_MS / 1_000
+
+    def _watch_disk(self, elapsed_s: float) -> None:
+        """Take a sync that does not return for a failure, which lasts until it does."""
+        self._syncing_s = self._syncing_s + elapsed_s if self._engine.is_syncing else 0.0
+        self._stalled_s = self._stalled_s + elapsed_s if self._engine.is_stalled else 0.0
+        if self.is_hanging and self.node.failure is None:
+            name, seconds = self.node.name_of(self.node.id), limits.SHARD_SYNC_HANG_MS // 1_000
+            self.write_failed(DiskError(f"the disk of node {name} has not finished a sync for {seconds} seconds"))
 
     def _synced(self, error: EngineError | None) -> None:
         if self.is_closed:
             return
+        self._syncing_s = 0.0
         if error is not None:
             self._must_sync_again = True
             self.write_failed(error)
@@ -419,7 +472,7 @@ class Control(Callbacks):
                 self._engine.settle()  # the disk must not write a batch without its applied indexes
                 self._must_sync_again = False
                 node.disk.sync()
-        elif node.failure is not None:
+        elif node.failure is not None and not self._engine.is_syncing:
             self._engine.after_sync(lambda: None)
         if node.failure is None:
             self.roles.resume_halted()
@@ -428,6 +481,7 @@ class Control(Callbacks):
         self.is_closed = True
         if self._timer is not None:
             self._timer.cancel()
+        self._read_wall()
         self._engine.close()
         self.watches.close(Unavailable(_STOPPING))
         for call in list(self._engine.calls.values()):

@@ -103,6 +103,8 @@ class Elections:
         node = self._node
         if group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._doubts.guards:
             return False
+        if group.stored_wall_offset and node.awaits_clock():
+            return False  # only its election can add the outage to the shard time
         return node.id in group.membership.voters and group.applied == group.commit
 
     def take_wake(self, peer: Peer, shard: int, wake: Wake) -> None:

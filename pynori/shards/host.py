@@ -24,9 +24,10 @@ _SHARDS_MAX = 65_536  # a frame names a shard in two bytes
 class Host:
     def __init__(
         self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
-        wall_ms: Callable[[], int], options: HostOptions | None = None, machine: Machine | None = None,
+        wall_ms: Callable[[], int | None], options: HostOptions | None = None, machine: Machine | None = None,
     ) -> None:  # fmt: skip
-        """wall_ms: the time of day, or 0 while it is in doubt. machine: in place of the one that `keys` needs.
+        """wall_ms: the time of day; 0 while it is in doubt, and None until that can be told.
+        machine: in place of the one that `keys` needs.
 
         Raises: CannotStart for the files of another node, and errors of the disk.
         """
@@ -91,9 +92,22 @@ class Host:
         node.on_search()
 
     def refuse_writes(self, reason: str) -> None:
-        """Refuse puts to the shards with a replica here; with "", accept them again."""
+        """Take no puts on this node for lack of space; with "", take them again.
+
+        Its shards go on without it where most of their voters are healthy. In the others, puts fail with the reason.
+        """
         self._node.low_disk = reason
         self._control.flags_changed()
+        if reason:
+            self._control.moves.give_away()
+
+    def set_spare_space(self, size_bytes: int) -> None:
+        """Tell how far the free space is above the level at which puts are refused. The logs shrink with it."""
+        self._control.retention.spare_bytes = size_bytes
+
+    def name_nodes(self, name_of: Callable[[int], str]) -> None:
+        """Have errors call the nodes by these names, instead of their raft ids."""
+        self._node.name_of = name_of
 
     def doubt(self, wait_ms: float | None) -> None:
         """The files may be an old copy. wait_ms: after which they are taken as they are; None: it is certain.
@@ -150,6 +164,12 @@ class Host:
     def failure(self) -> PynoriError | None:
         """Why the disk takes no writes."""
         return self._node.failure
+
+    @property
+    def should_be_avoided(self) -> bool:
+        """Whether clients are better served elsewhere: the disk hangs, or takes no puts while most nodes do."""
+        node = self._node
+        return self._control.is_hanging or (self.engine.is_lagging and node.has_healthy_majority(node.placement.nodes))
 
     @property
     def needs_restart(self) -> bool:

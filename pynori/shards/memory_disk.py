@@ -1,4 +1,4 @@
-"""A disk in memory for simulations: its syncs take time, it can be full, and it can crash."""
+"""A disk in memory for simulations: its syncs take time, it can be full or hang, and it can crash."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pynori_core.base import DiskFull, EngineError
 
 from pynori.shards.types import Scheduler
 
+_HANG_CHECK_S = 0.1
 _Stores = dict[int, dict[bytes, bytes]]
 _Change = tuple[int, bytes, bytes | None, bytes | None]  # store, key, value, and the end of a range that is deleted
 
@@ -43,6 +44,7 @@ class MemoryDisk:
         self.loop, self._delay_s = loop, delay_s
         self.batch = _Batch()
         self.is_full = False
+        self.is_hanging = False  # no sync ends meanwhile
         self.stores: _Stores = {}
         self._durable: _Stores = {}
         self._unsynced: list[list[_Change]] = []
@@ -70,6 +72,9 @@ class MemoryDisk:
         count = len(self._unsynced)
 
         def end() -> None:
+            if self.is_hanging:
+                self.loop.call_later(_HANG_CHECK_S, end)
+                return
             if self.is_full:
                 self._synced(DiskFull("No space left on device"))
                 return

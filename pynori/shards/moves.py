@@ -7,6 +7,7 @@ only after the leader has confirmed that it is not a member.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 import msgspec
@@ -23,7 +24,7 @@ from pynori.cluster.raft.membership import (
 )
 from pynori.cluster.raft.types import EntryKind
 from pynori.errors import OperationFailed, PynoriError
-from pynori.shards.node import ENTRY, Node
+from pynori.shards.node import ENTRY, Node, is_healthy
 from pynori.shards.replicas import Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.snapshots import Snapshots
@@ -119,7 +120,7 @@ class Moves:
         if not leaving:
             return False
         if leaving[0] == node.id:
-            return any(self.hand_over(group, each) for each in wanted)
+            return self._hand_over_to_any(group, wanted, must_leave=True)
         fit = 1 + sum(each.is_voter and each.peer.id != leaving[0] and _is_fit(each) for each in group.followers)
         if 2 * fit <= len(membership.voters) - 1:
             return False
@@ -130,7 +131,7 @@ class Moves:
         follower = self._roles.follower(group, node_id)
         if follower is None:
             return self._propose(group, ChangeKind.ADD_LEARNER, node_id)
-        if not _is_fit(follower) or self._snapshots.has(follower):
+        if not _is_fit(follower) or follower.is_spared or self._snapshots.has(follower):
             return not follower.peer.flags & (IS_LOW | IS_UNFIT)
         has_caught_up = follower.next > group.commit and follower.match >= self._changes.get(group.shard, (0, 0))[1]
         return not has_caught_up or self._propose(group, ChangeKind.ADD_VOTER, node_id)
@@ -142,23 +143,33 @@ class Moves:
 
     # ------------------------------------------------------------ leaders, and replicas that have left
 
-    def hand_over(self, group: Group, node_id: int) -> bool:
-        """If the node is fit to lead."""
-        follower = self._roles.follower(group, node_id)
-        if self._node.loop.time() < self._roles.kept_until.get(group.shard, 0.0) and not self._node.is_leaving:
+    def hand_over(self, group: Group, node_id: int, must_leave: bool = False) -> bool:
+        """Hand the lead to a node if that is fit for it. With `must_leave`, its disk may be nearly full or stalled."""
+        node, follower = self._node, self._roles.follower(group, node_id)
+        is_kept = node.loop.time() < self._roles.kept_until.get(group.shard, 0.0)
+        if is_kept and not (node.is_leaving or node.is_sick):
             return False
-        return follower is not None and _is_fit(follower) and self._roles.hand_over(group, node_id)
+        if follower is None or not _is_fit(follower) or not (must_leave or is_healthy(follower.peer)):
+            return False
+        return self._roles.hand_over(group, node_id)
+
+    def _hand_over_to_any(self, group: Group, node_ids: Sequence[int], must_leave: bool) -> bool:
+        """Try the healthy nodes in their order, and then, with `must_leave`, the others."""
+        if any(self.hand_over(group, node_id) for node_id in node_ids):
+            return True
+        return must_leave and any(self.hand_over(group, node_id, must_leave) for node_id in node_ids)
 
     def give_away(self) -> None:
-        """Hand every lead to whoever can take it."""
-        for group in self._node.led():
-            order = (*self._node.placement.replicas[group.shard], *sorted(group.membership.voters))
-            any(self.hand_over(group, each) for each in order)
+        """Hand every lead to whoever can take it. A node that can still write does so only to a healthy majority."""
+        node = self._node
+        must_leave = node.is_leaving or node.failure is not None
+        for group in node.led():
+            if must_leave or node.has_healthy_majority(group.membership.voters):
+                order = (*node.placement.replicas[group.shard], *sorted(group.membership.voters))
+                self._hand_over_to_any(group, order, must_leave)
 
     def sweep(self, now: float) -> None:
         node = self._node
-        if node.is_leaving or node.failure is not None:
-            self.give_away()
         for shard, at in list(self._unsettled.items()):
             group = node.groups.get(shard)
             if len(self._checking) >= _CHECKS_MAX:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 import msgspec
-from pynori_core.shards import INSPECT, Engine, Group, Peer
+from pynori_core.shards import INSPECT, IS_LOW, IS_STALLED, Engine, Group, Peer
 
 from pynori import limits
 from pynori.cluster.raft.types import Membership
@@ -38,6 +38,11 @@ def is_routed(group: Group) -> bool:
     return group.is_leader or (group.route is not None and not group.route.is_down)
 
 
+def is_healthy(peer: Peer) -> bool:
+    """Whether a peer is up, and its disk has room and takes entries."""
+    return not (peer.is_down or peer.flags & (IS_LOW | IS_STALLED))
+
+
 @dataclass(slots=True)
 class Search:
     """A group looks for a leader. Its next step is due `at` that time."""
@@ -51,7 +56,7 @@ class Node:
 
     def __init__(
         self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
-        wall_ms: Callable[[], int], options: HostOptions, machine: Machine, control: Callbacks,
+        wall_ms: Callable[[], int | None], options: HostOptions, machine: Machine, control: Callbacks,
     ) -> None:  # fmt: skip
         self.id, self.placement, self.disk, self.loop, self.rand = node_id, placement, disk, loop, rand
         self.wall_ms, self.options, self.machine = wall_ms, options, machine
@@ -72,7 +77,8 @@ class Node:
         self.last_leaders: dict[int, int] = {}
         self.leader_changes: Counter[int] = Counter()
         self.has_new_leaders = False
-        self.low_disk = ""  # why puts are refused
+        self.name_of: Callable[[int], str] = str  # what operators call a node
+        self.low_disk = ""  # why this node takes no puts
         self.failure: PynoriError | None = None  # of the disk
         self.is_leaving = False
 
@@ -113,6 +119,23 @@ class Node:
 
     def has_quorum(self, membership: Membership) -> bool:
         return 2 * sum(map(self.is_up, membership.voters)) > len(membership.voters)
+
+    @property
+    def is_sick(self) -> bool:
+        """Whether the disk of this node is nearly full, or takes no entries."""
+        return bool(self.low_disk) or self.engine.is_stalled
+
+    def has_healthy_majority(self, node_ids: Collection[int]) -> bool:
+        """Whether most of these nodes can store puts."""
+        count = sum(not self.is_sick if node_id == self.id else is_healthy(self.peer(node_id)) for node_id in node_ids)
+        return 2 * count > len(node_ids)
+
+    def awaits_clock(self) -> bool:
+        """Whether the time of day is not known yet, but may soon be, since a node has only just started or returned."""
+        if self.wall_ms() is not None:
+            return False
+        changed_at = max([self.started_at, *self.changed_at.values()])
+        return self.loop.time() - changed_at < self.options.clock_wait_ms / 1_000
 
     def led(self) -> list[Group]:
         return [group for group in self.groups.values() if group.is_leader]

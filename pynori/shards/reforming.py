@@ -12,6 +12,7 @@ from contextlib import closing
 import msgspec
 
 from pynori import limits
+from pynori.runtime import log
 from pynori.shards.disk import LsmDisk
 from pynori.shards.doubts import DOUBT_KEY
 from pynori.shards.node import ENTRY, log_key
@@ -62,15 +63,21 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
 def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, tuple[int, list[int]]]) -> None:
     """Before a host opens. revived: the least term and the replicas of each shard that the cluster has founded again.
 
-    A replica of the old group goes on alone if it is the only one of the new group, and is deleted otherwise.
+    A replica of the old group goes on alone if it is the only one of the new group, and is deleted otherwise. Only here
+    is it known whether a node to which a shard was moving has received it, so the shards that start empty are logged.
     """
+    empty = []
     for shard, (term, replicas) in revived.items():
         record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
         if record.term < term and replicas == [node_id]:
+            if not record.voters:
+                empty.append(shard)
             _make_only_voter(disk, node_id, shard, record, term)
         elif record.term < term and record.voters:
             _clear(disk, shard)
     _write(disk, sync=True)
+    if empty:
+        log.warn("shards", f"these shards have lost all their replicas, and start empty on this node: {sorted(empty)}")
 
 
 def _make_only_voter(disk: LsmDisk, node_id: int, shard: int, record: Record, term: int) -> None:

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import struct
 from contextlib import closing
+from typing import NamedTuple
 
 import msgspec
 from pynori_core.base import CorruptError
 from pynori_core.shards import CHANGE, Group
 
-from pynori import limits
 from pynori.cluster.raft.types import Membership
 from pynori.errors import CannotStart
 from pynori.shards.messages import Position
@@ -28,7 +28,17 @@ FORMAT = 1
 NODE_STORE = 0
 _IDENTITY_KEY = b"identity"
 RECORD_PREFIX, PROGRESS_PREFIX = b"r", b"p"
-PROGRESS = struct.Struct("<5Q")  # applied index, its shard time, the shard time and time of day of writing, log size
+PROGRESS = struct.Struct("<5Q")
+
+
+class _Progress(NamedTuple):
+    """What changes with each applied entry."""
+
+    applied: int = 0
+    stamp: int = 0  # the shard time of that entry
+    shard_time: int = 0  # when this was written
+    wall_ms: int = 0  # the time of day then; 0: it was in doubt
+    log_bytes: int = 0
 
 
 class Record(msgspec.Struct, array_like=True):
@@ -60,9 +70,7 @@ class Replicas:
         with closing(self._disk.scan(NODE_STORE, RECORD_PREFIX, b"s")) as cursor:
             self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
         self.unloaded: set[int] = set()  # open shards whose log and progress could not be read
-        self._applied_closed: dict[int, int] = {}
-        self._rounds_then = 0  # at the last sweep
-        self._applied_then: dict[int, int] = {}
+        self._stored_progress: dict[int, _Progress] = {}  # of groups that are not open
 
     def _check_identity(self) -> None:
         identity = [FORMAT, self._node.id, len(self._engine.groups)]
@@ -88,13 +96,18 @@ class Replicas:
 
     def applied(self, shard: int) -> int:
         """Of a group that is not open."""
-        if shard not in self._applied_closed:
-            self._applied_closed[shard] = self._progress(shard)[0]
-        return self._applied_closed[shard]
+        return self._progress(shard).applied
 
-    def _progress(self, shard: int) -> tuple[int, int, int, int, int]:
-        stored = self._disk.get(NODE_STORE, PROGRESS_PREFIX + shard.to_bytes(2, "big"))
-        return (0, 0, 0, 0, 0) if stored is None else PROGRESS.unpack(stored)
+    def log_bytes(self, shard: int) -> int:
+        """Return the estimated size of a log, whether its group is open or not."""
+        group = self._node.groups.get(shard)
+        return self._progress(shard).log_bytes if group is None else group.log_bytes
+
+    def _progress(self, shard: int) -> _Progress:
+        if shard not in self._stored_progress:
+            stored = self._disk.get(NODE_STORE, PROGRESS_PREFIX + shard.to_bytes(2, "big"))
+            self._stored_progress[shard] = _Progress() if stored is None else _Progress(*PROGRESS.unpack(stored))
+        return self._stored_progress[shard]
 
     def open(self, shard: int) -> Group:
         node, record = self._node, self.records.get(shard)
@@ -114,15 +127,15 @@ class Replicas:
         if group.shard not in self.records:
             return
         self.unloaded.add(group.shard)
-        group.applied, group.stamp, now, group.stopped_wall_ms, group.log_bytes = self._progress(group.shard)
+        group.applied, group.stamp, now, wall_ms, group.log_bytes = self._progress(group.shard)
+        group.stored_wall_offset = wall_ms - now if wall_ms else 0
         group.commit, group.last, group.last_term = group.applied, group.before, group.before_term
         with closing(self._disk.scan(group.log_store, b"", b"", reverse=True)) as cursor:
             for key, entry, _ in cursor:
                 if len(key) == 8:
                     group.last = int.from_bytes(key, "big")
                     group.last_term, stamp, _, _ = ENTRY.unpack_from(entry)
-                    if stamp > now:
-                        now, group.stopped_wall_ms = stamp, 0
+                    now = max(now, stamp)
                     break
         group.term_start = group.last
         group.clock_offset += now
@@ -189,7 +202,8 @@ class Replicas:
         group.store, group.state, group.tail, group.log_bytes = spare_store(group), None, [], 0
         group.before = group.applied = group.commit = group.last = group.term_start = position.index
         group.before_term = group.last_term = position.term
-        group.stamp, group.stopped_wall_ms = position.stamp, 0
+        group.stamp = position.stamp
+        group.stored_wall_offset = 0
         group.clock_offset = position.now - int(self._node.loop.time() * 1_000)
         self._node.machine.due.pop(group.shard, None)
         self.set_membership(group, Membership(frozenset(position.voters), learners=frozenset(position.learners)))
@@ -201,32 +215,8 @@ class Replicas:
         group.leader = group.sender = None
         self._install(group, Position(0, 0, 0, 0, [], []))
 
-    def sweep(self, held: dict[int, int]) -> None:
-        """Keep the logs within their budget. held: by shard, the index of a snapshot that is being sent."""
-        groups, options = self._node.groups.values(), self._node.options
-        if self._rounds_then == self._engine.rounds:
-            return
-        self._rounds_then = self._engine.rounds
-        for group in groups:
-            if group.is_leader:
-                # The search for a repeated write begins at the commit index that its sender knows.
-                group.recent = max(group.before, self._applied_then.get(group.shard, 0) - options.log_entries_min)
-                self._applied_then[group.shard] = group.applied
-        sizes = [group.log_bytes for group in groups]
-        if sum(sizes) <= options.log_size_bytes:
-            return
-        share = _fair_share(sizes, options.log_size_bytes * 3 // 4)
-        longest = sorted((group for group in groups if group.log_bytes > share), key=lambda each: -each.log_bytes)
-        for group in longest[: limits.SHARD_TRUNCATIONS_MAX]:
-            count = group.last - group.before
-            least = min(options.log_entries_min, count * limits.KV_VALUE_SIZE_BYTES_MAX // group.log_bytes)
-            index = min(group.last - max(count * share // group.log_bytes, least), group.applied)
-            if group.shard in held and group.log_bytes < options.log_size_bytes * 4:
-                index = min(index, held[group.shard])
-            if index > group.before and not group.is_halted:
-                self._truncate(group, index)
-
-    def _truncate(self, group: Group, index: int) -> None:
+    def truncate(self, group: Group, index: int) -> None:
+        """Remove the entries up to an index."""
         self._engine.require(group, group.before < index <= group.applied, "only applied entries are truncated")
         group.before_term = self._engine.term_at(group, index)
         group.log_bytes = group.log_bytes * (group.last - index) // (group.last - group.before)
@@ -235,13 +225,3 @@ class Replicas:
         self._disk.batch.delete_range(group.log_store, b"", log_key(index + 1))
         self._node.counters["truncations"] += 1
         self.save(group)
-
-
-def _fair_share(sizes: list[int], budget: int) -> int:
-    """The size to which the largest must be cut for all to fit."""
-    for position, size in enumerate(sorted(sizes)):
-        share = budget // (len(sizes) - position)
-        if size > share:
-            return share
-        budget -= size
-    return max(sizes)

@@ -7,7 +7,7 @@ batch at once; whoever promises something on its strength waits for the sync.
 from __future__ import annotations
 
 from pynori_core.base import EngineError, InvariantError
-from pynori_core.shards import EMPTY, Follower, Group, Peer
+from pynori_core.shards import EMPTY, IS_LOW, Follower, Group, Peer
 
 from pynori import limits
 from pynori.runtime import log
@@ -110,15 +110,18 @@ class Roles:
         self._routing.resume(group.shard)
 
     def _resume_clock(self, group: Group) -> None:
-        """Count the time in which this node did not run, and never let the shard time go back."""
+        """Count the time in which this node did not run, and never let the shard time go back.
+
+        This cannot be made up for later: a jump would cut short the keys that were put since the election.
+        """
         now = least = self._engine.shard_time(group)
-        if group.stopped_wall_ms and (wall_ms := self._node.wall_ms()):
-            stopped_at = group.clock_offset + int(self._node.started_at * 1_000)
-            least = stopped_at + wall_ms - group.stopped_wall_ms
+        if group.stored_wall_offset and (wall_ms := self._node.wall_ms()):
+            least = wall_ms - group.stored_wall_offset
         if group.last > group.before:
             least = max(least, ENTRY.unpack_from(self._engine.entry(group, group.last))[1])
         group.clock_offset += max(now, least, group.stamp) - now
-        group.stopped_wall_ms = 0
+        group.stored_wall_offset = 0
+        self._engine.touch(group)
 
     def set_followers(self, group: Group) -> None:
         """Bring a leader's followers in line with its membership."""
@@ -132,6 +135,16 @@ class Roles:
             follower.is_voter = follower.peer.id in membership.voters
         for follower in kept.values():
             follower.is_retired = True
+        self.spare_followers(group)
+
+    def spare_followers(self, group: Group) -> None:
+        """Send no entries to the followers that are short of disk space, unless a majority needs them."""
+        has_majority = self._node.has_healthy_majority(group.membership.voters)
+        for follower in group.followers:
+            was_spared = follower.is_spared
+            follower.is_spared = bool(follower.peer.flags & IS_LOW) and (has_majority or not follower.is_voter)
+            if was_spared and not follower.is_spared:
+                self._engine.feed(follower)
 
     def step_down(self, group: Group) -> None:
         if not group.is_leader:

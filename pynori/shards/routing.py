@@ -177,22 +177,29 @@ class Routing:
             call.first_term = min(call.first_term, group.term)
             if self._is_repeated(group, call):
                 return False
-        if call.kind == GROW and (reason := self._low_disk(group)):
+        # With a healthy majority, a leader whose own disk is in trouble is about to hand over.
+        has_majority = node.has_healthy_majority(group.membership.voters)
+        if call.kind == GROW and not has_majority and (reason := self._low_disk(group)):
             self.fail(call, DiskFull(reason))
-        elif node.failure is not None and not group.transferee:
+        elif node.failure is not None and not has_majority and not group.transferee:
             self.fail(call, node.failure)
-        elif group.transferee or self._engine.is_stalled:
+        elif group.transferee or self._engine.is_stalled or (call.kind == GROW and node.low_disk):
             self.redirect(group, call, True)
         else:
             return True
         return False
 
     def _low_disk(self, group: Group) -> str:
-        for follower in group.followers:
-            if follower.peer.flags & IS_LOW and not follower.peer.is_down and not self._node.low_disk:
-                self._engine.notify(follower.peer, True)  # its next frame says whether that is still so
-                return f"a node with a replica of shard {group.shard} is short of disk space. Free some there."
-        return self._node.low_disk
+        """Name the voters that are short of disk space; "" if there is none."""
+        node = self._node
+        peers = [follower.peer for follower in group.followers if follower.is_voter and not follower.peer.is_down]
+        low = [peer for peer in peers if peer.flags & IS_LOW]
+        if node.low_disk or not low:
+            return node.low_disk
+        for peer in low:
+            self._engine.notify(peer, True)  # its next frame says whether that is still so
+        names = " and ".join(f"node {node.name_of(peer.id)}" for peer in low)
+        return f"too few replicas of shard {group.shard} have disk space. Free some on {names}."
 
     def _is_repeated(self, group: Group, call: Call) -> bool:
         for index in range(group.last, max(call.after, group.before), -1):

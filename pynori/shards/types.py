@@ -78,6 +78,8 @@ class HostOptions:
     snapshot_bytes_per_s: int = limits.SHARD_SNAPSHOT_BYTES_PER_S
     log_size_bytes: int = limits.SHARD_LOGS_SIZE_BYTES  # of all shards of a node
     log_entries_min: int = limits.SHARD_LOG_ENTRIES_MIN
+    log_age_ms: int = 0  # at which entries are removed; 0: never
+    clock_wait_ms: int = 3_000  # for which the first election after a start waits for the time of day
 
 
 class ShardStatus(NamedTuple):

@@ -260,7 +260,7 @@ class Watches:
             group = node.groups[shard]
             if not is_routed(group):
                 node.seek(group)
-            if group.is_leader or (group.is_local and not group.is_halted):
+            if self._engine.serves_stale_reads(group):
                 due += [shard] if group.applied > position else []
             elif group.route is not None and not group.route.is_down:
                 polls.setdefault(group.route, {})[shard] = position

@@ -15,6 +15,7 @@ import uvloop
 from pynori.http.kv.listener import listen_for_rpc
 from pynori.runtime.net.address import Address
 from pynori.server.kv.waiting import Outcome
+from pynori.shards.types import ShardStatus
 from tests.cluster import cluster_of_nodes
 from tests.waiting import until
 from tests.walk.stage import Refused, free_port
@@ -67,6 +68,9 @@ class Node(cluster_of_nodes.Node):
     def replicas(self) -> set[int]:
         """The shards of which its host has files."""
         return {each.shard for each in self.kv.hosting().host.status()}
+
+    def statuses(self) -> list[ShardStatus]:
+        return self.kv.hosting().host.status()
 
     def problems(self) -> dict[str, str]:
         return {each.key: str(each) for each in self.server.problems()}

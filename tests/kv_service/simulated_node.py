@@ -6,7 +6,6 @@ import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -137,6 +136,6 @@ def simulated_shards(chance: random.Random) -> Iterator[None]:
         storage.simulated_engine(),
         mock.patch("pynori.server.kv.hosting.LsmDisk", _Disks),
         mock.patch("pynori.server.kv.hosting.HighWater", storage._HighWater),
-        mock.patch("pynori.server.kv.hosting.HostOptions", partial(HostOptions, **options)),
+        mock.patch("pynori.server.kv.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
     ):
         yield

@@ -14,10 +14,12 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from pynori import limits
 from pynori.config import load
 from pynori.errors import BadSetting, DiskFull, NoLeader, RequestTimeout
+from pynori.server.services.disk_watch import DiskSpace
 from tests.faults.tools import volume
-from tests.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run
+from tests.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
 from tests.waiting import until
 from tests.walk.stage import ROOT, Refused, free_port
 
@@ -167,6 +169,55 @@ def test_puts_stop_before_the_disk_is_full_and_resume(tmp_path: Path) -> None:
 
     with volume(tmp_path, 200) as disk:
         run(disk.path, steps, disk_free_refuse_megabytes=50)
+
+
+def test_a_node_with_a_nearly_full_disk_steps_aside(tmp_path: Path) -> None:
+    """The others take its leads and all puts. When a second node is full, the error names one of the two."""
+
+    async def steps(cluster: Cluster) -> None:
+        a, b, c = await cluster.of(3)
+        await a.put(KEYS)
+        await settled(a)
+        for node in (b, c):
+            await until(lambda node=node: len(node.replicas()) == 16)
+        c.server.disk_watch.measure = lambda: DiskSpace(1, 1_000, 100, 100)
+        await until(lambda: "shards-disk" in c.problems() and not any(each.is_leader for each in c.statuses()))
+        await c.put(later := dict.fromkeys(KEYS, b"later"))
+        assert await c.get(KEYS) == later
+        with pytest.raises(Refused, match="503"):
+            await c.ask("GET", "/health/quick")
+        b.server.disk_watch.measure = c.server.disk_watch.measure
+        await until(lambda: "shards-disk" in b.problems() and c.kv.is_ready())
+        with pytest.raises(DiskFull, match=r"node n[23]"):
+            await c.put({b"key-1": b"refused"})
+        del b.server.disk_watch.measure, c.server.disk_watch.measure
+        await until(lambda: "shards-disk" not in c.problems() and any(each.is_leader for each in c.statuses()))
+
+    run(tmp_path, steps)
+
+
+def test_a_node_with_a_hanging_disk_steps_aside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def steps(cluster: Cluster) -> None:
+        a, _, c = await cluster.of(3)
+        await a.put(KEYS)
+        await settled(a)
+        hosting, held_syncs = c.kv.hosting(), []
+        hosting.disk.sync = lambda: held_syncs.append(None)
+        await a.put(KEYS)
+        with monkeypatch.context() as patch:
+            patch.setattr(limits, "SHARD_SYNC_HANG_MS", 2_000)
+            await until(lambda: "shards-files" in c.problems() and not any(each.is_leader for each in c.statuses()))
+            assert f"{hosting.folder} cannot be written: the disk of node n3" in c.problems()["shards-files"]
+            with pytest.raises(Refused, match="503"):
+                await c.ask("GET", "/health/quick")
+        await c.put(later := dict.fromkeys(KEYS, b"later"))
+        del hosting.disk.sync
+        assert len(held_syncs) == 1
+        hosting.disk.sync()
+        await until(lambda: "shards-files" not in c.problems() and c.kv.is_ready())
+        assert await c.get(KEYS) == later
+
+    run(tmp_path, steps)
 
 
 def test_damaged_shards_are_found_and_copied_again(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from tests.shards.simulation import Simulation
 
 SHARDS = 4
 FAULTS = ("kill", "freeze", "cut", "loss", "move", "full", "old copy", "transfer")
+SICK_DISKS = ("low", "hang")
 
 
 class Counter:
@@ -107,6 +108,14 @@ class Run:
             disk = cluster.disks[node_id]
             disk.is_full = host is not None
             cluster.later(duration_s, lambda: setattr(disk, "is_full", False))
+        elif fault == "low" and host is not None:
+            process = cluster.processes[node_id]
+            process.call_soon(lambda: host.refuse_writes("only 5 MB are free"))
+            process.call_later(duration_s, lambda: host.refuse_writes(""))
+        elif fault == "hang" and host is not None:
+            disk = cluster.disks[node_id]
+            disk.is_hanging = True
+            cluster.later(4 * duration_s, lambda: setattr(disk, "is_hanging", False))
         elif fault == "transfer" and host is not None:
             shard = random.randrange(SHARDS)
             target = random.choice(cluster.placement.replicas[shard])
@@ -164,7 +173,7 @@ class Run:
 if __name__ == "__main__":
     for each in range(int(sys.argv[1]), int(sys.argv[2])):
         try:
-            Run(each).go()
+            Run(each, FAULTS + SICK_DISKS * (each % 2)).go()
         except Exception as error:
             print(f"seed {each}: {error!r}"[:600])
             if int(sys.argv[2]) == int(sys.argv[1]) + 1:

@@ -64,6 +64,7 @@ class Simulation:
         self.disorder = 0.0  # the share of frames that come a second time, later
         self.latency_s, self.sync_s = (0.0002, 0.001), (0.0005, 0.003)
         self.wall_offsets_ms: dict[int, int | None] = {}  # None: the node doubts its clock
+        self.clocks_compared_at = 0.0  # until then no node knows whether to trust its clock
         self.frames: dict[int, int] = {}  # sent, by node
         self.hosts: dict[int, Host] = {}
         self.disks: dict[int, MemoryDisk] = {}
@@ -112,7 +113,9 @@ class Simulation:
         if (host := self.hosts.get(target)) is not None:
             self.processes[target].run(Timer(), lambda: host.receive(source, frame))
 
-    def wall_ms(self, node_id: int) -> int:
+    def wall_ms(self, node_id: int) -> int | None:
+        if self.now < self.clocks_compared_at:
+            return None
         offset = self.wall_offsets_ms.get(node_id, 0)
         return 0 if offset is None else 1_800_000_000_000 + int(self.now * 1_000) + offset
 

@@ -252,19 +252,6 @@ def test_the_leader_finds_out_an_old_copy_and_a_whole_cluster_starts_from_copies
     assert [each.value for _, each in cluster.call(cluster.hosts[1].keys.scan, b"").items] == [b"old"] * 50
 
 
-def test_a_low_disk_stops_puts_and_nothing_else() -> None:
-    cluster = Simulation(1, shards=1)
-    keys = cluster.hosts[3].keys
-    put_all(cluster, 1, b"v", 2)
-    cluster.hosts[2].refuse_writes("only 5 MB are free")
-    cluster.run(0.1)
-    assert isinstance(cluster.call(keys.put, b"k0", b"w"), DiskFull)
-    assert cluster.call(keys.get, b"k0").value == b"v" and cluster.call(keys.delete, b"k1").found
-    cluster.hosts[2].refuse_writes("")
-    cluster.run(0.1)
-    assert cluster.call(keys.put, b"k0", b"w").found
-
-
 def test_a_full_disk_costs_the_lead_and_reads_go_on() -> None:
     cluster = Simulation(1, shards=1)
     keys = cluster.hosts[1].keys

@@ -1,9 +1,11 @@
 """A host on real files: restarts, encryption, and the files of another node."""
 
 import asyncio
+import logging
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 from pynori_core.base import Busy
 
@@ -12,6 +14,8 @@ from pynori.runtime.rand import SystemRand
 from pynori.security.keys import Key
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
+from pynori.shards.reforming import end_old_groups
+from pynori.shards.replicas import Record
 from pynori.shards.types import HostOptions, Placement, Put
 from tests.waiting import until
 
@@ -143,3 +147,14 @@ def test_a_snapshot_replaces_real_stores(tmp_path: Path) -> None:
         await stop(3)
 
     asyncio.run(run())
+
+
+def test_only_a_revived_shard_without_a_replica_is_logged_as_empty(caplog: pytest.LogCaptureFixture) -> None:
+    """Both were moving to this node when their last voter was lost, and shard 0 had arrived."""
+    disk = LsmDisk.open(None)
+    disk.batch.put(0, b"r\0\0", msgspec.msgpack.encode(Record(3, 0, 0, 9, 3, [2], [1])))
+    disk.write()
+    with caplog.at_level(logging.WARNING, "pynori"):
+        end_old_groups(disk, 1, {0: (1_000, [1]), 1: (1_000, [1])})
+    asyncio.run(disk.close())
+    assert [message.rpartition(": ")[2] for message in caplog.messages] == ["[1]"]

@@ -14,9 +14,10 @@ SHRINK: int
 READ: int
 INSPECT: int  # a linearizable read that `control` serves
 STALE: int
-IS_LOW: int  # flags of a node: its disk is low, it has watches, it should not lead
+IS_LOW: int  # flags of a node: its disk is low, it has watches, it should not lead, its disk takes no entries
 IS_EAGER: int
 IS_UNFIT: int
+IS_STALLED: int
 
 @final
 class Peer:
@@ -64,7 +65,7 @@ class Group:
     term_start: int
     stamp: int
     clock_offset: int
-    stopped_wall_ms: int
+    stored_wall_offset: int
     followers: list[Follower]
     quorum: int
     lead_start: int
@@ -83,6 +84,7 @@ class Follower:
     next: int
     is_voter: bool
     is_paused: bool
+    is_spared: bool
     is_retired: bool
     def __init__(self, group: Group, peer: Peer) -> None: ...
 
@@ -111,6 +113,8 @@ class Engine:
     calls_bytes: int
     is_restricted: bool
     is_stalled: bool
+    is_lagging: bool
+    is_syncing: bool
     is_ticking: bool
     flags: int
     wall_offset: int
@@ -148,6 +152,7 @@ class Engine:
         self, shard: int, kind: int, payload: bytes, done: Callable[[_Outcome], object],
         decode: Callable[[bytes], _Outcome], timeout_s: float,
     ) -> None: ...  # fmt: skip
+    def serves_stale_reads(self, group: Group) -> bool: ...
     def route(self, call: Call) -> int: ...
     def ask_all(self, group: Group) -> None: ...
     def answer(self, group: Group, call: Call) -> int: ...

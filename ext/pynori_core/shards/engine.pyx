@@ -33,11 +33,13 @@ cdef class Engine(Frames):
     cdef list promised, syncing             # groups that the next sync, and the running one, let acknowledge
     cdef list after_next, after_running     # callbacks for these syncs
     cdef list finished                      # calls of this node whose outcome is known
-    cdef bint is_syncing, is_closed
+    cdef readonly bint is_syncing
+    cdef bint is_closed
     cdef uint64_t syncing_bytes
     cdef double sync_began, synced_s        # of the running sync; the duration of recent ones, which decays
     cdef public bint is_restricted          # writes must ask `control`
     cdef public bint is_stalled             # the disk takes no entries
+    cdef public bint is_lagging             # the replicas here may get no entries for a long time
     cdef public bint is_ticking
     cdef readonly uint64_t rounds, forwarded
 
@@ -375,9 +377,10 @@ cdef class Engine(Frames):
             self.control.reject_append(group, index, append.previous_term)
             return 0
         offset = <int64_t>append.shard_time - <int64_t>(<double>self.time() * 1000)
-        if offset < group.clock_offset - 100:  # the stored shard time must not be ahead of the leader's
-            self.touch(group)
-        group.clock_offset, group.stopped_wall_ms = offset, 0
+        if group.stored_wall_offset or not -CLOCK_DRIFT_MS <= offset - group.clock_offset <= CLOCK_DRIFT_MS:
+            self.touch(group)  # the stored shard time must be the leader's, from the batch of its entries on
+        group.clock_offset = offset
+        group.stored_wall_offset = 0
         return self.take_entries(group, index, at, at + size, append.commit)
 
     cdef int take_entries(
@@ -455,6 +458,12 @@ cdef class Engine(Frames):
         else:
             self.route(call)
 
+    cpdef bint serves_stale_reads(self, Group group) except -1:
+        """Return whether stale reads are served here. A replica that lags serves them only while it has no leader."""
+        if group.is_halted or not (group.is_leader or group.is_local):
+            return False
+        return group.is_leader or not self.is_lagging or group.route is None or group.route.is_down
+
     cpdef int route(self, Call call) except -1:
         """Serve a call of this node, forward it, or leave it with `control` until there is a leader."""
         cdef Group group
@@ -466,7 +475,7 @@ cdef class Engine(Frames):
         try:
             group = self.group(call.shard)
             peer = group.route
-            if call.kind == STALE_CALL and (group.is_leader or group.is_local) and not group.is_halted:
+            if call.kind == STALE_CALL and self.serves_stale_reads(group):
                 if not group.is_leader and peer is None:
                     self.control.seek_leader(group)
                 call.now = self.shard_time(group)

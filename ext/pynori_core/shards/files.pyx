@@ -97,7 +97,7 @@ cdef class Files:
         cdef Group group
         cdef uint8_t key[3]
         cdef uint8_t at[40]
-        cdef int64_t now
+        cdef int64_t now, shard_time, wall_time
         if self.dirty:
             now = <int64_t>(<double>self.time() * 1000)
             for group in self.dirty:
@@ -105,8 +105,13 @@ cdef class Files:
                 key[0], key[1], key[2] = c'p', group.shard >> 8, group.shard & 255
                 store64(at, group.applied)
                 store64(at + 8, group.stamp)
-                store64(at + 16, now + group.clock_offset)
-                store64(at + 24, now + self.wall_offset if self.wall_offset else 0)
+                shard_time = now + group.clock_offset
+                if group.stored_wall_offset:  # the outage is not counted yet, and must outlast another restart
+                    wall_time = shard_time + group.stored_wall_offset
+                else:
+                    wall_time = now + self.wall_offset if self.wall_offset else 0
+                store64(at + 16, shard_time)
+                store64(at + 24, wall_time)
                 store64(at + 32, group.log_bytes)
                 self.put(0, key, 3, at, 40, at, 0)
             del self.dirty[:]

@@ -168,6 +168,8 @@ cdef class Frames(Files):
         """Send a follower the entries that it has not been sent."""
         cdef Group group = follower.group
         cdef Peer peer = follower.peer
+        if follower.is_spared:
+            return 0
         try:
             while follower.next <= group.last and not (follower.is_paused or follower.is_retired or peer.is_down):
                 if peer.sent - peer.echoed + peer.out.size > FLIGHT_SIZE_MAX:

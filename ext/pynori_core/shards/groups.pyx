@@ -20,6 +20,7 @@ cdef enum:
     ECHO_SIZE = 262144              # bytes received, after which the echo does not wait for another frame
     APPEND_SIZE = 262144            # an append ends with the entry that reaches this size
     STUCK_MS = 2000                 # a leader with entries this old that are not committed appends no more writes
+    CLOCK_DRIFT_MS = 100            # a follower's shard time that is further from its leader's is stored at once
     ENTRY_HEAD_SIZE = 25            # term, stamp, call id, kind
 
 cdef enum FrameFlag:
@@ -27,6 +28,7 @@ cdef enum FrameFlag:
     LOW_DISK = 2
     EAGER = 4
     UNFIT = 8
+    STALLED = 16
 
 cdef enum:
     COMMAND_ENTRY = 0
@@ -42,7 +44,7 @@ cdef enum:
 
 COMMAND, EMPTY, CHANGE = COMMAND_ENTRY, EMPTY_ENTRY, CHANGE_ENTRY
 GROW, SHRINK, READ, INSPECT, STALE = GROW_CALL, SHRINK_CALL, READ_CALL, INSPECT_CALL, STALE_CALL
-IS_LOW, IS_EAGER, IS_UNFIT = LOW_DISK, EAGER, UNFIT
+IS_LOW, IS_EAGER, IS_UNFIT, IS_STALLED = LOW_DISK, EAGER, UNFIT, STALLED
 
 
 cdef inline uint8_t* bytes_of(bytes data) noexcept:
@@ -114,7 +116,8 @@ cdef class Group:
     cdef public uint64_t term_start         # from here to `last`, all entries have `last_term`
     cdef public uint64_t stamp              # shard time of the last applied entry
     cdef public int64_t clock_offset        # shard time less the event loop's, in milliseconds
-    cdef public uint64_t stopped_wall_ms    # the time of day of the stored shard time; 0 once a leader has set it
+    # The time of day less the shard time, as stored before the start. 0: in doubt then, or a leader has set the clock.
+    cdef public int64_t stored_wall_offset
     # What the next sync, and the running one, allow to acknowledge.
     cdef uint64_t promised, promised_term, syncing, syncing_term
     cdef bint is_promised, is_fresh, is_asking, is_dirty
@@ -146,6 +149,7 @@ cdef class Follower:
     cdef uint64_t confirmed                 # the last round in which it confirmed the term
     cdef public bint is_voter
     cdef public bint is_paused              # a probe or a snapshot is on its way
+    cdef public bint is_spared              # it is short of disk space and not needed, so it is sent no entries
     cdef public bint is_retired             # the term or its membership has ended
     cdef bint is_owed, is_blocked
 

@@ -92,9 +92,9 @@ class Coordinator:
     async def _revive(self) -> None:
         table = self._table
         if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
-            empty = [each for each in stranded if table.nodes.keys().isdisjoint(table.started[each]["replicas"])]
             await self._state.driver.propose("shards.revive", {"shards": stranded})
-            log.warn("shards", f"{len(stranded)} shards have lost their majority, and go on; these are empty: {empty}")
+            text = f"the shards {stranded} have lost their majority, and each goes on from one node"
+            log.warn("shards", f"{text}. That node logs those of which it has no replica, and which start empty.")
 
     async def _move(self, term: int) -> None:
         each_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000

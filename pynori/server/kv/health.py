@@ -89,7 +89,7 @@ def problems(around: Surroundings, hosting: Hosting | None) -> list[Problem]:
 
 def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if failure := hosting.host.failure or hosting.disk.lsm.failure():
-        text = f"the shards of this node cannot be written: {failure}"
+        text = f"the shards of this node in {hosting.folder or 'memory'} cannot be written: {failure}"
         yield Problem("shards-files", text, "Free disk space, or repair the disk.", severity=Severity.CRITICAL)
     shards = hosting.host.summary()
     if halted := sorted(shards.failures):

@@ -23,6 +23,7 @@ from pynori.cluster.state.high_water import HighWater
 from pynori.config import Settings
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.clock_watch import NOT_COMPARED
 from pynori.runtime.folders import sync_directory
 from pynori.runtime.rand import Rand
 from pynori.security.keys import Key
@@ -36,6 +37,7 @@ from pynori.shards.reforming import end_old_groups
 from pynori.shards.types import HostOptions, Placement
 
 _OLD_COPY = "old-copy"
+_CLOCK_WAIT_PROBES = 3  # the probes between nodes carry their clocks
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,10 +88,14 @@ class Hosting:
         options = HostOptions(
             election_ms=settings.election_timeout_ms,
             snapshot_bytes_per_s=settings.rebalance_megabytes_per_second * limits.MIB,
+            log_size_bytes=settings.shard_log_size_megabytes * limits.MIB,
+            log_age_ms=(settings.shard_log_retention_seconds or 0) * 1_000,
+            clock_wait_ms=_CLOCK_WAIT_PROBES * max(settings.probe_period_ms, limits.SWIM_PERIOD_MS),
         )
         self.links = Links(state.driver.transport.hello, state.tls)
         loop = asyncio.get_running_loop()
         self.host = Host(node_id, self._placement(), disk, self.links, loop, around.rand, self._wall_ms, options)
+        self.host.name_nodes(around.table.name)
         self.links.attach(self.host)
         self.reports = Reports(self.host, state, around.table, around.views, settings)
 
@@ -189,9 +195,11 @@ class Hosting:
             self.host.doubt(None)
         self._knows_rollback = is_rolled_back
 
-    def _wall_ms(self) -> int:
-        around = self._around
-        return 0 if around.state.gossip.clock_watch.doubt() else int(around.clock.now().timestamp() * 1_000)
+    def _wall_ms(self) -> int | None:
+        doubt = self._around.state.gossip.clock_watch.doubt()
+        if doubt == NOT_COMPARED:
+            return None
+        return 0 if doubt else int(self._around.clock.now().timestamp() * 1_000)
 
     # ------------------------------------------------------------ files that may be an old copy
 

@@ -276,6 +276,8 @@ class KvService(Service):
 
     def _look_at_disk(self, hosting: Hosting) -> None:
         space, reason = None if self._disk_watch is None else self._disk_watch.last, ""
+        if space is not None:
+            hosting.host.set_spare_space(space.free_bytes - space.refuse_bytes)
         if space is not None and space.refuses:
             reason = (
                 f"the disk of node {self.table.name(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
@@ -289,6 +291,8 @@ class KvService(Service):
 
     def is_ready(self) -> bool:
         """A node that waits for an upgrade of the others serves documents, and must stay in its load balancer."""
+        if self._hosting is not None and self._hosting.host.should_be_avoided:
+            return False
         return (self._serves.is_set() and self._reaches_quorum()) or self._obstacle() == _AWAITS_UPGRADE
 
     def _reaches_quorum(self) -> bool:
@@ -309,7 +313,8 @@ class KvService(Service):
             advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
             found.append(Problem("shards-left", _HAS_LEFT, advice))
         if self._writes_refused:
-            found.append(Problem("shards-disk", f"puts are refused: {self._writes_refused}", "Free disk space."))
+            advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
+            found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))
         return found + health.problems(self._around, self._hosting) + self.schedules.problems()
 
     def shards_health(self, first: dict[str, Any]) -> dict[str, Any]:
