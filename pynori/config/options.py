@@ -738,7 +738,7 @@ OPTIONS: tuple[Option, ...] = (
         "master_key_timeout_seconds",
         _integer(1, 3_600),
         ("master-key-timeout",),
-        "How long the server waits for that program.",
+        "How long the server waits for that program. Time in which the program waits for the CPU does not count.",
         "seconds",
     ),
     Option(

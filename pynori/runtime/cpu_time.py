@@ -2,8 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
+import subprocess
 import time
 from pathlib import Path
+
+SAMPLE_MS = 100
+
+
+def output_within(process: subprocess.Popen[bytes], time_ms: float) -> bytes | None:
+    """Return the output of a child once it has ended, or None when it has computed and slept for so long."""
+    slept_ms = used_ms = 0.0
+    while slept_ms + used_ms < time_ms:
+        try:
+            return process.communicate(timeout=SAMPLE_MS / 1_000)[0]
+        except subprocess.TimeoutExpired:
+            with contextlib.suppress(OSError):  # it has just ended
+                used_ms = cpu_time_ms(process.pid)
+            if not is_runnable(process.pid):
+                slept_ms += SAMPLE_MS
+    return None
 
 
 def cpu_time_ms(process_id: int) -> float:

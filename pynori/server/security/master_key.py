@@ -14,6 +14,7 @@ from pynori.cluster.consensus.store import encrypt_store
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
 from pynori.runtime import log
+from pynori.runtime.cpu_time import output_within
 from pynori.runtime.replacement import REPLACING
 from pynori.security.key_ring import FILES, KEYS, SYSTEM_KEY, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key, key_in
@@ -113,16 +114,18 @@ def _output_of(program: str, arguments: str, timeout_seconds: int) -> Key:
     """The program writes its errors to those of the server. No message repeats its arguments or its output."""
     name = f"Security.MasterKey.Exec: {program}"
     try:
-        done = subprocess.run(
-            [program, *shlex.split(arguments)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-            timeout=timeout_seconds, check=False,
-        )  # fmt: skip
+        process = subprocess.Popen([program, *shlex.split(arguments)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
     except ValueError as error:
         raise CannotStart(f"Security.MasterKey.Exec.Arguments: {error}") from None
     except OSError as error:
         raise CannotStart(f"{name} cannot be run: {error.strerror}") from None
-    except subprocess.TimeoutExpired:
-        raise CannotStart(f"{name} takes longer than Security.MasterKey.Exec.TimeoutInSec") from None
-    if done.returncode != 0:
-        raise CannotStart(f"{name} has failed with exit code {done.returncode}")
-    return Key(done.stdout, f"{name}: its output")
+    with process:
+        try:
+            output = output_within(process, timeout_seconds * 1_000)
+        finally:
+            process.kill()
+    if output is None:
+        raise CannotStart(f"{name} takes longer than Security.MasterKey.Exec.TimeoutInSec")
+    if process.returncode != 0:
+        raise CannotStart(f"{name} has failed with exit code {process.returncode}")
+    return Key(output, f"{name}: its output")
