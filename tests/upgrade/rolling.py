@@ -1,12 +1,14 @@
 """Upgrades three real nodes of the last release as docs/upgrading.md says, while clients work; `ci/upgrade`.
 
 No request of RavenDB's client or of `pynori.open` may fail, and every acknowledged write must be on every node in the
-end. Subscriptions, ETL, CDC and the key-value service must be refused while an old node is left, and work afterwards.
+end. So must every acknowledged key; an ETL task and a subscription of the release must deliver every write. Instances
+are removed between nodes of both versions, without a command that would stop an old one.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import itertools
 import os
 import subprocess
@@ -14,7 +16,6 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 from ravendb import DocumentStore
@@ -24,57 +25,45 @@ from pynori.rpc import methods
 from pynori.rpc.messages import PutRequest
 from pynori.rpc.status import RpcError
 from tests.kv_service.nodes import KeyValueStage
-from tests.walk.stage import ROOT, Stage
+from tests.walk.stage import ROOT, Refused, Stage
 
-RELEASE, NODES, DB, WAIT_S = "e990e230", (1, 2, 3), "Shop", 90
+RELEASE, NODES, DB, WAIT_S = "7c15a76f", (1, 2, 3), "Shop", 90
 PATH = f"/databases/{DB}"
-TABLE = {"SourceTableName": "t", "CollectionName": "Rows", "PrimaryKeyColumns": ["id"]}
-COLUMNS = {"Columns": [{"Column": "id", "Name": "Id"}]}
 SCRIPT = {"Name": "all", "Collections": ["Orders"], "Script": "loadToOrders(this)"}
-FEATURES = {
-    "a subscription": ("PUT", f"{PATH}/subscriptions", {"Name": "orders", "Query": "from Orders"}),
-    "an ETL task": (
-        "PUT", f"{PATH}/admin/etl",
-        {"EtlType": "Raven", "Name": "copy", "ConnectionStringName": "copy", "Transforms": [SCRIPT]},
-    ),
-    "a CDC sink": (
-        "PUT", f"{PATH}/admin/cdc-sink",
-        {"Name": "rows", "ConnectionStringName": "rows", "Tables": [TABLE | COLUMNS]},
-    ),
-    "a pause of replication": ("POST", "/databases/Copy/admin/replication/pause", None),
-}  # fmt: skip
 
 
 class MixedStage(KeyValueStage):
     """Its nodes run the release until they are `upgraded`."""
 
     def __init__(self, release: Path) -> None:
-        super().__init__("upgrade", founders=1)
+        super().__init__("upgrade", founders=3)
         self.upgraded: set[int] = set()
         self.environments = {node: {"PYTHONPATH": f"{release}:{release / 'ext'}"} for node in NODES}
 
     def line(self, node: int) -> list[str]:
-        if node in self.upgraded:
-            return [*Stage.line(self, node), "--rpc-addr", self.rpc_address(node)]
-        python, *words = Stage.line(self, node)
-        return [python, "-P", *words]  # without the working directory, which has this version
+        python, *words = super().line(node)
+        # -P leaves out the working directory, which has this version.
+        return [python, *words] if node in self.upgraded else [python, "-P", *words]
 
     def upgrade(self, node: int) -> None:
         self.stop(node)
         self.upgraded.add(node)
         del self.environments[node]
         self.start(node)
-        self.wait(f"node {node} is ready", lambda: self.status(node, "/readyz") == 200, WAIT_S)
 
-    def version(self, node: int) -> str:
-        return self.ask(node, "GET", "/build/version")["PynoriVersion"]
+    def is_new(self, node: int) -> bool:
+        """Return whether a node has a route that the release lacks."""
+        return any(route["Path"] == "/admin/cluster/node/locate" for route in self.ask(node, "GET", "/debug/routes"))
 
 
 class Load:
     """Clients with their usual failover, and without retries of their own."""
 
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: MixedStage) -> None:
         self.written: list[str] = []
+        self.keys: dict[bytes, bytes] = {}  # acknowledged
+        self.delivered: set[str] = set()  # by the subscription
+        self._stage = stage
         self.failures: list[str] = []
         self.counts: Counter[str] = Counter()
         self._stop = threading.Event()
@@ -82,7 +71,7 @@ class Load:
         self._store = DocumentStore([stage.url(node) for node in NODES], DB)
         self._store.initialize()
         stage.closers.callback(self._store.close)
-        calls = (self._save, self._query, self._put, self._get)
+        calls = (self._save, self._query, self._put, self._get, self._put_key, self._subscribe)
         self._threads = [threading.Thread(target=self._repeat, args=(each,)) for each in calls]
         for each in self._threads:
             each.start()
@@ -95,7 +84,7 @@ class Load:
                 call(number)
                 self.counts[call.__name__[1:]] += 1
             except Exception as error:
-                self.failures.append(f"{call.__name__[1:]} {number}: {error!r}"[:400])
+                self.failures.append(f"{call.__name__[1:]} {number}: {error!r}"[:2_000])
 
     def _save(self, number: int) -> None:
         with self._store.open_session() as session:
@@ -115,11 +104,32 @@ class Load:
     def _get(self, number: int) -> None:
         assert self._db.get("orders/first") is not None
 
+    def _put_key(self, number: int) -> None:
+        """A node that is down refuses the call, and one of the others must take it."""
+        request = PutRequest(b"key-%d" % number, b"%d" % number)
+        for node in itertools.islice(itertools.cycle(NODES), number % len(NODES), 12):
+            with contextlib.suppress(RpcError):
+                self._stage.call(node, methods.PUT, request, 5)
+                self.keys[request.key] = request.value
+                return
+        raise AssertionError("no node has taken the key")
+
+    def _subscribe(self, number: int) -> None:
+        for batch in self._db.subscribe("orders", timeout=0):
+            self.delivered.update(item.id for item in batch.items)
+            if self._stop.is_set():
+                return
+
+    def read_the_rest(self) -> set[str]:
+        """Return the writes that the subscription has not delivered yet."""
+        self._subscribe(0)
+        return set(self.written) - self.delivered
+
     def go_on(self, stage: Stage) -> None:
         before = self.counts.copy()
         stage.wait(
             "all clients are served",
-            lambda: len(self.counts) == 4 and all(self.counts[kind] > before[kind] + 30 for kind in list(self.counts)),
+            lambda: all(self.counts[kind] > before[kind] + 30 for kind in ("save", "query", "put", "get", "put_key")),
             WAIT_S,
         )
 
@@ -129,18 +139,12 @@ class Load:
             each.join()
 
 
-def serves_keys(stage: MixedStage, node: int) -> bool:
-    try:
-        return bool(stage.call(node, methods.PUT, PutRequest(b"key", b"value"), 3))
-    except RpcError:
-        return False
-
-
 def prepare(stage: MixedStage) -> None:
     stage.start(*NODES)
-    stage.see("the nodes run an older version", False, pynori.__version__ in map(stage.version, NODES))
-    stage.create(1, "Copy")
-    stage.join(*NODES)
+    stage.see("the nodes run an older version", False, any(map(stage.is_new, NODES)))
+    stage.see("they form a cluster", True, stage.form())
+    for name in ("Copy", "Moved"):
+        stage.create(1, name, 3, ["A", "B", "C"])
     stage.create(1, DB, 3, ["A", "B", "C"])
     stage.put(1, DB, "orders/first", {"n": -1, "@metadata": {"@collection": "Orders"}})
     query = {"Query": "from Orders where n = -1", "WaitForNonStaleResults": True}
@@ -148,40 +152,51 @@ def prepare(stage: MixedStage) -> None:
         stage.wait(
             "it is indexed", lambda node=node: stage.ask(node, "POST", f"{PATH}/queries", query)["Results"], WAIT_S
         )
-    copy = {"Type": "Raven", "Name": "copy", "Database": "Copy", "TopologyDiscoveryUrls": [stage.url(1)]}
-    # The sink's server is never reached: a socket in a folder of the stage.
-    rows = {
-        "Type": "Sql",
-        "Name": "rows",
-        "FactoryName": "Npgsql",
-        "ConnectionString": f"Host={stage.backups};Database=d;Username=u",
-    }
-    for string in (copy, rows):
-        stage.ask(1, "PUT", f"{PATH}/admin/connection-strings", string)
+    copy = {"Type": "Raven", "Name": "copy", "Database": "Copy", "TopologyDiscoveryUrls": list(map(stage.url, NODES))}
+    stage.ask(1, "PUT", f"{PATH}/admin/connection-strings", copy)
+    task = {"EtlType": "Raven", "Name": "copy", "ConnectionStringName": "copy", "Transforms": [SCRIPT]}
+    stage.ask(1, "PUT", f"{PATH}/admin/etl", task)
+    stage.ask(1, "PUT", f"{PATH}/subscriptions", {"Name": "orders", "Query": "from Orders"})
 
 
 def upgrade_all(stage: MixedStage, load: Load) -> None:
     load.go_on(stage)
-    stage.command(1, "cluster", "suspend")
     index = 0
     for node in NODES:
         stage.step(f"node {node}")
+        tag, other = stage.tag(node), NODES[node - 2]
+        stage.command(other, "cluster", "drain", tag)
         stage.upgrade(node)
+        stage.command(other, "cluster", "undrain", tag)
+        stage.wait(f"node {node} is ready", lambda node=node: stage.status(node, "/readyz") == 200, WAIT_S)
+        stage.wait("it is a member again", lambda node=node: len(stage.group(node, DB)["Member"]) == 3, WAIT_S)
         load.go_on(stage)
         for each in NODES:
             changed = stage.ask(each, "PUT", f"{PATH}/cmpxchg?key=step&index={index}", {"Object": node})
             stage.see(f"node {each} changes a compare-exchange value", True, changed["Successful"])
             index = changed["Index"]
-        if node != NODES[-1]:
-            for name, request in FEATURES.items():
-                stage.refused(name, partial(stage.ask, node, *request), "upgrade node")
-            stage.see("the key-value service is on", False, serves_keys(stage, node))
-    stage.command(1, "cluster", "resume")
+        remove_and_add(stage, node, NODES[-1] if node == NODES[0] else NODES[0])
+
+
+def remove_and_add(stage: MixedStage, asked: int, holder: int) -> None:
+    """Have an upgraded node take an instance off another node, which may be an old one, and put it back."""
+    tag, id = stage.tag(holder), f"moved/{asked}"
+    stage.wait("all are members", lambda: len(stage.group(asked, "Moved")["Member"]) == 3, WAIT_S)
+    stage.put(holder, "Moved", id, {})
+    stage.command(asked, "database", "remove-node", "Moved", tag)
+    stage.command(asked, "database", "add-node", "Moved", tag)
+
+    def has_document() -> bool:
+        with contextlib.suppress(Refused):
+            return stage.get(holder, "Moved", id) is not None
+        return False
+
+    stage.wait(f"node {holder} gets its last write back", has_document, WAIT_S)
 
 
 def check(stage: MixedStage, load: Load) -> None:
     stage.see(f"failed requests, beside {dict(load.counts)}", [], load.failures)
-    stage.see("the versions", {pynori.__version__}, set(map(stage.version, NODES)))
+    stage.see("the nodes run this version", True, all(map(stage.is_new, NODES)))
 
     def lacks(node: int, db: str = DB) -> set[str]:
         found = stage.ask(node, "GET", f"/databases/{db}/docs?startsWith=orders/&pageSize=1000000")["Results"]
@@ -189,14 +204,11 @@ def check(stage: MixedStage, load: Load) -> None:
 
     for node in NODES:
         stage.wait(f"node {node} has all {len(load.written)} writes", lambda node=node: not lacks(node), WAIT_S)
-        stage.wait(f"node {node} serves keys", partial(serves_keys, stage, node), WAIT_S)
+        stage.see(f"node {node} has all {len(load.keys)} keys", True, stage.get_all([node], load.keys) == load.keys)
         stage.wait(f"node {node} is healthy", lambda node=node: stage.health(node)["status"] == "healthy", WAIT_S)
     stage.command(1, "database", "verify", DB)
-    for name, request in FEATURES.items():
-        stage.see(f"{name} is accepted", True, bool(stage.ask(1, *request)))
     stage.wait("ETL has copied all writes", lambda: not lacks(1, "Copy"), WAIT_S)
-    with pynori.open([f"{stage.url(node)}/{DB}" for node in NODES]) as db:
-        stage.see("the subscription delivers", True, bool(next(iter(db.subscribe("orders"))).items))
+    stage.wait("the subscription has delivered all writes", lambda: not load.read_the_rest(), WAIT_S)
 
 
 def built(commit: str) -> Path:

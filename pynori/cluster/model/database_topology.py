@@ -97,7 +97,7 @@ def destinations(topology: Mapping[str, Any], tag: str) -> list[str]:
 
 def is_retired(topology: Mapping[str, Any], tag: str) -> bool:
     """Whether the instance only hands over what it has, and goes then."""
-    return tag not in topology["Members"] and topology["PromotablesStatus"].get(tag) == RETIRED
+    return tag not in topology["Members"] and topology.get("PromotablesStatus", {}).get(tag) == RETIRED
 
 
 def leaving(topology: Mapping[str, Any]) -> dict[str, dict[str, bool]]:

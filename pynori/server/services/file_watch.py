@@ -30,7 +30,7 @@ from pynori.server.databases.open_database import OpenDatabase
 LOOK_MS = 1_000
 PROBE_AFTER_MS = 3_000  # without progress
 HANG_MS = 10_000  # of a probe
-THREADS = 4  # of its own, because those of the server may all be waiting for the disk
+THREADS = 8  # of its own, because those of the server may all be waiting for the disk
 _DATA_FILE = "data.pynori"
 
 
@@ -106,7 +106,15 @@ class FileWatch(Service):
                     writer = self._writers[opened] = known.get(opened) or _Writer(folder, 0, progress, now_ms)
                     self._follow(writer, handed_over, progress, now_ms)
         self._follow(self._system, driver.rounds_begun, driver.rounds_written, now_ms)
-        self._system.is_suspect &= driver.rounds_begun > driver.rounds_written
+        # A probe never waits for a thread, or its age would say nothing about the disk. One thread is kept for the
+        # cluster's state, whose disk most databases share.
+        probing = [writer for writer in self._writers.values() if writer.probe is not None]
+        due = [writer for writer in self._writers.values() if _is_due(writer, now_ms)]
+        self._system.is_suspect = bool(probing) or driver.rounds_begun > driver.rounds_written
+        latest = sorted(due, key=lambda writer: -writer.moved_ms)[: THREADS - 1 - len(probing)]
+        for writer in (*latest, *([self._system] if _is_due(self._system, now_ms) else [])):
+            writer.is_suspect, writer.probed_ms = False, now_ms
+            writer.probe = asyncio.get_running_loop().run_in_executor(self._threads, probe_disk, writer.folder)
         for opened, writer in self._writers.items():
             stuck = writer if writer.hangs else self._system if self._system.hangs else None
             has_siblings = self._state.records.has(opened.name) and len(self._state.records.instances(opened.name)) > 1
@@ -121,9 +129,6 @@ class FileWatch(Service):
         writer.handed_over, writer.progress = handed_over, progress
         if writer.probe is not None and writer.probe.done():
             writer.probe = None
-        if writer.probe is None and writer.is_suspect and now_ms - writer.moved_ms >= PROBE_AFTER_MS:
-            writer.is_suspect, writer.probed_ms = False, now_ms
-            writer.probe = asyncio.get_running_loop().run_in_executor(self._threads, probe_disk, writer.folder)
         hangs = writer.probe is not None and now_ms - max(writer.probed_ms, writer.moved_ms) >= HANG_MS
         if hangs != writer.hangs:
             writer.hangs = hangs
@@ -149,6 +154,10 @@ class FileWatch(Service):
 
     def _is_in_use(self, opened: OpenDatabase) -> bool:
         return self._databases.look_up(opened.name.lower())[0] is opened and not self._databases.has_turn(opened.name)
+
+
+def _is_due(writer: _Writer, now_ms: float) -> bool:
+    return writer.probe is None and writer.is_suspect and now_ms - writer.moved_ms >= PROBE_AFTER_MS
 
 
 def probe_disk(folder: Path) -> None:
