@@ -41,10 +41,11 @@ PRECEDENCE: Final = {operator: level for level, each in enumerate(_LEVELS) for o
 MATH: Final = ("round", "floor", "ceil", "abs")
 TEXT_METHODS: Final = ("toUpperCase", "toLowerCase")
 END: Final = ""
+STEPS_MAX: Final = 512  # of a ScriptSteps
 BESIDE: Final = "@beside:"  # begins the properties of a document that hold the values of a projection's further names
 
 
-class NotSimple(ValueError):
+class NotSimple(Exception):
     """The script needs the engine."""
 
 
@@ -62,7 +63,7 @@ def steps_of(program: Program) -> ScriptSteps | None:
         if not is_etl and len(program.sources) == 2:
             return _FunctionCompiler(program).compile()
         return (_EtlCompiler if is_etl else _Compiler)(program).compile()
-    except (ValueError, RecursionError):  # also for too many steps, and for half a surrogate pair
+    except (NotSimple, RecursionError, UnicodeEncodeError):  # the last one for half a surrogate pair
         return None
 
 
@@ -99,6 +100,7 @@ class _Compiler:
             )
         self._end(self._step(";", start, self._body()))
         require(self._next == END)
+        require(0 < len(self._steps) <= STEPS_MAX)
         return ScriptSteps(self._steps, self._is_projection, isinstance(self, _EtlCompiler))
 
     def _begin(self) -> int:

@@ -11,11 +11,11 @@ import contextlib
 import re
 from typing import TYPE_CHECKING
 
-from pynori_core.plans import ReadyQuery
+from pynori_core.plans import NotNative, ReadyQuery
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
 from pynori.queries.json_text import METADATA, encode, quoted
-from pynori.queries.match.native import NotNative, require, slot_of
+from pynori.queries.match.native import require, slot_of
 from pynori.queries.plan.grouping import grouped_path
 from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
 from pynori.queries.ready_index import IndexPlans

@@ -6,11 +6,13 @@ import re
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from pynori_core.plans import NotNative
+
 from pynori.js.engine import Program
 from pynori.js.simple import steps_of
 from pynori.limits import QUERY_LOOP_MS_MAX
 from pynori.queries.json_text import decode, encode
-from pynori.queries.match.native import Compiler, NotNative, require
+from pynori.queries.match.native import Compiler, require
 from pynori.queries.results.facets import Facet, Facets, facets_of
 from pynori.queries.results.projection import metadata_end
 from pynori.queries.scripts import UNNAMED
@@ -40,6 +42,7 @@ class ScriptProjection:
     def __call__(self, lines: bytes, scores: list[float] | None, parameters: bytes) -> bytes | None:
         if self._parameters:  # a float may have lost digits
             given = decode(parameters)
+            require(all(name in given for name in self._parameters))
             require(not any(isinstance(given[name], float | list | dict) for name in self._parameters))
         end, made = metadata_end(self._score), []
         results = self._run(lines, parameters if self._parameters else b"{}").split(b"\n")

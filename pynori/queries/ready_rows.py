@@ -10,10 +10,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import msgspec
+from pynori_core.plans import NotNative
 
 from pynori.limits import QUERY_LOOP_MS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
-from pynori.queries.match.native import Compiler, NotNative, require
+from pynori.queries.match.native import Compiler, require
 from pynori.queries.match.rows import Row, load_documents
 from pynori.queries.ready_results import NEVER
 from pynori.queries.request import QueryRequest, names_passed_on

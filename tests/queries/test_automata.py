@@ -4,7 +4,7 @@ import json
 import random
 
 from pynori_core.index import IndexStore
-from pynori_core.plans import Plan
+from pynori_core.plans import NotNative, Plan
 
 from pynori.errors import JavaScriptError
 from pynori.js.bridge import call_all, document_input
@@ -46,7 +46,7 @@ def test_random_expressions_fit_the_same_terms():
                 pattern = dice.choice(["", "(?i)"]) + expression(dice, 2)
                 try:
                     found = snapshot.documents(plan.matches(snapshot, {"pattern": pattern}))
-                except ValueError:
+                except NotNative:
                     continue
                 arguments = json.dumps({"pattern": pattern, "texts": texts}).encode()
                 (outcome,) = call_all(scripts, FINDER, [document_input(b"{}", None, arguments)], lambda id: None)

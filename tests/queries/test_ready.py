@@ -8,6 +8,7 @@ import json
 import random
 
 import pytest
+from pynori_core.plans import NotNative
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from tests.http.test_time_rules import NOON
@@ -313,7 +314,7 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
         body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
         assert ready(desk, BY_AGE, age=1)
         assert queries.answer(body.replace(b"1}", b"1,}")) is None
-        with monkeypatch.context() as patched, pytest.raises(TypeError, match="no single value"):
+        with monkeypatch.context() as patched, pytest.raises(NotNative, match="no single value"):
             patched.setattr(type(queries), "unanswered", ())
             queries.answer(body.replace(b"1}", b"[1]}"))
         assert queries.answer(body.replace(b"1}", b"[1]}")) is None

@@ -22,9 +22,12 @@ Distance = tuple[Point, Slot, float, bool]  # origin, a rounding step that is nu
 #   ("circle", field of cells, Point, slot of the radius, slot of its units)
 Condition = tuple[object, ...]
 
+class NotNative(Exception):
+    """The query needs the general path, which answers it or says what is wrong with it."""
+
 @final
 class Plan:
-    """Its calls raise LookupError, OverflowError, TypeError or ValueError for whatever is not the plain case."""
+    """Its calls raise NotNative for whatever is not the plain case."""
 
     def __init__(
         self,

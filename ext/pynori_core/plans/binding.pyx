@@ -37,7 +37,7 @@ cdef class Binder:
 cdef void* bound_take(Binder binder, size_t size) except NULL:
     cdef void* memory = arena_take(&binder.finding.arena, size, 8)
     if memory == NULL:
-        raise ValueError("many conditions")
+        raise NotNative("many conditions")
     return memory
 
 
@@ -135,8 +135,11 @@ cdef Node* terms_bind(Binder binder, str kind, uint32_t field, tuple condition) 
         node.test.text_test, node.test.text, node.test.text_size = TEXT_SUFFIX, suffix.data, suffix.size
     else:
         node = test_make(binder, NODE_TERMS, field)
-        bound_range(flags, end_in(condition[2], binder.parameters), end_in(condition[3], binder.parameters),
-                    condition[4], condition[5], node.test)
+        low = end_in(condition[2], binder.parameters)
+        high = end_in(condition[3], binder.parameters)
+        if low is not None and high is not None and not are_of_one_kind(low, high):
+            raise NotNative("ends of different types")
+        bound_range(flags, low, high, condition[4], condition[5], node.test)
         spans_drop(binder, node.test)
         if node.test.reach == REACH_ELSE and kind_find(binder.finding.trees, field, node.test.interval.low[0]) == OK:
             node.test.reach = REACH_OWN
@@ -231,7 +234,7 @@ cdef int point_bind(Binder binder, tuple given, Point* point) except -1:
     """Of (field of x, field of y, slot of the latitude, slot of the longitude)."""
     point.x_field, point.y_field = given[0], given[1]
     if (binder.snapshot.field_flags(point.x_field) | binder.snapshot.field_flags(point.y_field)) & FIELD_SEVERAL:
-        raise ValueError("an entry has several points")
+        raise NotNative("an entry has several points")
     point.y = number_in(given[2], binder.parameters, -90, 90)
     point.x = number_in(given[3], binder.parameters, -180, 180)
     if point.x == 180:
@@ -249,5 +252,5 @@ cdef Node* circle_bind(Binder binder, tuple condition) except NULL:
     if units == "miles":
         node.radius_km *= MILE_KM
     elif units != "kilometers":
-        raise ValueError("other units")
+        raise NotNative("other units")
     return node

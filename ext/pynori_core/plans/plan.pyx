@@ -23,9 +23,9 @@ cdef class Plan:
     def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None,
                   bint by_score=False):
         if keys is not None and len(keys) > SORT_KEYS_MAX:
-            raise ValueError(f"at most {SORT_KEYS_MAX} keys")
+            raise NotNative(f"at most {SORT_KEYS_MAX} keys")
         if by_score and keys is not None and len(keys) > 1:
-            raise ValueError("at most one key after the score")
+            raise NotNative("at most one key after the score")
         self.condition, self.written_as, self.values_first = condition, written_as, values_first
         self.keys, self.distance = list(keys or ()), distance
         self.order = BY_DISTANCE if distance is not None else BY_SCORE if by_score else BY_KEYS
@@ -98,7 +98,7 @@ cdef int matches_find(Finding* finding, const EntrySet* within, EntrySet* found)
 cdef int view_leave(IndexSnapshot snapshot, View* view, int code) except -1:
     snapshot.leave(view, OK if code == E_BUSY else code)
     if code == E_BUSY:
-        raise LookupError("the general path has to answer")
+        raise NotNative("the general path has to answer")
     return 0
 
 

@@ -165,7 +165,7 @@ cdef Run run_on_loop(Call call, uint64_t deadline_ns):
         if form == AS_ROWS:
             run.documents = DocumentSnapshot(query.documents)
         elif snapshot_begin(query.documents, &run.work.answer.documents) != OK:
-            raise LookupError("the documents cannot be read")
+            raise NotNative("the documents cannot be read")
         run_begin(run, form)
     except BaseException:
         run_close(run)
@@ -188,9 +188,9 @@ cdef tuple ready_on_loop(Call call, uint64_t deadline_ns):
 cdef tuple ready_in_thread(Call call, IndexSnapshot index, DocumentSnapshot documents):
     cdef Run run = Run.__new__(Run)
     if (index is None) != (call.query.index is None) or documents.store is not call.query.documents:
-        raise ValueError("the snapshots of another query")
+        raise NotNative("the snapshots of another query")
     if index is not None and index.columns is not call.query.index.columns:
-        raise LookupError("the index was replaced")
+        raise NotNative("the index was replaced")
     run.call, run.index, run.documents = call, index, documents
     run.work.source.deadline_ns = monotonic_ns() + UNBRAKED_NS
     try:
@@ -309,7 +309,7 @@ cdef int run_aggregate(Run run, bint keeps_gil) except -1:
     matches = plan_matches(ready_plan(call.query, run.index), run.index, call.parameters, None, keeps_gil)
     cdef list results = call.query.aggregate(run.index, matches, call.parameters)
     if answer.skip or answer.take < <uint64_t>len(results):
-        raise ValueError("a page of facets")
+        raise NotNative("a page of facets")
     answer.finding.total = len(results)
     return results_replace(answer, b",".join(results) + NO_INCLUDES)
 
@@ -336,7 +336,7 @@ cdef tuple run_end(Run run):
                                                  call.parameters, (monotonic_ns() - run.began_ns) / 1e6)
         results_replace(answer, made)
     if ending_write(answer, run.limit, run.etag, call.facts) != OK:
-        raise LookupError("the general path has to answer")
+        raise NotNative("the general path has to answer")
     return output.data[:output.size], run.etag
 
 
@@ -346,7 +346,7 @@ cdef tuple run_decline(Run run, int code):
         run.call.query.form = AS_ROWS
     if code == E_INVALID and run.call.query.aggregate is not None:
         run.call.query.form = AS_MATCHES
-    raise LookupError("the general path has to answer, or to word the error")
+    raise NotNative("the general path has to answer, or to word the error")
 
 
 cdef void run_close(Run run) noexcept:

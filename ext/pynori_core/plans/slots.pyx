@@ -1,29 +1,50 @@
 """Takes the values of a query out of its parameters.
 
-A *slot* is the name of a parameter, or a tuple of one constant. Whatever is unusual about a value raises.
+A *slot* is the name of a parameter, or a tuple of one constant. A value that is missing or unusual raises NotNative.
 """
 
-from cpython.long cimport PyLong_AsLongLong
 from libc.math cimport isfinite
-from libc.stdint cimport uint64_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, uint64_t
 
-from pynori_core.documents cimport ID_SIZE_MAX
+from pynori_core.documents cimport ID_SIZE_MAX, text_of
 from pynori_core.index cimport lowered
+
+from pynori_core.base import EngineError
 
 cdef enum:
     LISTED_VALUES_MAX = 1024           # of one `in`
     PREFIX_CHARACTERS_MAX = 48         # these fit a term in every script, in upper and in lower case
 
 
+class NotNative(Exception):
+    """The query needs the general path, which answers it or says what is wrong with it."""
+
+
 cdef inline object given_in(slot, dict parameters):
-    return (<tuple>slot)[0] if type(slot) is tuple else parameters[slot]
+    if type(slot) is tuple:
+        return (<tuple>slot)[0]
+    if slot not in parameters:
+        raise NotNative("a missing parameter")
+    return parameters[slot]
+
+
+cdef str text_checked(str text):
+    """Return a string that can be encoded as UTF-8."""
+    try:
+        text_of(text)
+    except EngineError:
+        raise NotNative("an unpaired surrogate") from None
+    return text
 
 
 cdef object single_value(value):
     if type(value) is int:
-        PyLong_AsLongLong(value)       # raises for a greater one, which is compared by its digits
-    elif type(value) not in (str, float, bool) and value is not None:
-        raise TypeError("no single value")
+        if not INT64_MIN <= value <= INT64_MAX:
+            raise NotNative("an integer that is compared by its digits")
+    elif type(value) is str:
+        text_checked(value)
+    elif type(value) not in (float, bool) and value is not None:
+        raise NotNative("no single value")
     return value
 
 
@@ -38,21 +59,21 @@ cdef list values_in(tuple slots, dict parameters):
         value = given_in(slot, parameters)
         values += value if type(value) is list else [value]
         if len(values) > LISTED_VALUES_MAX:
-            raise ValueError("a long list")
+            raise NotNative("a long list")
     return [single_value(value) for value in values]
 
 
 cdef uint64_t count_in(slot, dict parameters, uint64_t otherwise) except? 0:
     value = None if slot is None else value_in(slot, parameters)
-    if value is not None and type(value) is not int:
-        raise TypeError("no count")
+    if value is not None and (type(value) is not int or value < 0):
+        raise NotNative("no count")
     return otherwise if value is None else <uint64_t>value
 
 
 cdef double number_in(slot, dict parameters, double low, double high) except? 0:
-    value = given_in(slot, parameters)
+    value = value_in(slot, parameters)
     if type(value) not in (int, float) or not low <= <double>value <= high or not isfinite(value):
-        raise ValueError("no usual number")
+        raise NotNative("no usual number")
     return value
 
 
@@ -62,14 +83,19 @@ cdef object end_in(slot, dict parameters):
         return None
     value = value_in(slot, parameters)
     if value is None or (type(value) is str and value in ("*", "NULL")):
-        raise ValueError("an end that may mean more than itself")
+        raise NotNative("an end that may mean more than itself")
     return value
 
 
+cdef bint are_of_one_kind(low, high) except -1:
+    """Whether both ends of a range are strings, numbers or booleans."""
+    return type(low) is type(high) or (type(low) in (int, float) and type(high) in (int, float))
+
+
 cdef str prefix_in(slot, dict parameters):
-    value = given_in(slot, parameters)
+    value = value_in(slot, parameters)
     if type(value) is not str or len(value) > PREFIX_CHARACTERS_MAX:
-        raise ValueError("no short string")
+        raise NotNative("no short string")
     return value
 
 
@@ -77,7 +103,7 @@ cdef tuple keys_in(tuple slots, dict parameters):
     """The ids among some values: in lower case, once each, ascending."""
     keys = {lowered(value) for value in values_in(slots, parameters) if type(value) is str and value}
     if any([len(key) > ID_SIZE_MAX for key in keys]):
-        raise ValueError("a long id")
+        raise NotNative("a long id")
     return tuple(sorted(keys))
 
 
@@ -85,7 +111,7 @@ cdef bytes key_in(slot, dict parameters):
     """The beginning of some ids."""
     value = value_in(slot, parameters)
     if type(value) is not str or not 0 < len(key := lowered(value)) <= ID_SIZE_MAX:
-        raise ValueError("no beginning of ids")
+        raise NotNative("no beginning of ids")
     return key
 
 

@@ -33,7 +33,7 @@ cdef int bonus_note(Binder binder, Node* node) except -1:
     if binder.factor == 0:
         return 0
     if finding.bonus_count == BONUSES_MAX or finding.values_first < 0:
-        raise ValueError("a score that depends on the order of conditions")
+        raise NotNative("a score that depends on the order of conditions")
     node.bonus, finding.bonus_factors[finding.bonus_count] = &finding.bonuses[finding.bonus_count], binder.factor
     set_init(node.bonus, finding.trees)
     finding.bonus_count += 1
@@ -42,16 +42,17 @@ cdef int bonus_note(Binder binder, Node* node) except -1:
 
 cdef str searched_text(Binder binder, tuple condition):
     """An equality is the search for a phrase, and startsWith() that for a beginning."""
-    cdef str text = <str?>value_in(condition[3], binder.parameters)
-    if text is None:
-        raise TypeError("no string")
+    value = value_in(condition[3], binder.parameters)
+    if type(value) is not str:
+        raise NotNative("no string")
+    cdef str text = <str>value
     if condition[5] == "search":
         return text
     if condition[5] == "equal" and '"' not in text and not may_spell_other_kind(text):
         return f'"{text}"'
     if condition[5] == "prefix" and text.isalnum():
         return text + "*"
-    raise ValueError("no plain words")
+    raise NotNative("no plain words")
 
 
 cdef const Search* search_of(Binder binder, tuple condition) except NULL:
@@ -60,7 +61,7 @@ cdef const Search* search_of(Binder binder, tuple condition) except NULL:
     cdef Text text = text_of(searched)
     binder.snapshot.field_flags(condition[1])
     if search_read(binder.finding.trees, condition[1], condition[2], text.data, text.size, search) != OK:
-        raise ValueError("no plain search")
+        raise NotNative("no plain search")
     return search
 
 
@@ -110,14 +111,14 @@ cdef int token_note(Binder binder, uint32_t field, const QueryToken* token) exce
         scored += 1
     if scored == finding.scored + finding.scored_count:
         if finding.scored_count == SCORED_FIELDS_MAX:
-            raise ValueError("many searched fields")
+            raise NotNative("many searched fields")
         scored[0] = ScoredField(field, <QueryToken*>bound_take(binder, SCORED_TOKENS_MAX * sizeof(QueryToken)), 0)
         finding.scored_count += 1
     while index < scored.count and not (
             scored.tokens[index].size == token.size and memcmp(scored.tokens[index].term, token.term, token.size) == 0):
         index += 1
     if index == SCORED_TOKENS_MAX:
-        raise ValueError("many words")
+        raise NotNative("many words")
     if index == scored.count:
         scored.tokens[index] = token[0]
         scored.tokens[index].boost = 0

@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from pynori_core.plans import NotNative
+
 from pynori.limits import RQL_CACHED_QUERIES
 
 POSITIONS_MAX: Final = 64
@@ -46,15 +48,15 @@ class Part(NamedTuple):
 
 @lru_cache(RQL_CACHED_QUERIES)
 def automaton_of(ignores_case: bool, pattern: object) -> bytes:
-    """Raises ValueError for what is not a plain expression."""
+    """Raises NotNative for what is not a plain expression."""
     if not (isinstance(pattern, str) and len(pattern) <= SIZE_MAX and pattern.isascii() and pattern.isprintable()):
-        raise ValueError("no short string of ASCII")
+        raise NotNative("no short string of ASCII")
     return _Compiler(pattern.removeprefix("(?i)"), ignores_case or pattern.startswith("(?i)")).compile()
 
 
 def _require(condition: object) -> None:
     if not condition:
-        raise ValueError("no plain expression")
+        raise NotNative("no plain expression")
 
 
 def _bits(number: int) -> Iterator[int]:

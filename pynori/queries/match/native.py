@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from pynori_core.plans import Plan
+from pynori_core.plans import NotNative, Plan
 
 from pynori.errors import PynoriError
 from pynori.indexes.entries import BOOST
@@ -50,12 +50,9 @@ if TYPE_CHECKING:
     from pynori.spatial.options import SpatialOptions
 
 
-class NotNative(LookupError):
-    """The query needs the general path."""
-
-
-# What compiling and running a plan raise beyond the plain case. The general path words the errors among them.
-DECLINED: Final = (PynoriError, LookupError, OverflowError, TypeError, ValueError)
+# What compiling and running a plan raise beyond the plain case. The general path words the errors among them. Any other
+# exception is a bug, which must fail the query instead of only making it slower.
+DECLINED: Final = (NotNative, PynoriError)
 
 
 def require(condition: object) -> None:

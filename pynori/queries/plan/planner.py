@@ -7,6 +7,7 @@ for it. requirements.py says what that one must hold.
 
 from __future__ import annotations
 
+import sys
 from dataclasses import field
 from enum import Enum
 
@@ -149,7 +150,8 @@ def page_of(query: Query, request: QueryRequest, values: Values) -> Page:
     take = values.count(query.take, "the size of limit") if query.take is not None else None
     limited = None if take is None or take >= PAGE_SIZE_MAX else take
     smaller = request.page_size if take is None else min(take, request.page_size)
-    return Page(max(skip or 0, request.start), smaller, limited)
+    start = min(max(skip or 0, request.start), sys.maxsize - PAGE_SIZE_MAX)  # so that its end is a valid position
+    return Page(start, smaller, limited)
 
 
 def needs_index(query: Query) -> bool:
