@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import threading
 from collections.abc import Callable
 
 from pynori.errors import InvalidArgument
@@ -26,7 +27,7 @@ def __getattr__(name: str) -> frozenset[str]:
 def stemmer(language: str) -> Callable[[str], str]:
     """The function that gives the stem of a lower-cased word. InvalidArgument for a language without one.
 
-    English is Porter's second algorithm; "porter" is the first one.
+    Any thread may call the function. English is Porter's second algorithm; "porter" is the first one.
     """
     import snowballstemmer
 
@@ -35,5 +36,12 @@ def stemmer(language: str) -> Callable[[str], str]:
         raise InvalidArgument(
             f"there is no stemmer for '{language[:40]}'. Use one of {', '.join(sorted(languages()))}."
         )
-    stem: Callable[[str], str] = snowballstemmer.stemmer(name).stemWord
+    of_thread = threading.local()  # a stemmer keeps the word that it works on in itself
+
+    def stem(word: str) -> str:
+        if not hasattr(of_thread, "stemmer"):
+            of_thread.stemmer = snowballstemmer.stemmer(name)
+        stemmed: str = of_thread.stemmer.stemWord(word)
+        return stemmed
+
     return functools.lru_cache(STEMS_CACHED)(stem)

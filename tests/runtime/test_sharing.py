@@ -1,5 +1,6 @@
 """The containers that threads share stay consistent under contention and across a fork, and owners are checked."""
 
+import itertools
 import os
 import sys
 import threading
@@ -12,6 +13,7 @@ from pynori.js.engine import Program, ScriptEngine
 from pynori.runtime.cache import LruCache
 from pynori.runtime.locking import OwningThread, WrongThread
 from pynori.runtime.weak_set import SharedWeakSet
+from pynori.text.stemmer import stemmer
 
 THREADS = 4
 
@@ -86,6 +88,16 @@ def test_threads_that_share_equal_programs_do_not_crash_the_script_engine(in_thr
         return {repr(engine.define(Program("patch", (f"this.n = {step % 2};",)))) for step in range(10_000)}
 
     assert len(set().union(*in_threads(define))) == 1
+
+
+def test_threads_that_stem_at_once_get_the_stems_of_their_own_words(in_threads):
+    stem = stemmer("english")
+
+    def wrong_stems(thread):
+        roots = ["".join(letters) + "walk" for letters in itertools.product("bcdf"[thread], "aeiou", "lmnprst", "aeio")]
+        return [root for root in roots for ending in ("ing", "ed", "s") if stem(root + ending) != root]
+
+    assert in_threads(wrong_stems) == [[]] * THREADS
 
 
 def test_members_can_be_listed_while_other_threads_add_and_drop_them(in_threads):
