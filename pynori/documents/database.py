@@ -57,6 +57,7 @@ from pynori.lazy import frozen
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
+from pynori.runtime.locking import OwningThread
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.replacement import finish_replacement
 from pynori.runtime.resources import processors
@@ -120,6 +121,7 @@ class Database:
         self._size_refused: str | None = None
         self.query_memory = QueryMemory()
         self._loop = asyncio.get_running_loop()
+        self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
         self.cold_reads = ColdReads(store)
         self._streams: SharedWeakSet[DocumentStream] = SharedWeakSet()
@@ -410,6 +412,7 @@ class Database:
         It gets no arguments: `last_etag` and `collection_etags` say what is new. It must be short, and may be called
         more often than there are commits.
         """
+        self.owner.check()
         self._dispatcher.listen(listener)
 
     def note_commit(self) -> None:
@@ -417,6 +420,7 @@ class Database:
         self._dispatcher.wake()
 
     def unlisten(self, listener: Callable[[], None]) -> None:
+        self.owner.check()
         self._dispatcher.unlisten(listener)
 
     @with_our_errors
@@ -531,6 +535,7 @@ class Database:
 
     def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as one transaction: all of it or nothing. The batch cannot be used again."""
+        self.owner.check()
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         try:
             self._writer.submit(batch, future, self._dispatcher)
@@ -546,6 +551,7 @@ class Database:
     def put(self, id: str, body: bytes, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
         """Store a document. expected_change_vector: None, do not care; "", must not exist."""
         batch = Batch()
+        self.owner.check()
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.put(id, body, expected_change_vector)
@@ -557,6 +563,7 @@ class Database:
     def delete(self, id: str, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
         """Delete a document; deleting a missing one succeeds unless a change vector is expected."""
         batch = Batch()
+        self.owner.check()
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.delete(id, expected_change_vector)
@@ -639,6 +646,7 @@ class Database:
 
     def apply_batch(self, batch: Batch) -> asyncio.Future[Applied]:
         """Write what `frame_batch` made. A large frame is made in a thread."""
+        self.owner.check()
         future: asyncio.Future[Applied] = self._loop.create_future()
         try:
             with self._beyond_size_limit():
@@ -669,6 +677,7 @@ class Database:
         and nothing else. So instances that resolve a conflict to the same document make the same version.
         """
         batch = Batch()
+        self.owner.check()
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.resolve(id, body, versions)

@@ -79,8 +79,7 @@ class Index:
         replaces: bool = False,
     ) -> None:
         self.definition = definition
-        self._named: Definition | None = None  # whose name `_name` is
-        self._name = ""
+        self._named = definition, definition.name  # one value, so that no thread sees half of a change
         self.is_replacement = replaces
         self.created = created
         self.path = path  # of its environment; None: in memory, or it has none
@@ -99,6 +98,7 @@ class Index:
         self.is_superseded = False  # an automatic one that a wider one has caught up with; it is deleted soon
         self.has_replaced = False  # it took the place of an earlier definition without being built beside it
         self.successor: Index | None = None
+        self.is_deleted = False  # without a successor
         self.last_query: datetime | None = None
         self.queried_ms = clock.monotonic_ms()  # when it was last asked, or made
         self.mapped_per_second = 0.0
@@ -126,9 +126,12 @@ class Index:
     @property
     def name(self) -> str:
         # Every query asks; an automatic index makes its name from its fields.
-        if self._named is not self.definition:
-            self._named, self._name = self.definition, self.definition.name
-        return REPLACEMENT_PREFIX + self._name if self.is_replacement else self._name
+        definition = self.definition
+        named, name = self._named
+        if named is not definition:
+            name = definition.name
+            self._named = definition, name
+        return REPLACEMENT_PREFIX + name if self.is_replacement else name
 
     @property
     def is_auto(self) -> bool:
@@ -346,7 +349,7 @@ class Index:
     async def wait_non_stale(self, cutoff_etag: int | None = None, timeout_s: float = 15.0) -> bool:
         """Wait until documents up to an etag (None: all there are now) are in the index.
 
-        False when the time has run out, or when the index has failed and will never have them.
+        False when the time has run out, or when the index has failed or was deleted, and will never have them.
         """
         cutoff = self._database.last_etag if cutoff_etag is None else cutoff_etag
         value_changes = self._database.value_changes
@@ -356,7 +359,7 @@ class Index:
                     index = self.latest
                     if not index.is_stale(cutoff, value_changes):
                         return True
-                    if index.state == "Error":
+                    if index.state == "Error" or index.is_deleted:
                         return False
                     await index.wait_moved()
         except TimeoutError:
@@ -373,6 +376,7 @@ class Index:
 
     def move(self) -> None:
         """Tell those who wait that something has changed."""
+        self._database.owner.check()
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
         self.on_move()
@@ -403,6 +407,7 @@ class Index:
     def retire(self, successor: Index | None) -> None:
         """Send whoever holds this index to its successor; None: the index was deleted."""
         self.successor = successor
+        self.is_deleted = successor is None
         self.move()
 
     def to_json(self) -> dict[str, Any]:

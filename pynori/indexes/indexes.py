@@ -288,7 +288,8 @@ class Indexes:
             each.wake()
         try:
             for each in waited:
-                if not await each.wait_non_stale(etag, end_s - loop.time()):
+                is_current = await each.wait_non_stale(etag, end_s - loop.time())
+                if not is_current and not each.latest.is_deleted:
                     late.append(each.name)
         finally:
             for each in waited:
@@ -402,6 +403,7 @@ class Indexes:
         self._moved(index)
 
     def _tell_watcher(self) -> None:
+        self._database.owner.check()
         self.changes += 1
         if self.watcher is not None:
             self.watcher()

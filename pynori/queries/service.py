@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import fields
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.plans import result_etag
 
-from pynori.errors import InvalidQuery
+from pynori.errors import IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
 from pynori.lazy import regex
 from pynori.queries.json_text import encode
@@ -60,13 +61,14 @@ class Prepared:
     """A query that is parsed and planned, with its index and its result etag; nothing is open yet."""
 
     __slots__ = (
-        "_began_ms", "_clock", "_database", "_index", "_running", "_scripts", "_sorters", "_timings",
-        "job", "plan", "request", "result_etag", "values",
+        "_began_ms", "_clock", "_database", "_index", "_indexes", "_loop", "_running", "_scripts", "_sorters",
+        "_timings", "job", "plan", "request", "result_etag", "values",
     )  # fmt: skip
 
     def __init__(
         self,
         database: Database,
+        indexes: Indexes,
         planned: Plan,
         request: QueryRequest,
         values: Values,
@@ -83,6 +85,8 @@ class Prepared:
         self._database = database
         self._clock = clock
         self._timings = timings
+        self._indexes = indexes
+        self._loop = asyncio.get_running_loop()
         self._index = index
         self._scripts = scripts
         self._sorters = sorters
@@ -110,7 +114,7 @@ class Prepared:
     def begin(self) -> Execution:
         """Open snapshots and match. Blocks; belongs in a thread."""
         # The index first: what it has seen, the documents' snapshot has too.
-        view = None if self._index is None else self._index.view()
+        view = self._view()
         try:
             documents = self._database.snapshot()
         except BaseException:
@@ -137,6 +141,18 @@ class Prepared:
         except BaseException:
             close()
             raise
+
+    def _view(self) -> IndexView | None:
+        """Open the index. If it was deleted while the query waited for a thread, the query looks for it again."""
+        while self._index is not None:
+            try:
+                return self._index.view()
+            except IndexDoesNotExist:
+                if not self._index.is_deleted or asyncio._get_running_loop() is self._loop:
+                    raise
+            reopening = open_index(self._indexes, self.plan, self.request.wait_ms)
+            self._index = self.job.wait_for(asyncio.run_coroutine_threadsafe(reopening, self._loop))
+        return None
 
     def _execution(
         self, view: IndexView | None, documents: DocumentSnapshot, run: RunningQuery, close: Callable[[], None]
@@ -267,5 +283,5 @@ async def prepare(
     moved = raft_index if any(word in request.text.lower() for word in ("cmpxchg", "timeseries")) else 0
     sorters = indexes.sorters()
     return Prepared(
-        database, planned, request, values, index, scripts, clock, timings, moved, sorters, running, began_ms
+        database, indexes, planned, request, values, index, scripts, clock, timings, moved, sorters, running, began_ms
     )

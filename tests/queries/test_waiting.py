@@ -11,6 +11,7 @@ import pytest
 from pynori.queries.request import QueryRequest
 from pynori.queries.service import prepare
 from tests.queries.conftest import Desk
+from tests.waiting import until
 
 Run = Any
 
@@ -65,6 +66,48 @@ def test_an_index_that_is_reset_before_the_query_runs_does_not_pass_for_current(
         await desk.put("users/2", "Users", name="Bob")  # the query need not see it
         with closing(prepared.begin()) as execution:
             assert execution.facts.is_stale is not is_rebuilt
+
+    desk(test)
+
+
+def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        server = desk.api.server
+        opened = server.databases.find("db")
+        await desk.put("users/1", "Users", name="Ada")
+        request = QueryRequest("from Users where name = 'Ada'")
+        prepared = await prepare(
+            opened.database,
+            opened.indexes,
+            request,
+            server.scripts,
+            server.clock,
+            lambda key: None,
+            0,
+            opened.running_queries,
+        )
+        (index,) = opened.indexes.all()
+        await opened.indexes.delete(index.name)
+        await until(lambda: not opened.indexes._doomed)
+        with closing(await server.query_threads.run(prepared.begin, prepared.job)) as execution:
+            assert b"users/1" in b"".join(execution.pieces())
+        assert [rebuilt.name for rebuilt in opened.indexes.all()] == [index.name]
+
+    desk(test)
+
+
+def test_a_wait_ends_when_its_index_is_deleted(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        indexes = desk.api.server.databases.find("db").indexes
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        await desk.api.json("POST", "/databases/db/admin/indexes/stop?name=ByName", None, 204)
+        await desk.put("users/1", "Users", name="Ada")
+        wait = {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": "00:10:00"}
+        query = desk.api.call("POST", "/databases/db/queries", {"Query": "from index ByName", **wait})
+        waiting = asyncio.ensure_future(query)
+        await until(lambda: indexes.find("ByName").hurry)
+        await indexes.delete("ByName")
+        assert b"IndexDoesNotExist" in (await waiting).body
 
     desk(test)
 

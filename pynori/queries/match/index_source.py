@@ -71,6 +71,11 @@ class OpenIndex:
     def is_auto(self) -> bool:
         return self._index.is_auto
 
+    @property
+    def is_deleted(self) -> bool:
+        """Whether it was deleted, and no other index has taken its place."""
+        return self._index.latest.is_deleted
+
     def view(self, snapshot: IndexSnapshot | None = None) -> IndexView:
         """Of a snapshot of it, which is opened unless it is given. From any thread."""
         index = self._index
@@ -109,11 +114,18 @@ class OpenIndex:
 
 
 async def open_index(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenIndex:
-    """The index of a plan; it is made when there is none.
+    """The index of a plan. An automatic one is made when there is none, and again if it is deleted during the wait.
 
     wait_ms: how long to wait at most until it has what is written now. Raises: IndexDoesNotExist; OperationFailed for
     an index that has failed, or whose embedding model fails until the wait is over.
     """
+    while True:
+        opened = await _find_and_wait(indexes, plan, wait_ms)
+        if not opened.is_deleted:
+            return opened
+
+
+async def _find_and_wait(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenIndex:
     index = await _find(indexes, plan)
     index.check_usable()
     index.note_query()

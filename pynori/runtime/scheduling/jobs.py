@@ -13,6 +13,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, wait
 from contextvars import ContextVar
 from typing import Final, Protocol, TypeVar
 
@@ -21,6 +22,7 @@ from pynori.runtime.scheduling.query_memory import Account
 
 Result = TypeVar("Result")
 ITEMS_UNCHECKED: Final = 256
+POLL_MS: Final = 50  # how soon a blocked step notices that its job has ended
 
 _now_ms = SystemClock().monotonic_ms
 _current: ContextVar[Job | None] = ContextVar("job", default=None)
@@ -104,6 +106,12 @@ class Job:
         self._reason = reason
         if (brake := self._brake) is not None:
             brake(0)
+
+    def wait_for(self, future: Future[Result]) -> Result:
+        """Block until a future has its result. If the job ends first, the work of the future goes on without it."""
+        while not wait([future], POLL_MS / 1_000).done:
+            self.check()
+        return future.result()
 
     def check(self) -> None:
         """Raise when the job is cancelled or its step is late."""
