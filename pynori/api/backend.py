@@ -35,6 +35,7 @@ from pynori.errors import (
     from_engine,
     with_our_errors,
 )
+from pynori.runtime.locking import Locked
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.weak_set import SharedWeakSet
@@ -377,10 +378,11 @@ def _close_all(links: SharedWeakSet[Closable]) -> None:
         link.close()
 
 
-class Connected:
+class Connected(Locked):
     """A backend in use. Whatever needs the backend keeps this, and the last one to drop it closes the backend."""
 
     def __init__(self, backend: Backend, options: Options) -> None:
+        super().__init__()  # the lock guards the changes of `unique` and `_has_declared`
         self.options = options
         self.unique: dict[Declaration, bool] = {}  # those of this program, and whether each is stored yet
         self._has_declared = True
@@ -437,17 +439,17 @@ class Connected:
 
     def note_unique(self, declarations: Iterable[Declaration]) -> None:
         """They are stored by `declare`, at the latest before the next write."""
-        for each in declarations:
-            if not self.unique.setdefault(each, False):
-                self._has_declared = False
+        with self._lock:
+            for declaration in declarations:
+                self.unique.setdefault(declaration, False)
+            self._has_declared = all(self.unique.values())
 
     def declare(self) -> None:
         while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
             self.backend.declare_unique(*waiting[0])
-            self.unique[waiting[0]] = True
-        self._has_declared = True
-        if not all(self.unique.copy().values()):  # another thread has just noted one
-            self._has_declared = False
+            with self._lock:
+                self.unique[waiting[0]] = True
+                self._has_declared = all(self.unique.values())
 
     def unique_fields(self, collection: str) -> list[tuple[str, ...]]:
         """Those that any program has declared."""

@@ -376,7 +376,9 @@ class Database(Closing):
         """The hooks that every new session starts with."""
         from pynori.api.hooks import Hooks
 
-        return Hooks()
+        # Of threads that ask at once, all get the first one's object, so that no hook is added to a discarded one.
+        hooks: Hooks = vars(self).setdefault("session_hooks", Hooks())
+        return hooks
 
     # ---- indexes
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import sys
+import threading
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -16,6 +17,7 @@ import msgspec
 
 from pynori.api.values import plain
 
+_lock = threading.RLock()  # guards the changes of the next two
 _taught: dict[type, int] = {}  # by class: how many modules were loaded when it was last taught
 _extended: set[type] = set()
 
@@ -24,7 +26,13 @@ def teach(kind: type[Iterable[Any]]) -> None:
     """Call it whenever an object of the class is made. It is quick unless a module was imported since."""
     if _taught.get(kind) == len(sys.modules):
         return
-    _taught[kind] = len(sys.modules)
+    with _lock:
+        module_count = len(sys.modules)
+        _teach_encoders(kind)
+        _taught[kind] = module_count  # last, because other threads rely on the encoders as soon as they see it
+
+
+def _teach_encoders(kind: type[Iterable[Any]]) -> None:
     if hasattr(fastapi := sys.modules.get("fastapi.encoders"), "jsonable_encoder"):
         encoders: Any = fastapi
         arrays = {sys.modules["numpy"].ndarray: plain} if hasattr(sys.modules.get("numpy"), "ndarray") else {}

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import threading
 import weakref
 from typing import Any
 
@@ -15,6 +13,7 @@ from pynori.client.bulk_insert import IdRanges
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
+from pynori.runtime.locking import Locked
 
 
 class _Asker:
@@ -30,26 +29,27 @@ class _Asker:
         return reply.json()
 
 
-class ServerIds:
+class ServerIds(Locked):
     """Any thread may take ids. The child of a fork has ranges of its own."""
 
     def __init__(self, router: Router, database: str) -> None:
+        super().__init__()
         self._router = router
         self._database = database
-        self._by_process: dict[int, tuple[threading.Lock, dict[str, tuple[IdRanges, _Asker]]]] = {}
+        self._prefixes: dict[str, tuple[IdRanges, _Asker]] = {}
 
-    def _own(self) -> tuple[threading.Lock, dict[str, tuple[IdRanges, _Asker]]]:
-        return self._by_process.setdefault(os.getpid(), (threading.Lock(), {}))
+    def _reset_after_fork(self) -> None:
+        super()._reset_after_fork()
+        self._prefixes = {}
 
     def take(self, prefix: str, count: int) -> list[str]:
-        lock, prefixes = self._own()
-        with lock:
-            if prefix not in prefixes:
-                if len(prefixes) >= limits.ID_PREFIXES_KEPT:
-                    del prefixes[next(iter(prefixes))]
+        with self._lock:
+            if prefix not in self._prefixes:
+                if len(self._prefixes) >= limits.ID_PREFIXES_KEPT:
+                    del self._prefixes[next(iter(self._prefixes))]
                 asker = _Asker(self._router)
-                prefixes[prefix] = IdRanges(asker, self._database, prefix), asker
-            ranges, _ = prefixes[prefix]
+                self._prefixes[prefix] = IdRanges(asker, self._database, prefix), asker
+            ranges, _ = self._prefixes[prefix]
             ranges.taken.clear()
             return ranges.take(count)
 
@@ -57,7 +57,7 @@ class ServerIds:
         """An id without a document, as far as a look on behalf of this batch or session tells."""
         while True:
             (id,) = self.take(prefix, 1)
-            ranges, asker = self._own()[1].get(prefix) or (None, _Asker(self._router))
+            ranges, asker = self._prefixes.get(prefix) or (None, _Asker(self._router))
             whose, free = asker.free
             if whose is None or whose() is not taker or id not in free:
                 first, last, tag = next(iter(ranges.ranges if ranges else ()), (1, 0, ""))
@@ -73,16 +73,14 @@ class ServerIds:
 
     def forget(self, id: str) -> None:
         """Drop the range of an id that is taken. The server passes over documents when it gives the next one."""
-        lock, prefixes = self._own()
-        with lock:
-            prefixes.pop(id[: id.rfind("/") + 1], None)
+        with self._lock:
+            self._prefixes.pop(id[: id.rfind("/") + 1], None)
 
     def give_back(self) -> None:
         """Return unused numbers, so that the next program goes on with them. A range is never returned twice."""
-        lock, prefixes = self._own()
-        with lock, contextlib.suppress(NoAnswer):
-            while prefixes:
-                prefix, (ranges, asker) = prefixes.popitem()
+        with self._lock, contextlib.suppress(NoAnswer):
+            while self._prefixes:
+                prefix, (ranges, asker) = self._prefixes.popitem()
                 if ranges.ranges and asker.node is not None and not asker.node.has_failed:
                     first, last, _ = ranges.ranges[-1]
                     query = {"tag": prefix[:-1], "end": last, "last": first - 1}

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import select
 import socket
@@ -18,6 +17,7 @@ from pynori import limits
 from pynori.api.cancellation import on_cancel
 from pynori.documents.wire import Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
+from pynori.runtime.idle_pool import IdlePool
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
@@ -92,13 +92,11 @@ class Node:
         self.ticket: str | None = None  # begins its request ids; "": it takes none; None: it was not asked yet
         self._address = address
         self._tls = tls
-        self._idle: dict[int, list[Connection]] = {}  # by process: a child does not use its parent's
+        self._idle: IdlePool[Connection] = IdlePool()
 
     def close(self) -> None:
-        idle, self._idle = self._idle, {}
-        for connections in idle.values():
-            while connections:
-                connections.pop().close()
+        while connection := self._idle.take():
+            connection.close()
 
     __del__ = close
 
@@ -121,7 +119,7 @@ class Node:
                 raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
         if connection.is_reusable:
-            self._idle.setdefault(os.getpid(), []).append(connection)
+            self._idle.put(connection)
         return reply
 
     def dial(self, host: str, port: int, timeout_ms: int) -> socket.socket:
@@ -129,14 +127,12 @@ class Node:
         return dial_blocking(Address(self._address.scheme, host, port), timeout_ms, self._tls)
 
     def _connection(self, timeout_ms: int) -> Connection:
-        with contextlib.suppress(LookupError):
-            while True:
-                connection = self._idle[os.getpid()].pop()
-                readable = select.poll()
-                readable.register(connection.socket, select.POLLIN)
-                if not readable.poll(0):
-                    return connection
-                connection.close()  # as the server has
+        while connection := self._idle.take():
+            readable = select.poll()
+            readable.register(connection.socket, select.POLLIN)
+            if not readable.poll(0):
+                return connection
+            connection.close()  # as the server has
         try:
             connected = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:

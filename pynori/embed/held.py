@@ -72,7 +72,7 @@ class Held(Backend):
         self._writer = DocumentWriter(store)
         self._ids = NewIds(store, self._writer)
         self._process_id = os.getpid()
-        self._lock = threading.Lock()  # guards _snapshots and _closing
+        self._lock = threading.RLock()  # guards _snapshots, _closing and _sleepers; a signal handler may write
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
         self._closing = False
         self._loading = threading.RLock()  # guards _parts, _queries and the change of _unique
@@ -203,14 +203,15 @@ class Held(Backend):
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         committed = threading.Event()
-        self._sleepers.add(committed.set)
+        self._after_commit(committed.set)
         try:
             page = changes_after(self, position, collection)
             if page.changes or page.has_more or not committed.wait(wait_ms / 1_000):
                 return page
             return changes_after(self, page.position, collection)
         finally:
-            self._sleepers.discard(committed.set)
+            with self._lock:
+                self._sleepers.discard(committed.set)
 
     def worker_socket(self, turn: int) -> socket.socket:
         parts = self.parts()
@@ -277,9 +278,18 @@ class Held(Backend):
         self._writer.execute_frame(batch_of(self.store, parcel))
         self._wake()
 
+    def _after_commit(self, sleeper: Callable[[], object]) -> None:
+        if self.is_forked:  # another thread may have held the lock
+            raise DatabaseClosed(CLOSED)
+        with self._lock:
+            self._sleepers.add(sleeper)
+
     def _wake(self) -> None:
-        for sleeper in self._sleepers.copy():
-            self._sleepers.discard(sleeper)
+        if not self._sleepers:
+            return
+        with self._lock:
+            sleepers, self._sleepers = self._sleepers, set()
+        for sleeper in sleepers:
             sleeper()
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
@@ -370,7 +380,7 @@ class Held(Backend):
                 from pynori.embed.parts import EmbeddedParts
 
                 self._parts = EmbeddedParts(
-                    self.store, self._writer, self._directory, self.name, self._options, self._sleepers.add, self._wake
+                    self.store, self._writer, self._directory, self.name, self._options, self._after_commit, self._wake
                 )
             return self._parts
 

@@ -45,6 +45,7 @@ OF_GUEST = frozenset((
     "become_worker",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
+_asking_lock = threading.Lock()
 
 
 class Holder(Held):
@@ -147,15 +148,20 @@ class Guest:
             )
 
     def ask(self, questions: list[Any]) -> list[bytes]:
-        cancellation = _asking[self._channel] = Cancellation()
+        cancellation = Cancellation()
+        with _asking_lock:
+            _asking[self._channel] = cancellation
         try:
             return cancellation.run(partial(self._held.ask, msgspec.convert(questions, list[Question])))
         finally:
-            del _asking[self._channel]
+            with _asking_lock:
+                del _asking[self._channel]
 
     def end_abandoned(self) -> None:
         """Cancel the queries whose processes have closed their connections."""
-        for channel, cancellation in _asking.copy().items():
+        with _asking_lock:
+            asking = _asking.copy()
+        for channel, cancellation in asking.items():
             closed = select.poll()
             with contextlib.suppress(ValueError):  # it has just ended
                 closed.register(channel.connection, select.POLLHUP)

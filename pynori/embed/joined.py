@@ -42,6 +42,7 @@ from pynori.errors import (
 )
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.folders import sync_directory
+from pynori.runtime.idle_pool import IdlePool
 from pynori.runtime.net import local_sockets
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
@@ -139,8 +140,10 @@ class Joined(Backend):
         self._connecting = threading.Lock()  # guards the change of _held and _is_closed
         self._held: Held | None = None
         self._is_closed = False
-        self._idle = [] if channel is None else [channel]
-        self._slots: list[tuple[int, local_sockets.FileLock]] = []  # that no write uses now
+        self._idle: IdlePool[Channel] = IdlePool()
+        if channel is not None:
+            self._idle.put(channel)
+        self._slots: IdlePool[tuple[int, local_sockets.FileLock]] = IdlePool()  # that no write uses now
         self._snapshots: SharedWeakSet[JoinedSnapshot] = SharedWeakSet()
 
     def close(self) -> None:
@@ -167,8 +170,8 @@ class Joined(Backend):
         self._check_open()
         if self._held is not None:
             return self._held
-        with contextlib.suppress(IndexError):
-            return self._idle.pop()
+        if (channel := self._idle.take()) is not None:
+            return channel
         with self._connecting, _disk_errors(self._directory):
             self._check_open()
             if self._held is not None:
@@ -200,7 +203,7 @@ class Joined(Backend):
                 self._idle.clear()
             finally:
                 if not (way.is_closed or way.is_reserved or self._is_closed):
-                    self._idle.append(way)
+                    self._idle.put(way)
         raise DatabaseInUse(f"each process that held {self._directory} exited before it responded")
 
     def _call(self, kind: type[T], name: str, *arguments: Any, more_ms: int = 0) -> T:
@@ -261,12 +264,12 @@ class Joined(Backend):
                 raise
             raise OutcomeNotKnown(f"the write may or may not be stored: {error}") from error
         finally:
-            self._slots.append((slot, lock))
+            self._slots.put((slot, lock))
 
     def _slot(self) -> tuple[int, local_sockets.FileLock]:
         """A number that no other write of any process has now."""
-        with contextlib.suppress(IndexError):
-            return self._slots.pop()
+        if (idle := self._slots.take()) is not None:
+            return idle
         folder = self._directory / SLOTS
         with _disk_errors(folder):
             folder.mkdir(0o700, exist_ok=True)

@@ -118,6 +118,7 @@ class ReadyQueries(ReadyRequests):
         self._clock = clock
 
     def remember(self, name: Hashable) -> None:
+        self._database.owner.check()
         if len(self.known) >= QUERY_SHORT_TEXTS:
             del self.known[next(iter(self.known))]
         self.known[name] = Shape()
@@ -140,6 +141,7 @@ class ReadyQueries(ReadyRequests):
     def renew(self, shape: Shape, asked: Body, metadata_only: bool) -> bool:
         """Do what the general path does before it reads. False: that path has to answer, or to wait for the index."""
         database, commits = self._database, self.commits
+        database.owner.check()
         try:
             if shape.plan is None:
                 require(not asked.exact_numbers)  # plans take numbers as doubles

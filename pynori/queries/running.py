@@ -6,6 +6,7 @@ A query is listed while it holds its snapshots. Any thread may use this.
 from __future__ import annotations
 
 import itertools
+import threading
 from typing import TYPE_CHECKING, Any
 
 from pynori.errors import OperationCanceled
@@ -52,22 +53,27 @@ class RunningQueries:
     def __init__(self) -> None:
         self.on_end: Callable[[RunningQuery], None] | None = None
         self._numbers = itertools.count(1)
-        self._running: dict[int, RunningQuery] = {}  # each change is one operation of the dictionary
+        self._lock = threading.RLock()  # guards _running; the finalizer of a stream may end its query
+        self._running: dict[int, RunningQuery] = {}
 
     def begin(
         self, index_name: str, request: QueryRequest, started: datetime, began_ms: float, job: Job | None = None
     ) -> RunningQuery:
         found = RunningQuery(next(self._numbers), index_name, request, started, began_ms, request.streams, job)
-        self._running[found.id] = found
+        with self._lock:
+            self._running[found.id] = found
         return found
 
     def end(self, query: RunningQuery) -> None:
-        if self._running.pop(query.id, None) is not None and self.on_end is not None:
+        with self._lock:
+            was_running = self._running.pop(query.id, None) is not None
+        if was_running and self.on_end is not None:
             self.on_end(query)
 
     def all(self) -> list[RunningQuery]:
         """The oldest first."""
-        return list(self._running.values())
+        with self._lock:
+            return list(self._running.values())
 
     def kill(self, index_name: str, id: int) -> bool:
         """End a query; returns whether it was running."""

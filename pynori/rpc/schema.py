@@ -10,6 +10,7 @@ A field whose default is None has presence: any other value is written, also a z
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from types import NoneType
@@ -52,6 +53,7 @@ AnyMessage = TypeVar("AnyMessage", bound=Message)
 Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
 _SCALARS = {int: Type.UINT64, bool: Type.BOOL, str: Type.STRING, bytes: Type.BYTES}
+_schemas_lock = threading.RLock()  # no other thread sees a schema that lacks fields
 _schemas: dict[type[Message], Schema[Any]] = {}
 
 
@@ -82,12 +84,13 @@ class Method(Generic[Request, Response]):
 
 def schema_of(message: type[AnyMessage]) -> Schema[AnyMessage]:
     """The codec of a class."""
-    if message not in _schemas:
-        _schemas[message] = schema = Schema(message)  # before its fields, which may lead back to it
-        for field in fields_of(message):
-            inner = schema_of(field.target) if field.type == Type.MESSAGE else None
-            schema.add(field.name, field.number, field.type, field.default, field.is_repeated, inner)
-    return _schemas[message]
+    with _schemas_lock:
+        if message not in _schemas:
+            _schemas[message] = schema = Schema(message)  # before its fields, which may lead back to it
+            for field in fields_of(message):
+                inner = schema_of(field.target) if field.type == Type.MESSAGE else None
+                schema.add(field.name, field.number, field.type, field.default, field.is_repeated, inner)
+        return _schemas[message]
 
 
 def fields_of(message: type[Message]) -> Iterator[Field]:

@@ -39,6 +39,7 @@ from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
 from pynori.limits import BUDGET_PARTS, COLD_WAIT_MS_MAX, COMPRESSED_SIZE_BYTES_MIN, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.locking import OwningThread
 from pynori.runtime.metrics import DURATION_BOUNDS_MS
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
@@ -104,6 +105,7 @@ class Listener:
         self._requests_ended = 0  # requests of connections that are gone
         self._clock = SystemClock()
         self._heads: dict[tuple[int, bytes], bytes] = {}
+        self._owner = OwningThread("the etags that a listener remembers")
         self._etags: dict[str, tuple[int, int, int]] = {}
         self._sockets: asyncio.Server | None = None
         self._empty: asyncio.Future[None] | None = None
@@ -292,6 +294,7 @@ class Listener:
         state = self.server.state
         known = self._etags.get(database_name)
         if known is None or known[0] != state.raft_index:
+            self._owner.check()
             if len(self._etags) >= DATABASES_MAX:
                 self._etags.clear()
             if not state.records.has(database_name):

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pynori.http.core.missing_features import no_handler, no_route
 from pynori.http.core.request import Route, decode_percent, one_spelling
 from pynori.limits import ROUTER_PATHS_MAX
+from pynori.runtime.locking import OwningThread
 
 DATABASE = "{db}"
 FILE = "{file}"
@@ -39,6 +40,7 @@ class Router:
         self._refusal = no_route if is_whole_api else no_handler
         self.routes = tuple(routes)
         self._root = Segment()
+        self._owner = OwningThread("the paths that the router remembers")
         self._found: dict[str, tuple[dict[str, Route], str]] = {}
         for route in routes:
             self._add(route)
@@ -62,6 +64,7 @@ class Router:
         """The route and the decoded name of the database in the path. Raises RouteNotFound."""
         found = self._found.get(path)
         if found is None:
+            self._owner.check()
             found = self._walk(method, path)
             if len(self._found) >= ROUTER_PATHS_MAX:
                 self._found.clear()

@@ -25,6 +25,7 @@ from pynori.limits import (
     QUERY_THREADS,
     QUERY_THREADS_MAX,
 )
+from pynori.runtime.locking import OwningThread
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.turns import Turns
 
@@ -58,9 +59,10 @@ class QueryShares:
 class Pace:
     """How long the answers to each text took. Belongs to the event loop."""
 
-    __slots__ = ("_doubts", "_means_ms", "_runs")
+    __slots__ = ("_doubts", "_means_ms", "_owner", "_runs")
 
     def __init__(self) -> None:
+        self._owner = OwningThread("the durations of queries")
         self._means_ms: OrderedDict[str, float] = OrderedDict()  # those asked last at the end
         self._runs: dict[str, int] = {}  # answers so far, up to QUERY_SHORT_RUNS
         self._doubts: dict[str, int] = {}  # answers whose CPU time does not count yet
@@ -71,6 +73,7 @@ class Pace:
 
     def note(self, text: str, milliseconds: float, cpu_ms: float | None = None) -> None:
         """Remember how long an answer took. cpu_ms: of one that a thread has made from the start."""
+        self._owner.check()
         if len(text) > QUERY_SHORT_TEXT_SIZE_MAX:
             return
         doubts = self._doubts.pop(text, 0)

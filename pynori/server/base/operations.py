@@ -16,6 +16,7 @@ from pynori import limits
 from pynori.errors import InvalidArgument, OperationCanceled, OperationFailed, Overloaded, PynoriError
 from pynori.parts.part import Part
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.locking import OwningThread
 
 # The .NET client makes an object of the class that `$type` names. These are the classes of progress and of result, by
 # the kind of operation; an operation of another kind names them itself.
@@ -144,6 +145,7 @@ class Operations(Part):
     def __init__(self, clock: Clock, on_change: OnChange | None = None) -> None:
         self._on_change = on_change
         self._clock = clock
+        self._owner = OwningThread("the list of operations")
         self._last_id = 0
         self._running: dict[int, Operation] = {}
         # Ended ones, oldest first, with the moment of their end in milliseconds.
@@ -151,6 +153,7 @@ class Operations(Part):
 
     def next_id(self) -> int:
         """An id that no other operation here has."""
+        self._owner.check()
         self._last_id += 1
         while self._find(self._last_id) is not None:
             self._last_id += 1
@@ -223,6 +226,7 @@ class Operations(Part):
 
     def _sweep(self) -> None:
         """Move the operations that have ended; forget those that ended long ago, and the oldest when there are many."""
+        self._owner.check()
         now_ms = self._clock.monotonic_ms()
         for id in [id for id, operation in self._running.items() if operation.status != "InProgress"]:
             self._ended[id] = (now_ms, self._running.pop(id))
