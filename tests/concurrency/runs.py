@@ -1,0 +1,122 @@
+"""Runs a crowd against a server, or in a process with an embedded database, and returns what went wrong.
+
+ci/soak concurrency [MINUTES] [--seed N] [--only server|embedded]
+"""
+
+import argparse
+import subprocess
+import sys
+import tempfile
+from functools import partial
+from pathlib import Path
+
+import pynori.kv
+from tests.concurrency import http_reads, http_writes
+from tests.concurrency.crowd import Crowd
+from tests.concurrency.http_caller import WAIT_S, HttpCaller
+from tests.concurrency.http_disturbances import Disturbances
+
+ROOT = Path(__file__).resolve().parents[2]
+CONNECTIONS = 32
+DATABASE = "Sample"
+
+# Attributes that several threads set without a lock. Each holds one immutable value, and the value of any of them is
+# right: either all compute the same, or it is a recent observation that the next request corrects.
+PUBLISHED = {
+    "Cache._era",
+    "Index._named",
+    "Node.has_failed",
+    "Node.ticket",
+    "Router._used_ms",
+    "ServerBackend._unique",
+}
+
+
+def stressed(folder, module, *arguments):
+    """Return the command that runs a module with frequent switches and the race detector."""
+    runner = [sys.executable, "-X", "faulthandler", "-m", "tests.concurrency.stressed"]
+    return [*runner, str(folder / "races.txt"), module, *map(str, arguments)]
+
+
+def races_in(folder):
+    report = folder / "races.txt"
+    lines = report.read_text().splitlines() if report.exists() else []
+    return [f"race: {line}" for line in lines if line.split()[0] not in PUBLISHED]
+
+
+def announcements(server):
+    """Return what a server prints until it is available, by label; nothing if it ends before."""
+    announced = {}
+    for line in server.stdout:
+        label, _, value = line.strip().partition(": ")
+        announced[label] = value
+        if label == "Server available on":
+            return announced
+    return {}
+
+
+def run_server(folder, seconds, seed, routes_used):
+    """Return the failures. `routes_used` gets the method and the path of each kind of request that was sent."""
+    options = ["--url", "http://127.0.0.1:0", "--data-dir", folder / "data", "--backup-root", folder / "backups"]
+    options += [
+        "--sample",
+        "--rpc-addr",
+        "127.0.0.1:0",
+        "--total-shards",
+        "8",
+        f"--Cluster.OperationTimeoutInSec={WAIT_S}",
+    ]
+    log_path = folder / "server.log"
+    with log_path.open("w") as log:
+        command = stressed(folder, "pynori", "serve", *options)
+        server = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=log, text=True)
+    try:
+        announced = announcements(server)
+        assert announced, log_path.read_text()
+        connect = partial(HttpCaller, announced["Server available on"], DATABASE, routes_used)
+        with connect() as caller:
+            http_reads.prepare(caller)
+        with pynori.kv.connect(announced["Key-value service (gRPC)"], timeout=WAIT_S) as kv:
+            scenarios = http_reads.SCENARIOS | http_writes.SCENARIOS
+            scenarios["key values"] = partial(http_writes.key_values, kv)
+            crowd = Crowd(connect, scenarios, Disturbances(folder / "backups").by_name())
+            crowd.run(CONNECTIONS, seconds, seed)
+        server.terminate()
+        server.communicate(timeout=WAIT_S)
+    finally:
+        server.kill()
+        server.wait()
+    print(f"server, seed {seed}: {crowd.runs.total():,} scenarios")
+    failures = crowd.failures + races_in(folder)
+    if server.returncode or "Traceback" in log_path.read_text():
+        failures.append(f"the server ended with {server.returncode}, and logged:\n{log_path.read_text()[-8_000:]}")
+    return failures
+
+
+def run_embedded(folder, seconds, seed):
+    """Return the failures."""
+    command = stressed(folder, "tests.concurrency.embedded", folder, seconds, seed)
+    ended = subprocess.run(command, cwd=ROOT, stderr=subprocess.PIPE, text=True)
+    failures = races_in(folder)
+    if ended.returncode or "Traceback" in ended.stderr:
+        failures.append(f"the program ended with {ended.returncode}:\n{ended.stderr}")
+    return failures
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="ci/soak concurrency")
+    parser.add_argument("minutes", nargs="?", type=float, default=10, help="of each kind of run")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--only", choices=["server", "embedded"])
+    options = parser.parse_args()
+    runs = {"server": partial(run_server, routes_used=set()), "embedded": run_embedded}
+    failures = []
+    for kind in [options.only] if options.only else runs:
+        with tempfile.TemporaryDirectory(prefix="pynori-concurrency-") as folder:
+            failures += runs[kind](Path(folder), options.minutes * 60, options.seed)
+    print(*failures, sep="\n")
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
