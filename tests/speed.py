@@ -1,4 +1,7 @@
-"""The pytest plugin behind `--fast`, which leaves out what tests/slow.txt lists, and `--record-slow`, which writes it.
+"""The pytest plugin that selects tests by how they use the machine.
+
+`--group` chooses the tests with the mark `serial`, or all others. `--fast` leaves out what tests/slow.txt lists, and
+`--record-slow` writes that list.
 
 A test function is slow when all its cases together take long. A whole file is slow when one of its fixtures is, since
 the next test of the file would pay for that fixture instead.
@@ -45,10 +48,30 @@ class Fast:
 
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
         def is_slow(item: pytest.Item) -> bool:
-            return function_of(item.nodeid) in self._slow or "s3_settings" in item.fixturenames
+            is_serial = item.get_closest_marker("serial") is not None
+            return is_serial or function_of(item.nodeid) in self._slow or "s3_settings" in item.fixturenames
 
         config.hook.pytest_deselected(items=[item for item in items if is_slow(item)])
         items[:] = [item for item in items if not is_slow(item)]
+
+
+class Group:
+    def __init__(self, is_serial: bool) -> None:
+        self._is_serial = is_serial
+
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        """Importing all test modules takes longer than the serial tests."""
+        is_test_module = collection_path.match("test_*.py")
+        if self._is_serial and is_test_module and "mark.serial" not in collection_path.read_text():
+            return True
+        return None
+
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        def belongs(item: pytest.Item) -> bool:
+            return (item.get_closest_marker("serial") is not None) == self._is_serial
+
+        config.hook.pytest_deselected(items=[item for item in items if not belongs(item)])
+        items[:] = [item for item in items if belongs(item)]
 
 
 class Recorder:
@@ -66,12 +89,16 @@ class Recorder:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--group", choices=["parallel", "serial"], help="run only the tests without or with `serial`")
     parser.addoption("--fast", action="store_true", help="leave out the tests in tests/slow.txt")
     parser.addoption("--record-slow", action="store_true", help="write tests/slow.txt from the times of this run")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    group = config.getoption("group")
+    if group is not None:
+        config.pluginmanager.register(Group(is_serial=group == "serial"))
     if config.getoption("fast"):
         config.pluginmanager.register(Fast(config.rootpath))
-    if config.getoption("record_slow") and not hasattr(config, "workerinput"):
+    if config.getoption("record_slow") and group != "serial" and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder())

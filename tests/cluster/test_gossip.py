@@ -109,6 +109,7 @@ def test_a_cut_between_leader_and_one_node_sets_nobody_aside(tmp_path: Path, lin
     run(tmp_path, steps, **PERIODS)
 
 
+@pytest.mark.serial
 def test_a_dead_node_is_set_aside_as_before(tmp_path: Path) -> None:
     """A node that nobody reaches is rotated and set aside when its periods are over, and all know that it failed."""
 
