@@ -233,3 +233,14 @@ def test_root_does_not_open_the_folder_of_another_user(tmp_path, monkeypatch, wo
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     result = CliRunner().invoke(cli, [words[0], str(folder), *words[1:]])
     assert result.exit_code == 1 and "sudo -u" in result.output, result.output
+
+
+def test_the_last_node_leads_when_its_leader_has_left(tmp_path):
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await create(a, "AB")
+        await command(b, "cluster", "remove", "A")
+        await until(lambda: b.state.driver.is_leader)
+        await create(b, "B", "later")
+
+    run(tmp_path, steps)

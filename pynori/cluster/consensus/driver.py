@@ -496,6 +496,9 @@ class Driver:
                 self._log.hold(None)  # a node that is new takes no state in which it is not yet a member
             self._publish(applied)
         self._deliver([response for order in (*appends, *applies) for response in order.responses])
+        if applied is not None and applied.membership is not None and self.is_alone and not self._node.is_leader:
+            self._node.campaign()  # its leader has left, and a node that is alone counts no ticks
+            self._pump()
 
     async def _apply(self, entries: list[Entry]) -> Applied:
         """Large commands go to the store's thread. Only a round changes the tables, so they stay as they are."""

@@ -135,6 +135,7 @@ class Nodes:
             return await self.wait_for_removal(tag)
         live = await self._live_without(tag)
         losses = await self.vacate(tag, Terms(force=force, is_lost=is_lost), self._silent(live), False)
+        is_own = node["id"] == state.driver.node_id
         guard = topology.Guard(live, sorted(losses) if force else [])
 
         def check() -> None:
@@ -142,7 +143,8 @@ class Nodes:
             removals.check_vacated(state.tables["records"].values(), tag, guard.given_up)
 
         def is_removed() -> bool:
-            return not topology.tag_of(state.topology, node["id"])
+            # This node may be told of its own removal before it has applied it.
+            return not topology.tag_of(state.topology, node["id"]) or (is_own and state.was_removed)
 
         await self._change(topology.removal(tag, node["id"], await self._if_supported(guard)), is_removed, check)
         log.info("cluster", f"node {tag} was removed")
