@@ -9,7 +9,7 @@ import asyncio
 
 from pynori import errors, limits
 from pynori.rpc.channel import LOST, NOT_SENT, WRONG_PEER
-from pynori.rpc.status import RpcError, Status
+from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.rand import SystemRand
 
 _BY_CODE: dict[str, type[errors.PynoriError]] = {
@@ -18,7 +18,7 @@ _BY_CODE: dict[str, type[errors.PynoriError]] = {
         for each in vars(errors).values()
         if isinstance(each, type) and issubclass(each, errors.PynoriError)
     },
-    **dict.fromkeys((NOT_SENT, LOST, WRONG_PEER), errors.NodesNotReachable),
+    **dict.fromkeys((NOT_SENT, LOST, WRONG_PEER, OTHER_CLUSTER), errors.NodesNotReachable),
 }
 _BY_STATUS: dict[Status, type[errors.PynoriError]] = {
     Status.INVALID_ARGUMENT: errors.InvalidArgument,
@@ -28,7 +28,14 @@ _BY_STATUS: dict[Status, type[errors.PynoriError]] = {
     Status.UNAVAILABLE: errors.Unavailable,
 }
 # After these failures a write has certainly not been applied.
-_NOT_APPLIED = (NOT_SENT, WRONG_PEER, errors.NoLeader.code, errors.Overloaded.code, errors.RequestTimeout.code)
+_NOT_APPLIED = (
+    NOT_SENT,
+    WRONG_PEER,
+    OTHER_CLUSTER,
+    errors.NoLeader.code,
+    errors.Overloaded.code,
+    errors.RequestTimeout.code,
+)
 _FIRST_PAUSE_MS = 10
 
 
@@ -65,6 +72,10 @@ class Attempts:
     @property
     def timeout_s(self) -> float:
         return min(self._attempt_s, self.left_s)
+
+    def failed_with(self, code: str) -> set[str]:
+        """Return the nodes whose last failure had this code."""
+        return {node for node, error in self._failures.items() if error.code == code}
 
     async def failed(self, node: str, error: RpcError) -> None:
         """Return when it is time for the next attempt. Raises: the error of the operation, if there is none."""

@@ -2,6 +2,8 @@
 
 Every node serves every key, so the view only saves a hop. A call never waits for a connection while another node has
 one, and a client works as well when it can reach only the addresses that it was given.
+
+A client stays with the first cluster whose id it sees. Each call names that id, and nodes of other clusters refuse it.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from pynori.rpc import methods
 from pynori.rpc.channel import NOT_SENT, WRONG_PEER, Channel, ClientStream
 from pynori.rpc.messages import ClusterView
 from pynori.rpc.schema import Method, Request, Response
-from pynori.rpc.status import RpcError, Status
+from pynori.rpc.status import CLUSTER_FIELD, OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.rand import SystemRand
@@ -46,6 +48,7 @@ class Router:
         self.timeout_s = timeout_s
         self.view = ClusterView()
         self.is_closed = False
+        self._cluster_id = ""
         self._tls = tls
         self._seeds = seeds
         self._nodes = {address: Node(address, tls) for address in seeds}
@@ -103,7 +106,7 @@ class Router:
             try:
                 return await node.channel.call(method, request, timeout_s)
             except RpcError as error:
-                if error.code != NOT_SENT:
+                if error.code not in (NOT_SENT, OTHER_CLUSTER):
                     raise as_error(error) from None
                 await self._failed(node, error, attempts)
 
@@ -122,6 +125,10 @@ class Router:
     async def _failed(self, node: Node, error: RpcError, attempts: Attempts) -> None:
         if error.code == WRONG_PEER and len(self._nodes) > 1:  # one node's certificate need not stop the others
             error = RpcError(error.status, error.message, NOT_SENT)
+        if error.code == OTHER_CLUSTER:
+            foreign = attempts.failed_with(OTHER_CLUSTER) | {node.name}
+            if all(known.name in foreign for known in self._nodes.values()):  # waiting will not help
+                error = RpcError(error.status, error.message, WRONG_PEER)
         if error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED):
             self.avoid(node.channel.address)
         await attempts.failed(node.name, error)
@@ -164,6 +171,9 @@ class Router:
             await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
 
     def _adopt(self, view: ClusterView) -> None:
+        if self._cluster_id and view.cluster_id not in ("", self._cluster_id):
+            raise NodesNotReachable("the node that sends the cluster view has moved to another cluster")
+        self._cluster_id = self._cluster_id or view.cluster_id
         listed: dict[str, Node] = {}
         for each in view.nodes:
             with suppress(ValueError):  # a node without the service has no address
@@ -175,6 +185,9 @@ class Router:
         for address, node in list(self._nodes.items()):
             if address not in self._seeds and node not in listed.values():
                 self._nodes.pop(address).channel.close()
+        if self._cluster_id:
+            for node in self._nodes.values():
+                node.channel.metadata = ((CLUSTER_FIELD, self._cluster_id.encode()),)
         self.view = view
         self._leaders = [
             next((listed.get(each.node_id) for each in shard.replicas if each.leader), None) for shard in view.shards

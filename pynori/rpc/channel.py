@@ -43,6 +43,7 @@ class Channel:
     def __init__(self, address: Address, tls: sockets.ClientTls | None = None) -> None:
         require_library()
         self.address = address
+        self.metadata: Fields = ()  # sent with each call
         self._tls = tls
         self._connection: _Connection | None = None
         self._connections: set[_Connection] = set()  # also those that only finish their calls
@@ -74,6 +75,7 @@ class Channel:
             (b":path", method.path),
             (b"content-type", b"application/grpc"),
             (b"te", b"trailers"),
+            *self.metadata,
         )
         if timeout_s is not None:
             fields += ((b"grpc-timeout", _timeout_field(timeout_s)),)

@@ -21,11 +21,15 @@ from pynori_core.rpc import Call, Compressed, Memory, Session
 from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
 from pynori.rpc.schema import Message, Method
-from pynori.rpc.status import ResetCode, RpcError, Status, as_rpc_error, trailers_of
+from pynori.rpc.status import CLUSTER_FIELD, OTHER_CLUSTER, ResetCode, RpcError, Status, as_rpc_error, trailers_of
 from pynori.runtime import log
 
 ENCODINGS = (b"identity", b"gzip", b"deflate")
 NOT_GRPC = ((b":status", b"415"), (b"grpc-status", b"13"), (b"grpc-message", b"this address serves only gRPC"))
+_OF_OTHER_CLUSTER = (
+    "a node does not belong to the cluster that this client has used, and may have lost its data directory. If the "
+    "cluster was replaced on purpose, connect again."
+)
 _GZIP_OR_ZLIB = 32 + zlib.MAX_WBITS
 _QUEUED = object()  # the state of a call that waits for a later turn of the loop
 _RUNNING = object()  # the state of a call whose handler needs no further events
@@ -55,6 +59,7 @@ class Shared:
     def __init__(self, routes: list[Route], budget_bytes: int) -> None:
         self.routes = {route.method.path: route for route in routes}
         self.budget_bytes = budget_bytes
+        self.cluster_id = b""  # of this node; empty while it has none
         self.memory = Memory()
         self.loop = asyncio.get_running_loop()
         self.begun = 0  # calls in this turn of the loop
@@ -177,8 +182,11 @@ class Connection(_Base):
             raise self.refusal(call)
         if call.timeout == -2:
             raise RpcError(Status.INTERNAL, "grpc-timeout must be up to 8 digits and a unit, such as 500m")
-        if call.fields is not None and call.fields.get(b"grpc-encoding", b"identity") not in ENCODINGS:
-            raise RpcError(Status.UNIMPLEMENTED, "grpc-encoding must be identity, gzip or deflate")
+        if (fields := call.fields) is not None:
+            if fields.get(b"grpc-encoding", b"identity") not in ENCODINGS:
+                raise RpcError(Status.UNIMPLEMENTED, "grpc-encoding must be identity, gzip or deflate")
+            if fields.get(CLUSTER_FIELD, shared.cluster_id) != shared.cluster_id:
+                raise RpcError(Status.UNAVAILABLE, _OF_OTHER_CLUSTER, OTHER_CLUSTER)
         if self.abandoned > limits.RPC_CALLS_MAX:
             raise Overloaded("too many cancelled calls of this connection are still running. Retry later.")
         if route.method.streams_requests:

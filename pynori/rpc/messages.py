@@ -151,3 +151,4 @@ class ClusterView(Message):
     nodes: Annotated[Sequence[ClusterNode], 2] = ()
     shards: Annotated[Sequence[ShardInfo], 3] = ()
     shard_count: Annotated[int, 101, Type.UINT32] = 0
+    cluster_id: Annotated[str, 102] = ""

@@ -12,6 +12,8 @@ Fields = tuple[tuple[bytes, bytes], ...]
 ERROR_FIELD = errors.CODE_FIELD.lower().encode("ascii")
 TLS_REQUIRED = b"this server requires TLS and a client certificate"  # the text of its GOAWAY
 MESSAGE_SIZE_MAX = 600  # characters; with their escapes they stay below the 8 KB of trailers that clients take
+CLUSTER_FIELD = b"pynori-cluster"  # the id of the cluster for which a call is meant
+OTHER_CLUSTER = "other_cluster"  # the code with which any other cluster refuses it
 _REFUSAL = bytes.fromhex("07 00 00000000 00000000 00000007")  # type, flags, stream; last stream, error code
 _UNESCAPED = "".join(chr(each) for each in range(32, 127) if chr(each) != "%")
 

@@ -105,6 +105,10 @@ class Host:
         """Tell how far the free space is above the level at which puts are refused. The logs shrink with it."""
         self._control.retention.spare_bytes = size_bytes
 
+    def identify(self, cluster_id: str, marks_tokens: bool) -> None:
+        """Refuse the resume tokens of other clusters. `marks_tokens` says that all nodes read tokens that name one."""
+        self._control.watches.tokens.identify(cluster_id, marks_tokens)
+
     def name_nodes(self, name_of: Callable[[int], str]) -> None:
         """Have errors call the nodes by these names, instead of their raft ids."""
         self._node.name_of = name_of
@@ -142,17 +146,39 @@ class Host:
         self, shard: int, node_id: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
     ) -> None:
         """Make a voter the leader, until it fails or the shard's placement changes."""
+        late = f"node {node_id} did not take the lead of shard {shard} in time"
+        self._ask_until(shard, lambda members: members.leader == node_id, done, timeout_ms, late, leader=node_id)
+
+    def raise_term(
+        self, shard: int, least_term: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
+    ) -> None:
+        """Bring a shard to at least a term, so that its next versions differ from all of lower terms."""
+        late = f"shard {shard} did not elect a leader of term {least_term} in time"
+        self._ask_until(
+            shard, lambda members: members.term >= least_term, done, timeout_ms, late, least_term=least_term
+        )
+
+    def _ask_until(
+        self,
+        shard: int,
+        is_reached: Callable[[Members], bool],
+        done: Callable[[PynoriError | None], object],
+        timeout_ms: float,
+        timeout_text: str,
+        **wishes: int,
+    ) -> None:
+        """Repeat a question about the members, with the wishes that `Node.members` takes, until they have come true."""
         loop = self._node.loop
         deadline = loop.time() + seconds_of(timeout_ms)
 
         def ask() -> None:
-            self._node.members(shard, take, max(deadline - loop.time(), self._node.tick_s), node_id)
+            self._node.members(shard, take, max(deadline - loop.time(), self._node.tick_s), **wishes)
 
         def take(members: Members | PynoriError) -> None:
-            if isinstance(members, PynoriError) or members.leader == node_id:
+            if isinstance(members, PynoriError) or is_reached(members):
                 done(members if isinstance(members, PynoriError) else None)
             elif loop.time() >= deadline:
-                done(RequestTimeout(f"node {node_id} did not take the lead of shard {shard} in time"))
+                done(RequestTimeout(timeout_text))
             else:
                 loop.call_later(self._node.tick_s, ask)
 

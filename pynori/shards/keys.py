@@ -19,7 +19,7 @@ from pynori.shards.exports import Export, Restore
 from pynori.shards.node import Node
 from pynori.shards.scans import Scan
 from pynori.shards.types import Page, Put, Version
-from pynori.shards.watches import Deliver, Watch, Watches, positions_of
+from pynori.shards.watches import Deliver, Watch, Watches
 
 Done = Callable[[Result | PynoriError], object]
 DoneMany = Callable[[list[Result | PynoriError]], object]
@@ -121,7 +121,8 @@ class Keys:
             done(InvalidArgument(f"the limit of a scan must be at least 1, got {limit}"))
         else:
             limit = min(limit, limits.KV_PAGE_KEYS_MAX)
-            Scan(self._node.engine, prefix, done, seconds_of(timeout_ms), limit, stale, keys_only).start(after)
+            tokens = self._watches.tokens
+            Scan(self._node.engine, prefix, done, seconds_of(timeout_ms), limit, stale, keys_only, tokens).start(after)
 
     def watch(
         self, key: bytes, deliver: Deliver, is_prefix: bool = False, after_index: int | None = None, resume: bytes = b""
@@ -143,7 +144,7 @@ class Keys:
                 )
             if after_index is not None and not 0 <= after_index < 2**63:
                 raise InvalidArgument(f"the index of a version must be between 0 and {2**63 - 1}, got {after_index}")
-            positions = positions_of(resume, shards, self._count) if resume else {}
+            positions = self._watches.tokens.decode(resume, shards, self._count) if resume else {}
         except PynoriError as error:
             self._watches.end(watch, error)
             return watch

@@ -30,6 +30,7 @@ from pynori.shards.roles import Roles
 from pynori.shards.snapshots import Snapshots
 from pynori.shards.types import Members
 
+_TERM_MAX = 2**52  # terms must stay exact in JSON
 _CHECKS_MAX = 64  # questions about shards that are not where they belong, at once
 
 
@@ -54,7 +55,12 @@ class Moves:
             self._unsettled.setdefault(shard, 0.0)
 
     def inspect(self, group: Group, query: bytes) -> bytes:
-        node, membership, wanted = self._node, group.membership, int.from_bytes(query, "little")
+        node, membership = self._node, group.membership
+        wanted, least_term = int.from_bytes(query[:8], "little"), int.from_bytes(query[8:], "little")
+        if least_term > _TERM_MAX:
+            raise OperationFailed(f"a shard can skip to a term of at most {_TERM_MAX}, got {least_term}")
+        if least_term > group.term:  # not now, since the engine is going through the leader's reads
+            node.loop.call_soon(partial(self._roles.skip_to_term, group, least_term))
         if wanted and wanted not in membership.voters:
             raise OperationFailed(f"the leader of shard {group.shard} must be one of its voters, got node {wanted}")
         if wanted == node.id:

@@ -107,10 +107,16 @@ class Node:
         self.engine.send_message(peer, shard, messages.encode(message))
 
     def members(
-        self, shard: int, done: Callable[[Members | PynoriError], object], timeout_s: float, leader: int = 0
+        self,
+        shard: int,
+        done: Callable[[Members | PynoriError], object],
+        timeout_s: float,
+        leader: int = 0,
+        least_term: int = 0,
     ) -> None:
-        """Ask the leader for the membership; with `leader`, also to hand the lead to that node."""
-        self.engine.submit(shard, INSPECT, leader.to_bytes(8, "little"), done, _decode_members, timeout_s)
+        """Ask the leader for the membership, and also to hand over to `leader` or to skip to `least_term`, if given."""
+        query = leader.to_bytes(8, "little") + (least_term.to_bytes(8, "little") if least_term else b"")
+        self.engine.submit(shard, INSPECT, query, done, _decode_members, timeout_s)
 
     def is_up(self, node_id: int) -> bool:
         """Whether nothing speaks against it."""

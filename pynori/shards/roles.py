@@ -35,6 +35,13 @@ class Roles:
         if group.route_term < term and group.route is not None:
             self._routing.set_route(group, None, group.route_term)
 
+    def skip_to_term(self, group: Group, term: int) -> None:
+        """Have a leader enter a far later term, and stand again at once."""
+        if group.is_leader and term > group.term:
+            self.enter_term(group, term)
+            self._node.searches[group.shard].at = self._node.loop.time()
+            self._node.on_search()
+
     def cast_vote(self, group: Group, candidate: int) -> None:
         """Give the vote of the current term."""
         self._engine.require(group, not group.vote, "a node votes once in a term")

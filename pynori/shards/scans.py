@@ -17,8 +17,8 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.shards import commands
 from pynori.shards.commands import ScanQuery
+from pynori.shards.tokens import Tokens
 from pynori.shards.types import Page
-from pynori.shards.watches import token_of
 
 _Item = tuple[bytes, bytes, int]  # key, outcome, and the size of a value that was left out
 _Part = tuple[int, list[_Item], bytes | None]  # applied index, items, and the last key read if more follow
@@ -29,11 +29,12 @@ _GET = bytes([commands.GET])
 class Scan:
     def __init__(
         self, engine: Engine, prefix: bytes, done: Callable[[Page | PynoriError], object], timeout_s: float, limit: int,
-        is_stale: bool, keys_only: bool,
+        is_stale: bool, keys_only: bool, tokens: Tokens,
     ) -> None:  # fmt: skip
         self._engine, self._prefix, self._done, self._timeout_s = engine, prefix, done, timeout_s
         self._limit, self._kind, self._keys_only = limit, STALE if is_stale else READ, keys_only
         self._count = len(engine.groups)
+        self._tokens = tokens
         self._resume = b""
         self._has_failed = False
 
@@ -69,7 +70,7 @@ class Scan:
             self._merge()
 
     def _merge(self) -> None:
-        self._resume = self._resume or token_of(0, self._positions)
+        self._resume = self._resume or self._tokens.encode(0, self._positions)
         self._page: dict[bytes, Result] = {}
         large, size_bytes = [], 0
         for key, outcome, missing in sorted(self._items):

@@ -9,45 +9,29 @@ so nothing is buffered for it. A replica on this node tells its feed of each cha
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import partial
 
 import msgspec
 from pynori_core.shards import READ, STALE, Group, Peer
 
 from pynori import limits
-from pynori.errors import HistoryGone, InvalidArgument, Overloaded, PynoriError, RequestTimeout, Unavailable
+from pynori.errors import HistoryGone, Overloaded, PynoriError, RequestTimeout, Unavailable
 from pynori.shards import commands
 from pynori.shards.commands import ChangesQuery, PositionQuery
-from pynori.shards.messages import Changed, Number, Poll
+from pynori.shards.messages import Changed, Poll
 from pynori.shards.node import Node, is_routed
+from pynori.shards.tokens import Tokens
 from pynori.shards.types import Event
 
 Deliver = Callable[[list[Event] | PynoriError], object]
 _Changes = tuple[int, bool, list[Event]]  # the index up to which they go, whether more follow, the events
 
-_TOKEN_FORMAT = 1
 _READS_MAX = 16  # that one watch, or all feeds together, have going at once
 _WAIT_S = limits.KV_TIMEOUT_MS / 1_000
 _POSITION = commands.encode(PositionQuery())
 _decode_position = msgspec.msgpack.Decoder(int).decode
 _decode_changes = msgspec.msgpack.Decoder(_Changes).decode
-_decode_token = msgspec.msgpack.Decoder(tuple[int, Number, list[Number]]).decode
-
-
-def token_of(first_shard: int, positions: Sequence[int]) -> bytes:
-    return commands.encode((_TOKEN_FORMAT, first_shard, positions))
-
-
-def positions_of(token: bytes, shards: range, shard_count: int) -> dict[int, int]:
-    """Raises: InvalidArgument for a token that does not cover these shards."""
-    try:
-        form, first, positions = _decode_token(token)
-    except msgspec.DecodeError:
-        raise InvalidArgument("a resume token must come from a watch or a scan, got other bytes") from None
-    if form != _TOKEN_FORMAT or not first <= shards[0] <= shards[-1] < first + len(positions) <= shard_count:
-        raise InvalidArgument("a resume token must come from a watch of the same keys in the same cluster")
-    return {shard: positions[shard - first] for shard in shards}
 
 
 class Watch:
@@ -68,7 +52,7 @@ class Watch:
 
     def token(self) -> bytes:
         """Resumes after everything that has been delivered."""
-        return token_of(self.shards[0], [self.position(shard) for shard in self.shards])
+        return self._watches.tokens.encode(self.shards[0], [self.position(shard) for shard in self.shards])
 
     def pause(self) -> None:
         self.is_paused = True
@@ -88,6 +72,7 @@ class Watch:
 class Watches:
     def __init__(self, node: Node, feeds_changed: Callable[[], None]) -> None:
         self._node, self._engine, self._feeds_changed = node, node.engine, feeds_changed
+        self.tokens = Tokens()
         self.feeds: dict[int, int] = {}  # by shard, the index up to which it has been read
         self._users: Counter[int] = Counter()
         self._all: dict[Watch, None] = {}

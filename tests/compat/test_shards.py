@@ -9,6 +9,7 @@ import pytest
 
 from pynori.shards.exports import items_of
 from pynori.shards.replicas import FORMAT
+from pynori.shards.tokens import Tokens
 from tests.compat.make_shards import HERE
 from tests.shards.simulation import Simulation
 from tests.shards.test_files import Alone, call
@@ -35,6 +36,12 @@ def test_files(form: int, tmp_path: Path) -> None:
 
     asyncio.run(run())
     assert all(value == b"value " + key[4:] for key, value, *_ in items_of(bytes.fromhex(facts["part"])))
+
+
+def test_a_token_of_format_2() -> None:
+    tokens, golden = Tokens(), bytes.fromhex((HERE / "token-2.hex").read_text())
+    tokens.identify("5d0c1f4e-8a53-4c6b-9d27-3b1e7f0a6c92", marks_tokens=True)
+    assert tokens.encode(3, [7, 300]) == golden and tokens.decode(golden, range(3, 5), 8) == {3: 7, 4: 300}
 
 
 @pytest.mark.parametrize("form", FORMATS)

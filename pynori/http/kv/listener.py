@@ -59,6 +59,11 @@ class RpcListener(Listener):
         self.rpc = RpcServer(with_reflection(routes), main.bodies.size_bytes)
         self.newcomers: dict[_Newcomer, None] = {}  # the oldest first
         self._rpc_door: Door | None = None
+        server.state.listen(lambda changed: self._identify())
+        self._identify()
+
+    def _identify(self) -> None:
+        self.rpc.cluster_id = self.server.state.topology_id.encode()
 
     async def start(self, address: Address) -> None:
         connect = partial(CallerConnection, self.rpc, self.audit)

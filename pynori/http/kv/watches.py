@@ -81,7 +81,9 @@ class Watches:
             await asyncio.sleep(limits.RPC_CUT_OFF_MS / 1_000)
             is_ready = self._service.is_ready()
             for stream in () if is_ready or was_ready else self._key_watches:
-                stream.end(Unavailable("this node cannot reach a majority. Resume the watch on another one."))
+                stream.end(
+                    Unavailable("this node cannot reach a majority, or use its disk. Resume the watch on another.")
+                )
             was_ready = is_ready
 
     def _wake_views(self) -> None:

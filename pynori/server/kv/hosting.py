@@ -36,6 +36,7 @@ from pynori.shards.links import Links
 from pynori.shards.reforming import end_old_groups
 from pynori.shards.types import HostOptions, Placement
 
+IDENTITY_LEVEL = 4  # of the nodes that read resume tokens which name their cluster, and let a shard skip terms
 _OLD_COPY = "old-copy"
 _CLOCK_WAIT_PROBES = 3  # the probes between nodes carry their clocks
 
@@ -183,6 +184,8 @@ class Hosting:
             if is_alive != self._alive.get(id, True):
                 self.host.set_alive(id, is_alive)
             self._alive[id] = is_alive
+        is_upgraded = state.knows_all_levels() and not state.nodes_below(IDENTITY_LEVEL)
+        self.host.identify(state.topology_id, is_upgraded or state.used_level >= IDENTITY_LEVEL)
         drained = topology.drained(state.topology)
         # With another node down or drained, some shard may have no other replica that can lead.
         is_drained = drained == [state.node_tag] and bool(others) and all(self._alive[id] for id in others)

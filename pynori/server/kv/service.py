@@ -30,6 +30,7 @@ from pynori.runtime.rand import Rand
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.service import Service
 from pynori.server.kv import health, metrics
+from pynori.server.kv.claims import CLAIMED, Claim
 from pynori.server.kv.hosting import Hosting, Surroundings, has_former_files, note_old_copy
 from pynori.server.kv.schedules import Schedules
 from pynori.server.kv.snapshots import Snapshots
@@ -57,7 +58,6 @@ class KvService(Service):
         self._loop = asyncio.get_running_loop()
         self._settings = settings
         self._seeds = seeds
-        self._cluster = cluster
         self._disk_watch = disk_watch
         self.table = ShardTable(state)
         views = Views(self.table, settings)
@@ -65,6 +65,7 @@ class KvService(Service):
         self._around = Surroundings(
             state, self.table, views, settings, clock, rand, directory, key, clock.monotonic_ms()
         )
+        self._claim = Claim(state, self.table, cluster, directory)
         self._hosting: Hosting | None = None
         self._address = ""  # of gRPC, once the server listens there
         self._failure: Problem | None = None  # why the host is not open
@@ -154,6 +155,7 @@ class KvService(Service):
             if self._is_behind and self._state.driver.guard.is_certain:
                 await asyncio.to_thread(note_old_copy, directory)
             self._has_former_files = await asyncio.to_thread(has_former_files, directory, self._state.driver.node_id)
+        await self._claim.load()
         await self._keep_hosting()
 
     async def announce(self, address: str) -> None:
@@ -185,6 +187,7 @@ class KvService(Service):
                 await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
         pause_ms: int = limits.SHARD_LOOK_MS
         while True:
+            await self._claim.look()
             await self._keep_hosting()
             if self._hosting is not None:
                 self._look_at_serving()
@@ -214,8 +217,8 @@ class KvService(Service):
         if self._loop.time() - state.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
             return _OUTGROWN
         # As a cluster of one, it would tell the clients of its former cluster that no key exists.
-        if not self._cluster.is_ready():
-            return "another cluster counts this node as a member, so it may have lost its data directory"
+        if self._claim.holds:
+            return CLAIMED
         if self._has_former_files and state.driver.is_alone and self.table.layout is None:
             return _HAS_LEFT
         if state.driver.node_id in self.table.nodes:
@@ -312,6 +315,7 @@ class KvService(Service):
         if self._obstacle() == _HAS_LEFT:
             advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
             found.append(Problem("shards-left", _HAS_LEFT, advice))
+        found += self._claim.problems()
         if self._writes_refused:
             advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
             found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))

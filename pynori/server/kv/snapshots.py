@@ -11,6 +11,7 @@ import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
@@ -32,7 +33,7 @@ from pynori.runtime import log
 from pynori.runtime.extras import require_extra
 from pynori.security.keys import Key
 from pynori.server.kv import snapshot_files
-from pynori.server.kv.hosting import Hosting, Surroundings
+from pynori.server.kv.hosting import IDENTITY_LEVEL, Hosting, Surroundings
 from pynori.server.kv.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.kv.transfers import check_shard
 from pynori.server.kv.waiting import Outcome
@@ -208,6 +209,8 @@ class Snapshots:
                 while sizes := await job.do(_sizes_of_some, pieces):  # a damaged file must change nothing
                     size_bytes += sum(sizes)
                     progress(0, len(shards))
+                if reader.summary.cluster != around.state.topology_id and await around.state.supports(IDENTITY_LEVEL):
+                    await self._leave_foreign_terms(shards, reader.summary.made_at)
                 parts = _Parts(job, reader)
                 for done, each in enumerate(shards):
                     await self._replace(each, parts, done)
@@ -235,6 +238,19 @@ class Snapshots:
             async with contextlib.aclosing(self._parts_of(shard)) as parts:
                 if await anext(parts, None):
                     raise AlreadyExists(f"shard {shard} has keys. To overwrite them, use --replace or 'Replace'.")
+
+    async def _leave_foreign_terms(self, shards: list[int], made_at: datetime) -> None:
+        """Make sure that no version of the snapshot's cluster is also one here, and so satisfies a condition.
+
+        That cluster may have gone on after the snapshot, and may itself have been restored. The time in seconds is
+        above its terms in either case.
+        """
+        host, least_term = self._hosting().host, int(max(self._around.clock.now(), made_at).timestamp())
+        outcomes = [Outcome[None]() for _ in shards]
+        for shard, outcome in zip(shards, outcomes, strict=True):
+            host.raise_term(shard, least_term, outcome, limits.KV_TIMEOUT_MS_MAX)
+        for outcome in outcomes:
+            await outcome.next()
 
     async def _replace(self, shard: int, parts: _Parts, done: int) -> None:
         requests: Outcome[Callable[[bytes | None], None] | None] = Outcome()  # None: it is done

@@ -61,6 +61,11 @@ class ShardTable:
         if entry["goal"] is not None:
             self.moving.add(shard)
 
+    @property
+    def cluster_id(self) -> str:
+        """Empty until the first use, before which a node may still join another cluster and take its clients along."""
+        return "" if self.layout is None else str(self._table["identity"]["topology_id"])
+
     def planned(self, shard: int) -> list[int]:
         assert self.plan is not None
         return shard_table.planned(self.plan, shard)

@@ -56,7 +56,8 @@ class Views:
                 ClusterNode(table.name(id), node["address"], _role(node), node["zone"])
                 for id, node in table.nodes.items()
             ]
-            self._last = ClusterView(table.epoch, nodes, [self._shards[shard] for shard in range(count)], count)
+            shards = [self._shards[shard] for shard in range(count)]
+            self._last = ClusterView(table.epoch, nodes, shards, count, table.cluster_id)
             self._is_current = True
         return self._last
 

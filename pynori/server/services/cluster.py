@@ -35,6 +35,7 @@ class ClusterService(Service):
         self._clock_watch = state.gossip.clock_watch
         self._expiry_seconds = expiry_seconds
         self._claimed_ms = -math.inf  # when a cluster that this node does not know last took it for a member
+        self.claimant: object = None  # the id of that cluster
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """As `ClusterState.accept`."""
@@ -42,6 +43,7 @@ class ClusterService(Service):
             return self._state.accept(hello)
         except Forbidden:
             self._claimed_ms = self._clock.monotonic_ms()
+            self.claimant = hello.get("topology")
             raise
 
     async def run(self) -> None:
@@ -96,15 +98,14 @@ class ClusterService(Service):
         found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
         return found + self._clock_problems(failed)
 
+    @property
+    def is_claimed(self) -> bool:
+        """Whether this node is alone, while the nodes of a cluster keep dialling its address as that of a member."""
+        is_dialled = self._clock.monotonic_ms() - self._claimed_ms < 3 * limits.PEER_RETRY_MS_MAX
+        return is_dialled and not self._state.was_removed and self._state.driver.is_alone
+
     def _has_lost_its_state(self) -> bool:
-        """The other nodes keep dialling the address of a member."""
-        is_claimed = self._clock.monotonic_ms() - self._claimed_ms < 3 * limits.PEER_RETRY_MS_MAX
-        return (
-            is_claimed
-            and not self._state.was_removed
-            and self._state.driver.is_alone
-            and not self._state.tables["records"]
-        )
+        return self.is_claimed and not self._state.tables["records"]
 
     def _clock_problems(self, failed: list[str]) -> list[Problem]:
         if (doubt := self._clock_watch.doubt()) not in ("", NOT_COMPARED):

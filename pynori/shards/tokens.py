@@ -1,0 +1,59 @@
+"""Resume tokens: the position of a watch or a scan in each of its shards, and the cluster in which it counts."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+
+import msgspec
+
+from pynori.errors import HistoryGone, InvalidArgument
+from pynori.shards.messages import Number
+
+_UNMARKED, _MARKED = 1, 2  # formats
+_MARK_SIZE_BYTES = 8
+
+
+class _Token(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    format: int
+    first_shard: Number
+    positions: list[Number]
+    mark: bytes = b""
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(_Token).decode
+
+
+class Tokens:
+    """Issues and reads the tokens of one node."""
+
+    def __init__(self) -> None:
+        self._mark = b""  # of this node's cluster
+        self._marks_tokens = False
+
+    def identify(self, cluster_id: str, marks_tokens: bool) -> None:
+        """Name the cluster. Tokens name it too only with `marks_tokens`, because older nodes refuse such tokens."""
+        self._mark = hashlib.blake2b(cluster_id.encode(), digest_size=_MARK_SIZE_BYTES).digest()
+        self._marks_tokens = marks_tokens
+
+    def encode(self, first_shard: int, positions: Sequence[int]) -> bytes:
+        if self._marks_tokens:
+            return _encode((_MARKED, first_shard, positions, self._mark))
+        return _encode((_UNMARKED, first_shard, positions))
+
+    def decode(self, data: bytes, shards: range, shard_count: int) -> dict[int, int]:
+        """Return the position in each of these shards.
+
+        Raises HistoryGone for a token of another cluster, and InvalidArgument for one that does not cover the shards.
+        """
+        try:
+            token = _decode(data)
+        except msgspec.DecodeError:
+            raise InvalidArgument("a resume token must come from a watch or a scan, got other bytes") from None
+        if token.format == _MARKED and token.mark != self._mark:
+            raise HistoryGone("the resume token is of another cluster. Read the keys again, and watch from there.")
+        first, end = token.first_shard, token.first_shard + len(token.positions)
+        if token.format not in (_UNMARKED, _MARKED) or not first <= shards[0] <= shards[-1] < end <= shard_count:
+            raise InvalidArgument("a resume token must come from a watch of the same keys in the same cluster")
+        return {shard: token.positions[shard - first] for shard in shards}

@@ -1,0 +1,101 @@
+"""Clients, versions and resume tokens of one cluster are not taken for those of another."""
+
+import asyncio
+import math
+import shutil
+from pathlib import Path
+
+import pytest
+
+from pynori.backup.destinations import Folder
+from pynori.errors import HistoryGone, NodesNotReachable, Unavailable, VersionMismatch
+from pynori.kv import aconnect
+from pynori.shards.tokens import Tokens
+from tests.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
+from tests.waiting import until
+
+
+async def put(node: Node, value: bytes, **options) -> tuple[int, int]:
+    result = await outcome_of(lambda done: node.kv.store.put(b"cfg", value, done, 30_000, **options))
+    return result.term, result.index
+
+
+def test_versions_and_tokens_do_not_carry_over_to_a_restored_cluster(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        original, folder = await cluster.add(), Folder(tmp_path / "snapshots")
+        await put(original, b"first")
+        await original.kv.snapshots.take(folder, None, None)
+        versions = [await put(original, b"later") for _ in range(10)]
+        token = (await outcome_of(lambda done: original.kv.store.scan(b"", done, 30_000))).resume
+        assert await outcome_of(lambda done: original.kv.store.watch(b"cfg", done, resume=token)) == []
+
+        restored, *_ = await cluster.of(3)
+        await restored.kv.snapshots.restore(folder, "", None, None, may_replace=False)
+        assert await restored.get([b"cfg"]) == {b"cfg": b"first"}
+        for _ in range(10):
+            assert await put(restored, b"new") > max(versions)
+        with pytest.raises(VersionMismatch):
+            await put(restored, b"blind", if_match=versions[-1])
+        with pytest.raises(HistoryGone, match="of another cluster"):
+            await outcome_of(lambda done: restored.kv.store.watch(b"cfg", done, resume=token))
+
+    run(tmp_path, steps)
+
+
+def test_tokens_name_no_cluster_while_an_older_node_may_get_them() -> None:
+    tokens = Tokens()
+    tokens.identify("a cluster", marks_tokens=False)
+    unmarked = tokens.encode(2, [7])
+    tokens.identify("a cluster", marks_tokens=True)
+    assert unmarked == bytes.fromhex("9301029107") and tokens.decode(unmarked, range(2, 3), 4) == {2: 7}
+
+
+def test_a_client_does_not_follow_its_address_into_another_cluster(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        node = await cluster.add()
+        await node.put(KEYS)
+        async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client:
+            await client.put("balance", "100")
+            await cluster.stop(node)
+            await cluster.start(node)
+            assert (await client.get("balance")).value == b"100"
+            await cluster.stop(node)
+            shutil.rmtree(node.directory)
+            await cluster.start(node)
+            for call in (client.get, lambda key: client.put(key, "7")):
+                with pytest.raises(NodesNotReachable, match="does not belong to the cluster that this client has used"):
+                    await call("balance")
+        assert node.kv.table.layout is None
+        async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client:
+            assert await client.get("balance") is None
+
+    run(tmp_path, steps)
+
+
+def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path) -> None:
+    """Neither the silence of its peers, nor a database, nor a restart makes it a second cluster."""
+
+    async def steps(cluster: Cluster) -> None:
+        first, *others = await cluster.of(3)
+        await first.put(KEYS)
+        await settled(first)
+        await cluster.stop(first)
+        shutil.rmtree(first.directory)
+        await cluster.start(first)
+        marker = first.directory / "Shards" / "claimed"
+        await until(marker.exists)
+        await asyncio.gather(*(cluster.stop(node) for node in others))
+        first.server.cluster._claimed_ms = -math.inf  # as after a long silence
+        await first.server.databases.create({"DatabaseName": "db"}, 1)
+        for _ in range(2):
+            assert "shards-claimed" in first.problems() and not first.kv.is_ready()
+            with pytest.raises(Unavailable, match="may have lost its data directory"):
+                await first.get(KEYS)
+            await cluster.stop(first)
+            await cluster.start(first)
+        await cluster.stop(first)
+        marker.unlink()
+        await cluster.start(first)
+        assert await first.get(KEYS) == {}
+
+    run(tmp_path, steps)
