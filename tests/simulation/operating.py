@@ -28,6 +28,7 @@ COMMANDS = {
     "remove instance": 5.0, "remove instances at once": 2.0, "add instance again": 6.0, "repair": 2.0,
     "repair everywhere": 1.0, "promote instance": 1.0, "pause": 1.5, "resume": 1.5, "drain": 0.7, "undrain": 1.0,
     "spread": 1.0, "remove from cluster": 1.5, "add to cluster": 2.0, "demote": 0.5, "remove beside a dead node": 0.7,
+    "remove a paused instance": 4.0,
 }  # fmt: skip
 
 
@@ -45,6 +46,7 @@ class Operator:
         acts: dict[str, Callable[[Node, str], Awaitable[Any]]] = {
             "remove instance": lambda node, db: self._remove_instance(node, self._any_tag()),
             "remove instances at once": lambda node, db: self._at_every_node(self._remove_own_instance),
+            "remove a paused instance": lambda node, db: self._remove_paused_instance(node),
             "add instance again": lambda node, db: self._of_database(node, "PUT", "node", node=self._any_tag()),
             "repair": lambda node, db: self._repair(node),
             "repair everywhere": lambda node, db: self._at_every_node(self._repair),
@@ -121,6 +123,14 @@ class Operator:
 
     async def _remove_own_instance(self, node: Node) -> None:
         await self._remove_instance(node, node.tag)
+
+    async def _remove_paused_instance(self, node: Node) -> None:
+        """Clients have a second to write what the instance cannot send."""
+        tag = node.tag
+        await self._pause(node, f"node={tag}")
+        await asyncio.sleep(1)
+        await self._remove_instance(node, tag)
+        await self._pause(node, f"node={tag}&value=false")
 
     async def _repair(self, node: Node) -> None:
         await self._of_database(node, "POST", "repair", force=str(self._forces()).lower())

@@ -29,7 +29,7 @@ def test_a_removal_without_a_hand_over_is_found() -> None:
         "-m",
         "tests.simulation.mutants",
         "--seeds",
-        "10",
+        "30",
         "an instance goes without a hand-over",
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, cwd=ROOT, check=False)
