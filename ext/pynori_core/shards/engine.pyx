@@ -188,7 +188,7 @@ cdef class Engine(Frames):
         """Append an entry to a leader's log; returns its index."""
         cdef bytes entry = PyBytes_FromStringAndSize(NULL, ENTRY_HEAD_SIZE + len(payload))
         cdef uint8_t* at = bytes_of(entry)
-        self.require(group, group.is_leader, "only a leader creates entries")
+        self.check(group, group.is_leader, "only a leader creates entries")
         store64(at, group.term)
         store64(at + 8, self.shard_time(group))
         store64(at + 16, call_id)
@@ -207,7 +207,7 @@ cdef class Engine(Frames):
         cdef Follower follower
         if not group.is_leader or index <= group.commit or index < group.lead_start:
             return 0
-        self.require(group, self.term_at(group, index) == <int64_t>group.term, "a leader commits in its own term")
+        self.check(group, self.term_at(group, index) == <int64_t>group.term, "a leader commits in its own term")
         group.commit = index
         for follower in group.followers:
             self.owe(follower)
@@ -219,7 +219,7 @@ cdef class Engine(Frames):
         if group.is_halted or group.applied == group.commit:
             return 0
         try:
-            self.require(group, group.applied < group.commit <= group.last, "applied <= committed <= last index")
+            self.check(group, group.applied < group.commit <= group.last, "applied <= committed <= last index")
             while group.applied < group.commit:
                 self.apply_next(group)
         except EngineError as error:
@@ -373,7 +373,7 @@ cdef class Engine(Frames):
         if not group.is_member or (
             index >= group.commit and self.term_at(group, index) != <int64_t>append.previous_term
         ):
-            self.require(group, not group.is_member or index > group.commit, "a leader has all committed entries")
+            self.check(group, not group.is_member or index > group.commit, "a leader has all committed entries")
             self.control.reject_append(group, index, append.previous_term)
             return 0
         offset = <int64_t>append.shard_time - <int64_t>(<double>self.time() * 1000)

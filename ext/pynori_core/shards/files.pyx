@@ -48,6 +48,10 @@ cdef class Files:
         self.control.halt(group, error)
         raise error
 
+    cdef inline int check(self, Group group, bint holds, str rule) except -1:
+        """As `require`, for the steady path, where a rule that holds must cost no call."""
+        return 0 if holds else self.require(group, holds, rule)
+
     cdef int put(
         self, uint32_t store, const uint8_t* key, size_t key_size, const uint8_t* head, size_t head_size,
         const uint8_t* rest, size_t rest_size,
@@ -132,7 +136,7 @@ cdef class Files:
     cpdef bytes entry(self, Group group, uint64_t index):
         """An entry of the log: before < index <= last."""
         cdef uint64_t behind = group.last - index
-        self.require(group, group.before < index <= group.last, "only entries within the log are read")
+        self.check(group, group.before < index <= group.last, "only entries within the log are read")
         if behind < <uint64_t>len(group.tail):
             return group.tail[len(group.tail) - 1 - behind]
         self.settle()
@@ -154,7 +158,7 @@ cdef class Files:
     cdef int extend(self, Group group, bytes entry) except -1:
         cdef uint64_t term = load64(bytes_of(entry))
         cdef uint8_t key[8]
-        self.require(group, group.last_term <= term <= group.term, "the terms in a log rise up to the current one")
+        self.check(group, group.last_term <= term <= group.term, "the terms in a log rise up to the current one")
         store64_be(key, group.last + 1)
         self.put(group.log_store, key, 8, bytes_of(entry), len(entry), key, 0)
         group.tail.append(entry)
