@@ -23,8 +23,8 @@ import numpy
 import pynori
 
 DOCUMENTS = 20_000
-CALLS = 2_000
-ROUNDS = 7
+CALLS = 1_000
+ROUNDS = 5
 VECTORS, DIMENSIONS = 20_000, 384
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from itertools import accumulate, chain
@@ -212,8 +212,11 @@ def _json_texts(values: list[Any]) -> Any:
     return pa.array([None if each is None else json_text(each) for each in values], pa.large_string())
 
 
-def rows_of(table: Any) -> Iterator[dict[str, Any]]:
-    """The rows of a data frame, or of anything with `__arrow_c_stream__`. Raises: InvalidArgument."""
+def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]]:
+    """The rows of a data frame, or of anything with `__arrow_c_stream__`. Raises: InvalidArgument.
+
+    vectors: the columns whose cells may be NumPy arrays.
+    """
     try:
         if "pandas" in sys.modules and isinstance(table, sys.modules["pandas"].DataFrame):
             yield from _rows_of_pandas(table)
@@ -231,12 +234,18 @@ def rows_of(table: Any) -> Iterator[dict[str, Any]]:
             raise InvalidArgument(f"the column '{periods[0]}' holds periods. Pass the pandas frame itself.")
         for batch in reader:
             for start in range(0, len(batch), limits.PUT_MANY_DOCUMENTS):
-                yield from _rows(
-                    names,
-                    [each.to_pylist() for each in batch.select(kept).slice(start, limits.PUT_MANY_DOCUMENTS).columns],
-                )
+                columns = zip(names, batch.select(kept).slice(start, limits.PUT_MANY_DOCUMENTS).columns, strict=True)
+                yield from _rows(names, [_vectors_of(c) if name in vectors else c.to_pylist() for name, c in columns])
     except (pa.ArrowException, ValueError, OverflowError) as error:
         raise InvalidArgument(f"the table cannot be read: {error}") from error
+
+
+def _vectors_of(column: Any) -> list[Any]:
+    """Rows of one matrix, if the column is that."""
+    is_matrix = pa.types.is_fixed_size_list(column.type) and pa.types.is_floating(column.type.value_type)
+    if not is_matrix or column.null_count or (numbers := column.flatten()).null_count or not len(numbers):
+        return list(column.to_pylist())
+    return list(numbers.to_numpy().reshape(len(column), -1))
 
 
 def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:

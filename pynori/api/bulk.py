@@ -51,10 +51,16 @@ class BulkPut:
 
     def _store(self, values: list[Any]) -> None:
         documents, first = self._documents, len(self.ids)
-        keys, members = [], []
+        model, keys = documents.model, []
+        members: list[Members | bytes | None] = []
+        texts = model.usual_texts(values) if self._column is None else None
         for self._row, value in enumerate(values, first + 1):
-            members.append(None if self._table else documents.model.members(value))
-            keys.append(self._key_of(value, members[-1]))
+            if self._column is None:
+                members.append(texts[len(members)] if texts else model.usual_text(value) or model.members(value))
+                keys.append(self._spelt_once(documents.own_key(value)))
+            else:
+                members.append(own := None if self._table else model.members(value))
+                keys.append(self._spelt_once(self._key_in(self._column, value, own)))
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             done = len(self.ids) - first
             try:
@@ -64,18 +70,18 @@ class BulkPut:
                 if not tries_left:
                     raise
 
-    def _key_of(self, value: Any, members: Members | None) -> Key | None:
-        if self._column is None:
-            key = self._documents.own_key(value)
-        else:
-            given = value.get(self._column) if members is None else members.get(self._column)
-            if given is None and isinstance(value, Mapping):
-                given = value.get(self._column)  # a column that the class lacks
-            key = msgspec.json.decode(given) if isinstance(given, msgspec.Raw) else given
-            if key is None or key == "":
-                raise InvalidArgument(f"each row must have an id in the column '{self._column}', got an empty value")
-            if isinstance(key, str) and key.endswith(("/", "|")):
-                raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
+    def _key_in(self, column: str, value: Any, members: Members | None) -> Key:
+        given = value.get(column) if members is None else members.get(column)
+        if given is None and isinstance(value, Mapping):
+            given = value.get(column)  # a column that the class lacks
+        key: Key | None = msgspec.json.decode(given) if isinstance(given, msgspec.Raw) else given
+        if key is None or key == "":
+            raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
+        if isinstance(key, str) and key.endswith(("/", "|")):
+            raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
+        return key
+
+    def _spelt_once(self, key: Key | None) -> Key | None:
         if isinstance(key, str) and (earlier := self._spellings.setdefault(folded(key), key)) != key:
             raise InvalidArgument(f"ids are case-insensitive, so {key!r:.60} would replace {earlier!r:.60}")
         return key
@@ -95,7 +101,7 @@ class BulkPut:
         used = {folded(each.id) for each in map(received, texts) if each is not None}
         return [key for key, id in others if folded(id) in used]
 
-    def _write(self, values: list[Any], prepared: list[Members | None], keys: list[Key | None]) -> None:
+    def _write(self, values: list[Any], prepared: list[Members | bytes | None], keys: list[Key | None]) -> None:
         documents, first = self._documents, len(self.ids)
         asked = [key for key in keys if key is not None]
         asked = asked if self._table else self._with_other_ids(asked)
@@ -111,9 +117,10 @@ class BulkPut:
                 command = Command(id, body, None if folded(id) in written else stored.change_vector)
                 written.add(folded(id))
             else:
-                members = dict(documents.model.members(value) if members is None else members)
-                if self._column in ("id", "@id") and isinstance(key, str) and "/" in key:
-                    members.pop(self._column, None)  # the column that the table of a query has for ids
+                if not isinstance(members, bytes):
+                    members = dict(documents.model.members(value) if members is None else members)
+                    if self._column in ("id", "@id") and isinstance(key, str) and "/" in key:
+                        members.pop(self._column, None)  # the column that the table of a query has for ids
                 is_new = key is None
                 command = Command(id, documents.body_for(value, members, id), "" if is_new else None, False, is_new)
             transaction.add(command)

@@ -337,7 +337,10 @@ class Collection(Generic[T]):
         from pynori.api.arrow import rows_of
         from pynori.api.round_trip import RoundTrip
 
-        return BulkPut(self.documents, id, None if id is None else RoundTrip(self.documents, id)).run(rows_of(values))
+        if id is not None:
+            return BulkPut(self.documents, id, RoundTrip(self.documents, id)).run(rows_of(values))
+        vectors = {field.name for shape in self.model.shapes for field in shape.fields if shapes.is_vector(field.kind)}
+        return BulkPut(self.documents, None, None).run(rows_of(values, vectors))
 
     def update(
         self, id: Key, change: Callable[[T], object] | Mapping[Any, Any] | None = None, /, *,

@@ -160,7 +160,7 @@ class Documents(Generic[T]):
     def body_for(self, value: Any, members: Members | bytes, id: str) -> bytes:
         """members: or the result of `Model.usual_text`."""
         if isinstance(members, bytes):
-            if (attribute := self.model.id_attribute) is None or getattr(value, attribute) == id:
+            if (attribute := self.model.id_attribute) is None or getattr(value, attribute, None) == id:
                 return members[:-1] + self._ending
             members = members_of(members)
         self.model.note_id(value, members, id)

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
 from uuid import UUID
 
@@ -28,6 +28,7 @@ from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.cache import LruCache
 
 if TYPE_CHECKING:
+    from pynori.api.mapping.vector_batch import VectorBatch
     from pynori.api.records import Stored
 
 T = TypeVar("T")
@@ -72,6 +73,10 @@ class Model(Generic[T]):
         """The fast path of `members`: the JSON of a value that has properties and no metadata; otherwise None."""
         text = _object_text(value, None) if type(value) is dict and METADATA not in value else b"{}"
         return None if text == b"{}" else text
+
+    def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
+        """The same for many values, if that is faster than one by one."""
+        return None
 
     def members(self, value: Any) -> Members:
         """The properties to store for a value, with its metadata as a dict. Raises: InvalidArgument."""
@@ -262,6 +267,15 @@ class ClassModel(Model[T]):
             return None
         is_usual = len(text) > len(b"{}") and text.find(b'"@metadata"') < 0
         return text if is_usual and loss_of(value, made, self.kind) is None else None
+
+    def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
+        return None if self._vector_batch is None else self._vector_batch.texts(values)
+
+    @cached_property
+    def _vector_batch(self) -> VectorBatch | None:
+        from pynori.api.mapping.vector_batch import VectorBatch
+
+        return VectorBatch.of(self.shapes[0]) if len(self.shapes) == 1 else None
 
     def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
         after = self.dump(value)

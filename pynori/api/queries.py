@@ -66,7 +66,7 @@ def unchecked_request(
     """For parameters that an index compares as they are. is_exact: numbers count with all their digits."""
     body = {"Query": text, "QueryParameters": parameters}
     if not options.allow_stale:
-        body |= waiting(options.timeout_ms)
+        body |= _waiting_for(options.timeout)
     if is_exact:
         body["ExactNumbers"] = True
     if page_size is not None:
@@ -77,6 +77,10 @@ def unchecked_request(
 
 
 @lru_cache(NAMES_CACHED)
+def _waiting_for(timeout_s: float) -> Mapping[str, Any]:
+    return waiting(max(1, round(timeout_s * 1_000)))
+
+
 def waiting(timeout_ms: int) -> Mapping[str, Any]:
     """The members of a request that waits for its index."""
     return {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": duration_text(timeout_ms)}

@@ -280,7 +280,7 @@ def divided_condition(documents: Documents[Any], condition: object) -> tuple[str
     from pynori.api.querying.matching import Matching, Row
 
     expression = as_condition(condition)._under(documents.root)
-    if next(expression._rql_parts(), None) is not None:
+    if expression._rql_parts():
         raise InvalidQuery("search() is not allowed in a subscription")
     matching = Matching(documents, expression, documents.database.options)
     return over(documents.name, "").strip(), lambda text: bool(matching.matches_among([Row(documents, text)]))

@@ -92,6 +92,8 @@ def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | N
 
 def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[Value, Claim]:
     """Raises: DuplicateValue, when two documents of the transaction have one value."""
+    if len(transaction.commands) == 1 and not (command := transaction.commands[0]).expected:
+        return _claims_of_one(backend, rules, command)
     last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
     ruled = [
         (place, command, collection, members_of(command.body))
@@ -108,6 +110,17 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
                 if value in claims:
                     raise duplicate(value, claim, claims[value].id)
                 claims[value] = claim
+    return claims
+
+
+def _claims_of_one(backend: Backend, rules: Rules, command: Command) -> dict[Value, Claim]:
+    """The same for a plain put, in less time."""
+    if command.body is None or (collection := folded(metadata_of(command.body).collection or "")) not in rules:
+        return {}
+    members, claims = members_of(command.body), {}
+    for fields in rules[collection]:
+        if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
+            claims[value] = Claim(command.id or "0", [members[name] for name in fields])
     return claims
 
 
@@ -131,6 +144,9 @@ def _value_of(
     parts, spellings = [], []
     for name in fields:
         value = _decode(members.get(name, b"null"))
+        if type(value) is str and value[4:5] != "-":
+            parts.append(repr(value))
+            continue
         if isinstance(value, dict | list) and strictly:
             raise InvalidArgument(f"the unique field '{name}' must hold a string or a number, got {value!r:.60}")
         if value is None or isinstance(value, dict | list):

@@ -44,6 +44,7 @@ from pynori.runtime.scheduling import threads
 if TYPE_CHECKING:
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
+    from pynori.embed.unique_writes import UniqueWriter
 
 with contextlib.suppress(RuntimeError):
     # Queries need it, and it cannot be imported any more once the main thread has ended.
@@ -78,7 +79,7 @@ class Held(Backend):
         self._loading = threading.RLock()  # guards _parts, _queries and the change of _unique
         self._parts: EmbeddedParts | None = None
         self._unique: Rules | None = None if directory else {}  # None: not read yet
-        self._claiming = threading.Lock()  # from the check of unique values to their write
+        self._unique_writes: UniqueWriter | None = None
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # each is called once, after the next commit
         if self._directory is not None and (self._directory / CONFIGURATION).exists():
@@ -253,16 +254,18 @@ class Held(Backend):
 
     @with_our_errors
     def write(self, transaction: Transaction) -> list[CommandResult]:
-        if rules := self.unique_fields():
-            from pynori.api import unique
+        if not (rules := self.unique_fields()):
+            return self.execute(transaction.native)[len(transaction.checks) :]
+        return self._unique_writer().write(rules, transaction)[len(transaction.checks) :]
 
-            if claims := unique.claims_of(self, rules, transaction):
-                self._check_open()
-                with self._claiming:
-                    ask, timeout_ms = self.loaded_queries().answer, self._options.timeout_ms
-                    unique.check(lambda query: ask(query.body), self, rules, transaction, claims, timeout_ms)
-                    return self.execute(transaction.native)[len(transaction.checks) :]
-        return self.execute(transaction.native)[len(transaction.checks) :]
+    def _unique_writer(self) -> UniqueWriter:
+        if self._unique_writes is None:
+            from pynori.embed.unique_writes import UniqueWriter
+
+            self._check_open()
+            with self._loading:
+                self._unique_writes = self._unique_writes or UniqueWriter(self, self._options.timeout_ms)
+        return self._unique_writes
 
     @with_our_errors
     def execute(self, batch: Batch) -> list[CommandResult]:
@@ -358,6 +361,8 @@ class Held(Backend):
 
     def loaded_queries(self) -> EmbeddedQueries:
         self._check_open()  # the child of a fork must not wait for the lock
+        if (queries := self._queries) is not None:
+            return queries
         with self._loading:
             self._check_open()
             if self._queries is None:

@@ -18,6 +18,7 @@ import msgspec
 from pynori import limits
 from pynori.api.cancellation import CANCELLED, on_cancel
 from pynori.embed.definitions import FolderDefinitions
+from pynori.embed.near_queries import NearQueries
 from pynori.embed.parts import CLOSED, EmbeddedParts
 from pynori.errors import DatabaseClosed, OperationCanceled
 from pynori.indexes.indexes import Indexes
@@ -51,6 +52,7 @@ class EmbeddedQueries(Part):
             await self.indexes.close()
             raise
         self._ready = ReadyQueries(database, self.indexes, self._clock)
+        self._near = NearQueries(database, self.indexes, self._clock, self._on_loop)
         database.note_commit()
 
     async def close(self) -> None:
@@ -71,6 +73,8 @@ class EmbeddedQueries(Part):
             raise
 
     def _answer(self, body: bytes) -> bytes:
+        if (answer := self._near.try_answer(body)) is not None:
+            return answer
         prepared = self._on_loop(partial(self._prepare, body))
         if isinstance(prepared, bytes):
             return prepared

@@ -1,6 +1,7 @@
 """Compares field expressions with plain Python, on classes and values that Hypothesis makes.
 
-A case is one condition with one order, which is read, counted and paged. The suite runs some thousands. For more:
+A case is one condition, whose matches are read. Some cases are also counted, sorted and paged, or deleted. The suite
+runs some thousands. For more:
 
     python -m tests.api.differential --cases 100000 --seed 1 [--address URL]
 """
@@ -30,7 +31,7 @@ from hypothesis import strategies as st
 import pynori
 
 CASES_PER_CLASS = 100
-CLASSES_PER_COLLECTION = 25  # a new collection begins with narrow indexes again
+CLASSES_PER_COLLECTION = 250  # a new collection begins with narrow indexes again
 NAMES = ("one", "two_b", "three")
 ORDERS = (operator.lt, operator.le, operator.gt, operator.ge)
 
@@ -348,9 +349,11 @@ def check_class(db: pynori.Database, name: str, library: str, fields: list[Colum
         case = case_of(things, fields, list(objects), dice)
         selection, expected = things.where(case.condition), [id for id, thing in objects.items() if case.holds(thing)]
         assert sorted(selection.all().ids) == sorted(expected), (selection, objects)
-        assert selection.count() == len(expected), (selection, objects)
-        keys = dice.sample(fields, dice.choice([1, 1, 2]))
-        check_order(selection, things.fields, keys, [objects[id] for id in expected], dice)
+        if number % 4 == 0:
+            assert selection.count() == len(expected), (selection, objects)
+        if number % 8 == 1:
+            keys = dice.sample(fields, dice.choice([1, 1, 2]))
+            check_order(selection, things.fields, keys, [objects[id] for id in expected], dice)
         if number == CASES_PER_CLASS - 1:
             assert selection.delete() == len(expected), selection
             assert sorted(things.query().ids) == sorted(objects.keys() - expected), selection

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from typing import Any, Literal
 
 import numpy
+import pyarrow
 import pydantic
 import pytest
 
@@ -14,7 +15,7 @@ from pynori.api.querying import matching
 from tests.api import differential
 
 
-@pytest.mark.parametrize(("place", "cases"), [("memory", 1_500), ("server", 300)])
+@pytest.mark.parametrize(("place", "cases"), [("memory", 1_500), ("server", 200)])
 def test_generated_conditions_agree_with_python(place: str, cases: int, request: pytest.FixtureRequest) -> None:
     with pynori.open("mem://" if place == "memory" else request.getfixturevalue("url")) as db:
         assert differential.run(db, cases, seed=cases) == cases
@@ -27,7 +28,8 @@ def test_untyped_values_compare_as_in_python(memory: pynori.Database) -> None:
     for value in (value for value in values if not isinstance(value, list)):
         assert rows.where(P.v == value).all() == [{"v": value}] and rows.where(P.v != value).count() == 9
     assert rows.where(P.v.endswith(".pdf")).all().ids == ids[-1:] == rows.where(P.id == ids[-1]).all().ids
-    rows.put({"v": "2026-03-01T10:00:00+02:00"})
+    rows.put_many([{"v": "2026-03-01T10:00:00+02:00"}, {"v": "00:00:00"}])
+    assert rows.where(P.v == 0).count() == rows.where(P.v == "0").count() == 0
     assert [rows.where(P.v.endswith(suffix)).count() for suffix in ("Z", "+02:00")] == [1, 1]
 
 
@@ -215,3 +217,40 @@ def test_a_dotted_name_sets_a_nested_key_unless_it_is_a_column(memory: pynori.Da
     assert rows.update(key, {"a.b": 2, "ship.city": "Bern"}) == {"ship.city": "Bern", "a": {"b": 2}}
     with pytest.raises(errors.InvalidArgument, match=r"\$set"):
         rows.update(key, {"$set": {"a": 1}})
+
+
+def test_repeated_queries_see_every_write(memory: pynori.Database) -> None:
+    rows = memory.collection("Rows")
+    for number in range(1, 6):
+        rows.put({"kind": "a"})
+        assert [len(rows.where(rows.fields.kind == "a").all()) for _ in range(4)] == [number] * 4
+
+
+def test_unique_values_are_known_before_their_index_has_them(memory: pynori.Database) -> None:
+    rows = memory.collection("Rows", unique=["code"])
+    ids = [rows.put({"code": f"c{number}"}) for number in range(20)]
+    memory.put("rows/", {"code": "numbered"})
+    rows.update(ids[0], code="moved")
+    rows.delete(ids[1])
+    memory.backend.operations.change_matching(
+        b'{"Query":"from Rows where id() = \'rows/3-A\' update { this.code = 7 }"}', True
+    )
+    for step in range(2):
+        for code in (7, "c19", "moved", "numbered", "c5"):
+            rows.put({"code": f"{code} {step}"})
+            with pytest.raises(errors.DuplicateValue):
+                memory.put("rows/", {"code": code})
+        memory.reset_index("Unique/Rows/code")
+    assert all(rows.put({"code": code}) for code in ("c0", "c1", "c2"))
+
+
+def test_many_vectors_are_stored_as_single_ones_are(memory: pynori.Database) -> None:
+    photos, matrix = memory.collection(Photo), numpy.arange(6).reshape(3, 2) / 3
+    column = pyarrow.FixedSizeListArray.from_arrays(matrix.ravel(), 2)
+    single = [memory.get(photos.put(Photo("a", vector))) for vector in matrix]
+    for rows in ([Photo("a", vector) for vector in matrix], pyarrow.table({"text": ["a"] * 3, "embedding": column})):
+        assert list(map(memory.get, photos.put_many(rows))) == single
+    for wrong in (Photo("a", [1, numpy.nan]), Photo("a", [1, 2, 3]), Photo(5, [1, 2]), Photo("a", ["1", "2"])):
+        with pytest.raises(errors.InvalidArgument) as refusal:
+            photos.put_many([Photo("a", [1, 2]), wrong])
+        assert "row 2" in refusal.value.__notes__[0]

@@ -336,12 +336,18 @@ def _numbers(path: FieldPath) -> Clause:
 
 
 def _of_texts(path: FieldPath, texts: Sequence[str]) -> tuple[Clause, Clause]:
+    is_usual = len(texts) == 1 and texts[0].isascii() and not _LOOKS_LIKE_OTHER(texts[0])
+    if is_usual and path.form is Form.TEXT and path.reading is Reading.PLAIN:
+        clause = Clause(f"exact({path.text} = {{}})", (texts[0],))
+        return clause, NEVER if _LOOKS_LIKE_TIME(texts[0]) else clause
     if not _is_utf8(*texts):
         texts = list(filter(_is_utf8, texts))
     clause = _equal_to(path, texts, True)
     is_mixed = path.form is Form.MIXED
     certain = [text for text in texts if not _LOOKS_LIKE_TIME(text) and not (is_mixed and _LOOKS_LIKE_OTHER(text))]
     lower = clause if len(certain) == len(texts) else _equal_to(path, certain, True)
+    if any(map(_LOOKS_LIKE_OTHER, certain)):
+        lower = all_of(lower, negated(durations(path)))
     return _equal_to(path, texts) if path.reading is Reading.NORMALIZING else clause, lower
 
 
@@ -356,7 +362,7 @@ def _of_text_test(test: FieldTest) -> tuple[Clause, Clause]:
         return any_of(found, long, *([timestamps(path), durations(path)] if may_end_time else [])), NEVER
     if not isinstance(test, StartsWith):
         clause = _equal_to(path, [text])
-        return clause, NEVER if _LOOKS_LIKE_TIME(text) or path.form is Form.MIXED else clause
+        return clause, NEVER if _LOOKS_LIKE_TIME(text) or _LOOKS_LIKE_OTHER(text) or path.form is Form.MIXED else clause
     prefix = text[:EXACT_TEXT_LENGTH]
     clause = Clause(f"exact(startsWith({path.text}, {{}}))", (prefix,))
     times = _times_near(path, prefix, prefix + "~") if _MAY_BE_PART_OF_TIME(prefix) else NEVER

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import operator
 from abc import abstractmethod
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Sequence
 from datetime import UTC, date, datetime
 from enum import Enum
 from typing import Any, NoReturn
@@ -53,8 +53,8 @@ class Condition:
         """The condition for the documents of a collection, which may be another one than it was written for."""
         return self
 
-    def _rql_parts(self) -> Iterator[Rql]:
-        return iter(())
+    def _rql_parts(self) -> Sequence[Rql]:
+        return ()
 
     def _reads_items_of(self, path: FieldPath) -> bool:
         """Whether it needs nothing but an item of a list."""
@@ -81,8 +81,8 @@ class Rql(Condition):
     def _holds(self, record: Any, confirmed: Confirmed) -> bool:
         return self in confirmed
 
-    def _rql_parts(self) -> Iterator[Rql]:
-        yield self
+    def _rql_parts(self) -> Sequence[Rql]:
+        return [self]
 
 
 class Not(Condition):
@@ -103,7 +103,7 @@ class Not(Condition):
     def _under(self, root: FieldPath) -> Condition:
         return Not(self.operand._under(root))
 
-    def _rql_parts(self) -> Iterator[Rql]:
+    def _rql_parts(self) -> Sequence[Rql]:
         return self.operand._rql_parts()
 
     def _reads_items_of(self, path: FieldPath) -> bool:
@@ -132,9 +132,8 @@ class _Chain(Condition):
     def _under(self, root: FieldPath) -> Condition:
         return type(self)([operand._under(root) for operand in self.operands])
 
-    def _rql_parts(self) -> Iterator[Rql]:
-        for operand in self.operands:
-            yield from operand._rql_parts()
+    def _rql_parts(self) -> Sequence[Rql]:
+        return [part for operand in self.operands for part in operand._rql_parts()]
 
     def _reads_items_of(self, path: FieldPath) -> bool:
         return all(operand._reads_items_of(path) for operand in self.operands)

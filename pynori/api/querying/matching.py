@@ -9,7 +9,8 @@ The index supplies candidates, and the condition is tested on their objects. Thr
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from functools import lru_cache
+from itertools import chain, islice
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -18,7 +19,7 @@ from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Load
 from pynori.api.documents import Documents
-from pynori.api.names import folded, quoted
+from pynori.api.names import NAMES_CACHED, folded, quoted
 from pynori.api.options import Options
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
@@ -34,6 +35,7 @@ LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 ALIAS = "pynori_document"  # in `select`, a name in quotes needs it, or would be a string
 _PAGE_GROWTH = 8
+_NO_ANSWER = Answer([])
 _UNREAD: Any = object()
 
 
@@ -74,11 +76,11 @@ class Matching(Generic[T]):
         self.condition = condition
         self.upper, self._lower, self._is_reliable = bounds_of(condition)
         self.included: dict[str, msgspec.Raw] = {}
-        self.answer = Answer([])
+        self.answer = _NO_ANSWER
         self.has_rejected = False  # a candidate was no match
         self._options = options
         self._includes = includes
-        self._rql_parts = list(condition._rql_parts())
+        self._rql_parts = condition._rql_parts()
 
     # ---- requests
 
@@ -86,9 +88,8 @@ class Matching(Generic[T]):
         """Run a query. rest: its other clauses."""
         if clause is NEVER:
             return Answer([])
-        text, parameters = clause.bound()
-        where = "" if clause is ALWAYS else f" where {text}"
-        text = f"from {quoted(self.documents.name)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}"
+        text, names = _query_text(self.documents.name, clause.text, len(clause.values), rest)
+        parameters = dict(zip(names, clause.values, strict=False))
         build = queries.request if self._rql_parts else queries.unchecked_request
         request = build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
         return fresh_answer(self.documents.database.backend.ask([request])[0], self._options)
@@ -118,23 +119,32 @@ class Matching(Generic[T]):
 
     def matches_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None = None) -> list[Row[T]]:
         """unconfirmed: the parts in RQL to ask the index for. By default, those that not every candidate fulfils."""
-        parts, condition, documents = self._rql_parts, self.condition, self.documents
+        if self._rql_parts or (isinstance(self.condition, AllOf) and not self.condition.operands):
+            matches = self._confirmed_among(rows, unconfirmed)
+        else:
+            matches = [row for row in rows if self.condition._holds(row.record, ())]
+        documents = self.documents
+        matches = [
+            row
+            for row in matches
+            if documents.holds(row.stored) and (row.fits or not documents.model.is_foreign(row.stored))
+        ]
+        self.has_rejected |= len(matches) < len(rows)
+        return matches
+
+    def _confirmed_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
+        parts, condition = self._rql_parts, self.condition
+        required = condition.operands if isinstance(condition, AllOf) else [condition]
         if unconfirmed is None:
-            required = condition.operands if isinstance(condition, AllOf) else [condition]
             unconfirmed = [part for part in parts if not any(part is operand for operand in required)]
         # The index is asked after the documents were read, so it has these versions or newer ones.
         finds = {part: self._ids_among(rows, part) for part in unconfirmed}
-        needs_object = len(parts) < len(condition.operands) if isinstance(condition, AllOf) else True
+        needs_object = not all(isinstance(operand, Rql) for operand in required)
         matches = []
         for row in rows:
             confirmed = [part for part in parts if part not in finds or folded(row.stored.id) in finds[part]]
-            if (
-                documents.holds(row.stored)
-                and condition._holds(row.record if needs_object else None, confirmed)
-                and (row.fits or not documents.model.is_foreign(row.stored))
-            ):
+            if condition._holds(row.record if needs_object else None, confirmed):
                 matches.append(row)
-        self.has_rejected |= len(matches) < len(rows)
         return matches
 
     def _ids_among(self, rows: list[Row[T]], part: Rql) -> set[str]:
@@ -148,13 +158,13 @@ class Matching(Generic[T]):
 
         The first page comes from one query. Of later ones only the ids do, so that little is in memory at a time.
         """
-        clause, take = all_of(self.upper, within), wanted or limits.BY_QUERY_BATCH
+        clause, take = self.upper if within is ALWAYS else all_of(self.upper, within), wanted or limits.BY_QUERY_BATCH
         rows = self.rows_in(clause, order, take)
-        total = self.answer.total_results
-        yield from self.matches_among(rows)
-        if total <= take:
-            return
-        seen = {row.stored.id for row in rows}
+        is_all, matches = self.answer.total_results <= take, self.matches_among(rows)
+        return iter(matches) if is_all else chain(matches, self._later(clause, order, wanted, rows))
+
+    def _later(self, clause: Clause, order: str, wanted: int | None, first_page: list[Row[T]]) -> Iterator[Row[T]]:
+        seen, take = {row.stored.id for row in first_page}, wanted or limits.BY_QUERY_BATCH
         while take < EVERYTHING:
             take = min(max(take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if wanted else EVERYTHING
             answer = self.ask(clause, f"{order} select id()", take)
@@ -195,6 +205,14 @@ class Matching(Generic[T]):
         certain = self.certain() if certain is None else certain
         doubtful = 0 if certain is self.upper else sum(1 for _ in self.stream(negated(certain)))
         return self.count_in(certain) + doubtful
+
+
+@lru_cache(4 * NAMES_CACHED)
+def _query_text(collection: str, condition: str, value_count: int, rest: str) -> tuple[str, tuple[str, ...]]:
+    """The query for the text of a clause, and the names of its parameters."""
+    names = tuple(f"p{number}" for number in range(value_count))
+    where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
+    return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
 
 
 def _ids_of(answer: Answer) -> list[str]:

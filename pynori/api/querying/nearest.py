@@ -31,7 +31,7 @@ def vector_path(root: FieldPath) -> FieldPath:
 def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
     """The best first. The search is widened while candidates turn out not to match."""
     text, question = _search_of(matching, path, to)
-    has_words = next(matching.condition._rql_parts(), None) is not None
+    has_words = bool(matching.condition._rql_parts())
     within = negated(negated(matching.upper)) if has_words else matching.upper  # words in a negation have no score
     count = k
     while True:

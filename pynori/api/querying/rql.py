@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import Any, NamedTuple
 
-from pynori.api.names import NAMES_CACHED, quoted
+from pynori.api.names import quoted
 
 _KEYWORDS = ("true", "false", "null", "not", "and", "or", "distinct")  # that RQL would not take for a field
 
@@ -19,19 +18,8 @@ class Clause(NamedTuple):
     values: tuple[Any, ...] = ()
     depth: int = 2
 
-    def bound(self) -> tuple[str, dict[str, Any]]:
-        """The text with parameters, and their values."""
-        text, names = _with_parameters(self.text, len(self.values))
-        return text, dict(zip(names, self.values, strict=False))
-
 
 ALWAYS, NEVER = Clause("true"), Clause("false")
-
-
-@lru_cache(4 * NAMES_CACHED)
-def _with_parameters(text: str, count: int) -> tuple[str, tuple[str, ...]]:
-    names = tuple(f"p{number}" for number in range(count))
-    return text.format(*(f"${name}" for name in names)), names
 
 
 def all_of(*clauses: Clause) -> Clause:

@@ -108,8 +108,8 @@ class Selection(Generic[T]):
             conditions: Field expressions, or RQL conditions as strings.
             parameters: The values of the `$name` parameters in those strings.
         """
-        known, *rest = self._query
-        query = _Query(known + conditions_of(self._documents, conditions, parameters), *rest)  # type: ignore[arg-type]
+        known, order, limit, offset, includes = self._query
+        query = _Query(known + conditions_of(self._documents, conditions, parameters), order, limit, offset, includes)
         return Selection(self._documents, self._scope, query)
 
     def order_by(self, *fields: Field) -> Selection[T]:
@@ -201,10 +201,13 @@ class Selection(Generic[T]):
     def first(self) -> T | None:
         """Return the first matching object, or `None`."""
         matching, query = self._matching(), self._query
-        rows = ordering.page(matching, query.order, query.offset, query.limit_of_first)
+        if query.order or query.offset or query.limit == 0:
+            row = next(iter(ordering.page(matching, query.order, query.offset, query.limit_of_first)), None)
+        else:
+            row = next(matching.stream(wanted=1), None)
         if self._scope is not None:
             self._scope.note_included(matching.included)
-        return self._object(rows[0]) if rows else None
+        return None if row is None else self._object(row)
 
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
@@ -357,7 +360,7 @@ class Selection(Generic[T]):
         """The objects of a session whose stored versions match, and which still do with their unsaved changes."""
         scope, query, matching = self._scope, self._query, self._matching(writes=True)
         assert scope is not None
-        confirmed, count = list(matching.condition._rql_parts()), limit
+        confirmed, count = matching.condition._rql_parts(), limit
         while True:
             rows = ordering.page(matching, query.order, query.offset, count)
             records = [scope.track(self._documents, row.stored) for row in rows if not scope.is_deleted(row.stored.id)]
@@ -407,14 +410,15 @@ def conditions_of(
 ) -> tuple[Condition, ...]:
     """Field expressions and RQL strings as conditions for a collection. Raises: InvalidArgument."""
     unused, root = set(parameters), documents.root
-    result = tuple([
-        _from_text(documents, condition, parameters, unused) if isinstance(condition, str)
-        else as_condition(condition)._under(root)
-        for condition in conditions
-    ])  # fmt: skip
+    result = []
+    for condition in conditions:
+        if isinstance(condition, str):
+            result.append(_from_text(documents, condition, parameters, unused))
+        else:
+            result.append(as_condition(condition)._under(root))
     if unused:
         raise InvalidArgument(f"no condition uses ${min(unused)}. To compare a field, use `fields`.")
-    return result
+    return tuple(result)
 
 
 def _from_text(documents: Documents[Any], text: str, parameters: Mapping[str, Any], unused: set[str]) -> Condition:
