@@ -22,6 +22,7 @@ from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument
 from pynori.api.results import Results
+from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.errors import (
     AlreadyExists,
@@ -532,6 +533,7 @@ def collection_of(database: Connected, kind: Any, name: str | None = None, uniqu
         database.note_unique([(made.name, _stored_names(made.model, each)) for each in rules])
         database.backend.spelt_fields |= _spelt_fields(made)
     frameworks.teach(Collection)
+    trace_if_wanted()
     return made
 
 

@@ -24,6 +24,7 @@ from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.snapshot import Scan, Snapshot, begin_changes
+from pynori.api.tracing import trace_if_wanted
 from pynori.api.watch import Watch
 from pynori.errors import CollectionMismatch, InvalidArgument, PynoriError, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
@@ -62,6 +63,7 @@ class Database(Closing):
         self._use(Connected(backend, options))
 
     def _use(self, connected: Connected) -> None:
+        trace_if_wanted()
         self.name = connected.backend.name
         self.options = connected.options
         self.connected = connected

@@ -84,7 +84,8 @@ def slow_queries(url: str, node: str | None, database: str | None, follow: bool,
         stages = ", ".join(f"{name.lower()} {ms:,.0f}" for name, ms in entry["Stages"].items())
         parameters = "" if entry["Parameters"] == "{}" else f" {entry['Parameters']}"
         head = f"{utc(entry['Time'])} {entry['Database']} {entry['Index']} {entry['DurationMs']:,.0f} ms ({stages})"
-        return f"{head}: {entry['Query']}{parameters}"
+        trace = f" trace {entry['TraceId']}" if entry.get("TraceId") else ""
+        return f"{head}{trace}: {entry['Query']}{parameters}"
 
     polls = float("inf") if follow else 0
     _follow(url, lambda after: _path("slow-queries", database, node=node, after=after), as_json, line, polls)

@@ -16,6 +16,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.options import Options, ReadBalance
+from pynori.api.tracing import trace_fields
 from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
@@ -100,7 +101,7 @@ class Router:
     def exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
         """The answer of one node, whatever its status. Raises: NoAnswer."""
         known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
-        reply = node.send(call, self.options.timeout_ms, {**known, **fields})
+        reply = node.send(call, self.options.timeout_ms, {**known, **trace_fields(), **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and call.tells_ticket:

@@ -181,7 +181,13 @@ class ReadyQueries(ReadyRequests):
         shape.until_ms = self._clock.monotonic_ms() + QUERY_READY_MS
 
     async def answer_in(
-        self, threads: QueryThreads, running: RunningQueries, call: Call, body: bytes, metadata_only: bool
+        self,
+        threads: QueryThreads,
+        running: RunningQueries,
+        call: Call,
+        body: bytes,
+        metadata_only: bool,
+        trace_id: str = "",
     ) -> tuple[bytes, int] | None:
         """As `answer`, for what `defer` has given for a body."""
         shape, waiter = call.known, asyncio.get_running_loop().create_future()
@@ -195,7 +201,7 @@ class ReadyQueries(ReadyRequests):
             await waiter
             if was_slow and not shape.is_slow and (found := self.answer(body, metadata_only)) is not None:
                 return found
-            if (found := await self._run_in(threads, running, call, index, name)) is None:
+            if (found := await self._run_in(threads, running, call, index, name, trace_id)) is None:
                 self.rest(shape)
             else:
                 shape.rested = 0
@@ -205,14 +211,18 @@ class ReadyQueries(ReadyRequests):
             shape.wake(threads.shares.size)
 
     async def _run_in(
-        self, threads: QueryThreads, running: RunningQueries, call: Call, index: Index | None, name: str
+        self, threads: QueryThreads, running: RunningQueries, call: Call, index: Index | None, name: str, trace_id: str
     ) -> tuple[bytes, int] | None:
         """It is listed, cancelled and timed as any query in a thread."""
         database, clock, job = self._database, self._clock, Job(self._database.id)
 
         def run() -> tuple[bytes, int] | None:
             listed = running.begin(
-                name, QueryRequest(call.text, call.parameters), clock.now(), clock.monotonic_ms(), job
+                name,
+                QueryRequest(call.text, call.parameters, trace_id=trace_id),
+                clock.now(),
+                clock.monotonic_ms(),
+                job,
             )
             snapshot = documents = None
             try:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import field, replace
 from enum import Enum
 from typing import Any
 
@@ -53,6 +53,7 @@ class QueryRequest:
     patches: bool = False  # the `update` of the text is carried out
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)  # parameters whose digits a float may have lost
     exact_numbers: bool = False  # conditions compare those digits too
+    trace_id: str = ""  # of the caller, for the slow-query log
 
     @property
     def exact_parameters(self) -> Mapping[str, Any]:
@@ -68,7 +69,7 @@ class QueryRequest:
     @property
     def fingerprint(self) -> bytes:
         """A text that differs when requests differ."""
-        return _encode(self)
+        return _encode(replace(self, trace_id="") if self.trace_id else self)
 
 
 _encode: Callable[[QueryRequest], bytes] = msgspec.json.Encoder().encode

@@ -254,3 +254,11 @@ def test_many_vectors_are_stored_as_single_ones_are(memory: pynori.Database) -> 
         with pytest.raises(errors.InvalidArgument) as refusal:
             photos.put_many([Photo("a", [1, 2]), wrong])
         assert "row 2" in refusal.value.__notes__[0]
+
+
+def test_a_key_named_count_is_not_a_size(memory: pynori.Database) -> None:
+    rows = memory.collection("Rows")
+    ids = rows.put_many(
+        {"v": value} for value in ([{"count": 3}], [{"count": 0}] * 3, {"count": 4}, {"a": 1, "b": 2, "c": 3})
+    )
+    assert sorted(rows.where(rows.fields.v.count > 2).all().ids) == [ids[0], ids[2]]

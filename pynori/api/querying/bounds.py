@@ -39,7 +39,7 @@ from pynori.api.querying.conditions import (
     comparable,
 )
 from pynori.api.querying.paths import FieldPath, Form, Reading, Unforeseen, stored_form
-from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, negated
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_of_items, negated
 
 EXACT_TEXT_LENGTH = 120  # characters that surely fit into the 512 bytes of a term
 EXACT_NUMBER_MAX = 2**53  # below it, doubles tell all integers apart
@@ -253,16 +253,12 @@ def under_other_names(path: FieldPath) -> Clause:
 
 def containers(path: FieldPath) -> Clause:
     """Lists and objects that are not empty."""
-    return Clause(f"exists({_items(path)})")
+    return Clause(f"exists({name_of_items(path.text)})")
 
 
 def empty_containers(path: FieldPath) -> Clause:
     """Lists and objects without an item."""
     return Clause(f"({path.text}.Count = 0 and exact({path.text} != ''))")
-
-
-def _items(path: FieldPath) -> str:
-    return path.text[:-1] + "[]'" if path.text.endswith("'") else path.text.removesuffix("[]") + "[]"
 
 
 def _has_length(path: FieldPath) -> Clause:
@@ -279,7 +275,7 @@ def timestamps(path: FieldPath, first: str = "0001-01-01", last: str = _LAST_TIM
 
     Nor has a timestamp with a lower-case t or z, which is told by its century and its length instead.
     """
-    values = _items(path) if path.is_list else path.text
+    values = name_of_items(path.text) if path.is_list else path.text
     alike = f"exact({path.text} between '1900-01-01' and '2100-01-01') and {values}.Length between 19 and 31"
     return Clause(
         f"(exact({path.text} between {{}} and {{}}) and (exists({values}.Year) or {alike}))", (first, last), 4
@@ -314,7 +310,7 @@ def other_forms(path: FieldPath) -> Clause:
 
 
 def _strings(path: FieldPath) -> Clause:
-    return Clause(f"exists({_items(path) if path.is_list else path.text}.Length)")
+    return Clause(f"exists({name_of_items(path.text) if path.is_list else path.text}.Length)")
 
 
 def _not_timestamps(path: FieldPath) -> Clause:
@@ -325,7 +321,7 @@ def _not_timestamps(path: FieldPath) -> Clause:
 
 
 def long_strings(path: FieldPath) -> Clause:
-    return Clause(f"{_items(path) if path.is_list else path.text}.Length > {EXACT_TEXT_LENGTH}")
+    return Clause(f"{name_of_items(path.text) if path.is_list else path.text}.Length > {EXACT_TEXT_LENGTH}")
 
 
 def _numbers(path: FieldPath) -> Clause:

@@ -20,7 +20,7 @@ from pynori.api.document import Document
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import ID_FIELDS, no_such_field
-from pynori.api.querying.rql import escaped, name_in_rql
+from pynori.api.querying.rql import escaped, name_in_rql, name_of_items
 from pynori.api.values import registered, to_json
 from pynori.errors import UnknownField
 
@@ -184,8 +184,8 @@ class FieldPath:
 
     def _entered(self) -> FieldPath:
         last = self.steps[-1]
-        if self.is_list and not last.rql.endswith(("'", "[]")):
-            last = last._replace(rql=last.rql + "[]")
+        if self.is_list and not last.rql.endswith(("[]'", "[]")):
+            last = last._replace(rql=name_of_items(last.rql))
         return replace(self, steps=(*self.steps[:-1], last), is_fanned_out=True)
 
     def child(self, name: str) -> FieldPath:
@@ -208,7 +208,14 @@ class FieldPath:
         has_typed_keys = get_args(container)[:1] not in ((), (str,), (Any,))
         path = self._longer(Step(name, name, name_in_rql(name), has_typed_keys), shapes.item_of(container), [[None]])
         is_nested = container is Any and bool(self.steps)
+        if self._has_size_under(name):
+            is_nested = True
+            path = replace(path, other_names=(*path.other_names, f"{name_of_items(self.rql)}.{name}"))
         return replace(path, is_id=not self.steps and name == "id", is_ambiguous=path.is_ambiguous or is_nested)
+
+    def _has_size_under(self, name: str) -> bool:
+        """Whether an index has the size of this list or object under a name, unless a property has that name."""
+        return name.lower() in ("count", "length") and bool(self.steps) and not self.rql.endswith(("[]'", "[]"))
 
     def _field(self, attribute: str, container: Any, owners: list[Shape], is_partial: bool) -> FieldPath:
         """is_partial: some classes that the value may have lack the field."""
@@ -221,7 +228,7 @@ class FieldPath:
         readings = [_reading_of(shape, attribute) for shape in owners]
         if any((other.name, other.kind) != (field.name, field.kind) for other in fields):
             readings.append(Reading.UNKNOWN)
-        if any(registered(shape.of) for shape in owners):
+        if any(registered(shape.of) for shape in owners) or (self._has_size_under(field.name) and field.default):
             readings.append(Reading.UNKNOWN)
         aliases = {alias for shape in owners for alias in _other_names_of(shape, attribute)}
         takes_text = any(shapes.bare(option) in (str, Any) for option in shapes.options_of(field.kind))

@@ -58,3 +58,10 @@ def escaped(text: str) -> str:
 def name_in_rql(name: str) -> str:
     is_plain = re.fullmatch(r"[A-Za-z]\w*", name) and name.lower() not in _KEYWORDS
     return name if is_plain else quoted(name)
+
+
+def name_of_items(path: str) -> str:
+    """The path in RQL of the items of a list."""
+    if path.endswith("'"):
+        return path[:-1].removesuffix("[]") + "[]'"
+    return path.removesuffix("[]") + "[]"

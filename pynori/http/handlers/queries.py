@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -54,6 +55,8 @@ CSV: Final = b"text/csv; charset=utf-8"
 
 log = logging.getLogger("pynori.http")
 
+TRACEPARENT = re.compile(rb"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-")
+
 
 def post(request: Request) -> Reply:
     """Run the query in the request body."""
@@ -82,7 +85,7 @@ async def answer_deferred(request: Request, call: Call, metadata_only: bool) -> 
     """The answer of a prepared query that is too slow for the event loop."""
     opened = request.open_database()
     ready = await opened.ready_queries.answer_in(
-        request.server.query_threads, opened.running_queries, call, request.body, metadata_only
+        request.server.query_threads, opened.running_queries, call, request.body, metadata_only, trace_id_of(request)
     )
     return await answer(request, of_body(request)) if ready is None else ready_response(request, ready)
 
@@ -130,8 +133,16 @@ def from_url(request: Request) -> QueryRequest:
     return with_flags(request, asked)
 
 
+def trace_id_of(request: Request) -> str:
+    """The trace id in the field `traceparent` of W3C Trace Context; "" without a valid one."""
+    match = TRACEPARENT.match(request.fields.get(b"traceparent", b""))
+    return "" if match is None else match[1].decode()
+
+
 def with_flags(request: Request, asked: QueryRequest) -> QueryRequest:
-    """The query with the options that stand in the URL."""
+    """The query with the options that stand in the URL, and with the id of its trace."""
+    if trace_id := trace_id_of(request):
+        asked = replace(asked, trace_id=trace_id)
     if not request.query:
         return asked
     debug = request.text("debug").lower()

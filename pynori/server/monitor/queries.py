@@ -96,5 +96,5 @@ def _entry(database: str, query: RunningQuery, now_ms: float) -> Entry:
         "Time": wire_time(query.started), "Database": database, "Index": query.index_name,
         "Query": query.request.text[:size_max], "Parameters": parameters.decode(errors="ignore"),
         "DurationMs": round(now_ms - query.asked_ms, 1), "Stages": {name: round(ms, 1) for name, ms in stages.items()},
-        "Results": query.results, "IsStreaming": query.is_streaming,
+        "Results": query.results, "IsStreaming": query.is_streaming, "TraceId": query.request.trace_id or None,
     }  # fmt: skip
