@@ -264,7 +264,9 @@ class Held(Backend):
 
             self._check_open()
             with self._loading:
-                self._unique_writes = self._unique_writes or UniqueWriter(self, self._options.timeout_ms)
+                self._unique_writes = self._unique_writes or UniqueWriter(
+                    self, self, self.store, self._options.timeout_ms
+                )
         return self._unique_writes
 
     @with_our_errors

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Hashable
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
-from pynori.queries.ready import ReadyQueries, Shape
+from pynori.queries.ready import Body, ReadyQueries, Shape
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.indexes.indexes import Indexes
-    from pynori.queries.ready_plan import ReadyPlan
     from pynori.runtime.clock import Clock
     from pynori.runtime.scheduling.loop_thread import OnLoop
 
+T = TypeVar("T")
+
 
 class NearQueries(ReadyQueries):
-    """Belongs to the thread that holds its lock. Only the choice of an index is made on the loop."""
+    """Belongs to the thread that holds its lock. The loop notes new shapes and renews their plans."""
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock, on_loop: OnLoop) -> None:
         super().__init__(database, indexes, clock)
@@ -33,10 +36,14 @@ class NearQueries(ReadyQueries):
             self._lock.release()
         return None if answer is None else answer[0]
 
-    def _choose_index(self, shape: Shape, plan: ReadyPlan) -> None:
-        choose = super()._choose_index
+    def remember(self, name: Hashable) -> None:
+        self._run_on_loop(partial(super().remember, name))
 
-        async def on_loop() -> None:
-            choose(shape, plan)
+    def renew(self, shape: Shape, asked: Body, metadata_only: bool) -> bool:
+        return self._run_on_loop(partial(super().renew, shape, asked, metadata_only))
 
-        self._on_loop(on_loop)
+    def _run_on_loop(self, call: Callable[[], T]) -> T:
+        async def run() -> T:
+            return call()
+
+        return self._on_loop(run)

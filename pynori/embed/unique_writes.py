@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.documents import CommandResult
+from pynori_core.documents import CommandResult, DocumentStore
 
 from pynori.api import unique
-from pynori.api.backend import Rules, Transaction
+from pynori.api.backend import Backend, Rules, Transaction
 from pynori.api.names import folded
 from pynori.errors import PynoriError
 
 if TYPE_CHECKING:
     from pynori.api.unique import Claim, Value
-    from pynori.embed.held import Held
+    from pynori.embed.operations import OpenFiles
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
 
@@ -32,7 +32,9 @@ VALUES_KEPT = 8_192  # for one index; with more, a write waits for it
 class UniqueWriter:
     """Any thread may write."""
 
-    def __init__(self, held: Held, timeout_ms: int) -> None:
+    def __init__(self, backend: Backend, held: OpenFiles, store: DocumentStore, timeout_ms: int) -> None:
+        self._backend = backend
+        self._store = store
         self._held = held
         self._timeout_ms = timeout_ms
         self._claiming = threading.Lock()  # from the check of values to their write; guards the last two attributes
@@ -44,13 +46,18 @@ class UniqueWriter:
     def write(self, rules: Rules, transaction: Transaction) -> list[CommandResult]:
         """Raises: DuplicateValue, and what `unique.check` and the engine raise."""
         held = self._held
-        if not (claims := unique.claims_of(held, rules, transaction)):
+        if not (claims := unique.claims_of(self._backend, rules, transaction)):
             return self._noted(held.execute(transaction.native))
         queries = held.loaded_queries()
         with self._claiming:
             if not self._are_free(queries.indexes, rules, transaction, claims):
                 unique.check(
-                    lambda query: queries.answer(query.body), held, rules, transaction, claims, self._timeout_ms
+                    lambda query: queries.answer(query.body),
+                    self._backend,
+                    rules,
+                    transaction,
+                    claims,
+                    self._timeout_ms,
                 )
                 for collection, fields in {value[:2] for value in claims}:
                     self._later[rules[collection][fields]] = {}
@@ -65,7 +72,7 @@ class UniqueWriter:
     ) -> bool:
         """Whether surely no document outside the transaction has one of the values."""
         with self._lock:
-            etag, noted = self._held.store.last_etag, self._etag
+            etag, noted = self._store.last_etag, self._etag
             self._etag = etag
         if etag != noted:
             self._later.clear()
