@@ -234,7 +234,17 @@ class _Group:
             return BEHIND
         if tag in self.topology["Promotables"] and not all(self.has_had(mine, other) for other in self.fresh_members()):
             return BEHIND
-        return INDEXING if found.report.stale_indexes else None
+        if found.report.stale_indexes:
+            return INDEXING
+        if tag in self.topology["Promotables"]:
+            # After a repair, the earlier reports are those of the deleted instance.
+            latest = self.current_counts(tag)
+            if latest is None:
+                status = self.topology["PromotablesStatus"].get(tag)
+                return status if status in _SENTENCES else BEHIND
+            if not change_vectors.covers(latest, wanted):
+                return BEHIND
+        return None
 
     def has_had(self, counts: change_vectors.Counts, member: str) -> bool:
         """Whether these counts include what a Member had two reports ago."""

@@ -125,6 +125,8 @@ class Supervision(Service):
         if opened is None:
             reason = "" if failure is None else str(failure)[: limits.REPORT_REASON_SIZE_MAX]
             return InstanceReport(id, OPENING if failure is None else FAILED, reason, stamp=stamp)
+        if self._state.files.deleted_here(key) is not None:
+            return InstanceReport(id, OPENING, "", stamp=stamp)  # these are the files of an earlier instance
         if opened.is_retired and not opened.is_sealed:
             return InstanceReport(id, OPENING, "", stamp=stamp)  # writes that have begun may still follow
         database = opened.database
