@@ -45,6 +45,23 @@ def test_no_value_makes_a_query_fail_unexpectedly(desk, part):
     desk(test)
 
 
+@pytest.mark.parametrize(
+    "clauses",
+    [
+        "where spatial.within(Place, spatial.circle(5, 1, 1)) or Age = 1",
+        "where Age = 1 order by spatial.distance(Place, spatial.point(1, 1))",
+    ],
+)
+def test_a_geospatial_query_may_name_a_field_without_points(desk, clauses):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1, Place="unknown")
+        await desk.define("Places", "from u in docs.Users select new { u.Age, u.Place }")
+        for _ in range(4):  # first as a new query, then as a prepared one
+            assert await desk.ids(f"from index 'Places' {clauses}", WaitForNonStaleResults=True) == ["users/1"]
+
+    desk(test)
+
+
 @pytest.mark.parametrize("bug", [TypeError, ValueError, KeyError])
 def test_a_bug_in_a_native_plan_fails_the_query(desk, monkeypatch, bug):
     def fail(value):

@@ -208,6 +208,7 @@ class Compiler:
         field = self._field(Path((spatial_name(path, names.alias),)) if isinstance(path, Call) else path, False)
         options = self._spatial(field.name)
         require(options.geographic and options.bounds == WORLD and not names.has(field.name + SHAPE))
+        require(names.has(field.name + X) and names.has(field.name + Y))
         point = names.number(field.name + X), names.number(field.name + Y), slot_of(latitude), slot_of(longitude)
         return field.number, point, options
 
