@@ -18,12 +18,14 @@ from pynori_core.documents import CommandResult, DocumentStore
 from pynori.api import unique
 from pynori.api.backend import Backend, Rules, Transaction
 from pynori.api.names import folded
+from pynori.api.values import moment_of
 from pynori.errors import PynoriError
 
 if TYPE_CHECKING:
+    from pynori_core.index import IndexStore
+
     from pynori.api.unique import Claim, Value
     from pynori.embed.operations import OpenFiles
-    from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
 
 VALUES_KEPT = 8_192  # for one index; with more, a write waits for it
@@ -85,9 +87,11 @@ class UniqueWriter:
                 self._stores[name] = store
                 self._later.pop(name, None)
                 return False
-            if later is None or index is None or len(later) + len(claims) > VALUES_KEPT:
+            if later is None or len(later) + len(claims) > VALUES_KEPT:
                 return False
-            owners = _owners(index, claim)
+            if index is None or store is None or index.state != "Normal":
+                return False
+            owners = _owners(store, claim)
             if owners is None or not rewritten.issuperset(owners) or (value in later and later[value] not in rewritten):
                 return False
         return True
@@ -101,18 +105,23 @@ class UniqueWriter:
         return results
 
 
-def _owners(index: Index, claim: Claim) -> list[str] | None:
-    """The lower-case ids that the index has under a value. None: it cannot tell."""
-    if index.store is None or index.state != "Normal":
-        return None
+def _owners(store: IndexStore, claim: Claim) -> list[str] | None:
+    """The lower-case ids that an index has under a value. None: it cannot tell."""
     try:
-        with closing(index.store.read()) as snapshot:
+        with closing(store.read()) as snapshot:
             matches = None
             for place, text in enumerate(claim.texts):
                 value, field = msgspec.json.decode(text), snapshot.field(f"v{place}")
-                if field is None or not (type(value) is str or (type(value) is int and abs(value) < 2**53)):
+                if field is None or not _has_one_spelling(value):
                     return None
                 matches = snapshot.equal(field.number, value, within=matches)
             return [folded(id) for id in snapshot.documents(matches)] if matches else []
     except (EngineError, PynoriError, msgspec.ValidationError):
         return None
+
+
+def _has_one_spelling(value: object) -> bool:
+    """Whether two spellings of a time are one value depends on declarations, which may come at any moment."""
+    if type(value) is str:
+        return value[4:5] != "-" or moment_of(value) is None
+    return type(value) is int and abs(value) < 2**53
