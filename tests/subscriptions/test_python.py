@@ -174,10 +174,10 @@ def test_a_failing_script_names_its_document(db: pynori.Database) -> None:
     fill(db, [1, 2, 3])
     query = "declare function f(o) { if (o.total == 2) throw 'two'; return o; } from Orders o select f(o)"
     db.backend.operations.change_subscription("create", {"Name": "s", "Query": query})
-    (batch,) = db.subscribe("s", timeout=0)
-    assert [bool(each.error) for each in batch.items] == [False, True, False]
+    batches = list(db.subscribe("s", timeout=0))  # a batch ends early when its scripts have taken a second
+    assert [bool(item.error) for batch in batches for item in batch.items] == [False, True, False]
     with pytest.raises(errors.JavaScriptError, match=r"orders/2.*two"):
-        list(batch)
+        [list(batch) for batch in batches]
     assert "orders/2" in db.subscriptions()[0].last_failure
 
 
