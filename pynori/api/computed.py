@@ -5,7 +5,7 @@ from __future__ import annotations
 import operator
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, NoReturn
 
 from pynori.errors import InvalidArgument
 
@@ -18,6 +18,9 @@ class Computed:
 
     @abstractmethod
     def _compute(self, record: Any) -> Any: ...
+
+    def __format__(self, specification: str) -> NoReturn:
+        raise TypeError(f"{self!r} has no value until an update computes it. To build a string, join its parts with +.")
 
     def __add__(self, other: object) -> Computed:
         return Applied("+", _added, self, other)

@@ -112,7 +112,10 @@ class Documents(Generic[T]):
         """A document that has expired is gone, although the next sweep has yet to delete it."""
         if self.name and stored.collection != self.name and folded(stored.collection) != folded(self.name):
             return False
-        return not (b'"@expires"' in (text := stored.json) and is_due(text) and self.database.expires())
+        return not self.has_expired(stored)
+
+    def has_expired(self, stored: Stored) -> bool:
+        return b'"@expires"' in (text := stored.json) and is_due(text) and self.database.expires()
 
     def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
         id = key if type(key) is str else self.id_of(key)

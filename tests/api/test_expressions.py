@@ -1,7 +1,7 @@
 """Field expressions agree with Python for classes of every kind, and leave the work to the index."""
 
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime, time, timedelta
 from typing import Any, Literal
 
 import numpy
@@ -168,6 +168,7 @@ def test_objects_with_vectors_can_be_compared(memory: pynori.Database) -> None:
     assert photos[first] == photos[first] == photo != photos[second]
     vector = photos[first].embedding
     assert (vector == photos[second].embedding).tolist() == [True, False] and type(vector.sum()) is numpy.float32
+    assert not hasattr(vector, "__dict__")  # FastAPI would send that instead of the numbers
 
 
 @pytest.mark.parametrize("text", ["Kraftfahrzeughaftpflicht", "あいうえおかきくけこさしすせそた", "Donaudampfschiff"])
@@ -262,3 +263,63 @@ def test_a_key_named_count_is_not_a_size(memory: pynori.Database) -> None:
         {"v": value} for value in ([{"count": 3}], [{"count": 0}] * 3, {"count": 4}, {"a": 1, "b": 2, "c": 3})
     )
     assert sorted(rows.where(rows.fields.v.count > 2).all().ids) == [ids[0], ids[2]]
+
+
+def test_no_value_is_in_an_empty_list(memory: pynori.Database) -> None:
+    @dataclass
+    class Alarm:
+        at: time | None
+
+    alarms = memory.collection(Alarm)
+    alarms.put_many([Alarm(None), Alarm(time(7))])
+    nothing = alarms.fields.at.is_in([])
+    assert alarms.where(nothing).count() == 0 and len(alarms.where(~nothing).all()) == 2
+
+
+def test_a_selection_over_all_collections(memory: pynori.Database) -> None:
+    ids = [memory.collection(name).put({"number": number}) for number, name in enumerate(("Cats", "Dogs", "Fish"))]
+    everything = memory.collection("@all_docs")
+    later = everything.where(everything.fields.number > 0)
+    assert sorted(later.all().ids) == ids[1:] and later.update(seen=True) == 2
+    assert memory.collection("Dogs")[ids[1]] == {"number": 1, "seen": True}
+
+
+def test_a_session_with_a_hook_tests_its_unsaved_changes(memory: pynori.Database) -> None:
+    jobs = memory.collection("Jobs")
+    ids = jobs.put_many({"tenant": 1, "state": "new"} for _ in range(2))
+    memory.session_hooks.before_query.append(lambda event: event.where("tenant = 1"))
+    with memory.session() as session:
+        queue = session.where(jobs, jobs.fields.state == "new")
+        assert sorted(queue.claim(state="taken").id for _ in ids) == ids
+        assert queue.delete() == 0
+
+
+def test_mistakes_in_computed_values_are_refused(memory: pynori.Database) -> None:
+    @dataclass
+    class Line:
+        sku: str
+
+    @dataclass
+    class Order:
+        name: str
+        lines: list[Line]
+
+    orders = memory.collection(Order)
+    P, key = orders.fields, orders.put(Order("a", [Line("tea"), Line("rice")]))
+    with pytest.raises(TypeError, match="join its parts"):
+        orders.update(key, name=f"{P.name}!")
+    with pytest.raises(errors.InvalidArgument, match="Line"):
+        orders.update(key, lines=P.lines.removing({"sku": "tea"}))
+    assert orders.update(key, name=P.name + "!", lines=P.lines.removing(Line("tea"))) == Order("a!", [Line("rice")])
+
+
+def test_a_unique_time_stays_taken_when_its_field_is_declared_again(memory: pynori.Database) -> None:
+    @dataclass
+    class Slot:
+        at: datetime
+
+    slots = memory.collection(Slot, unique=["at"])
+    for hour in range(10, 14):
+        slots.put({"at": f"2026-03-01T{hour}:00:00Z"})
+    with pytest.raises(errors.DuplicateValue):
+        memory.collection("Slots", unique=["at"]).put({"at": "2026-03-01T13:00:00Z"})

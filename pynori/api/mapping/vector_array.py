@@ -10,6 +10,8 @@ import numpy
 class _Derived(numpy.ndarray[Any, Any]):
     """What NumPy computes from it is a plain array or number."""
 
+    __slots__ = ()  # encoders would take an empty `__dict__` for its content
+
     def __array_wrap__(self, array: Any, context: Any = None, return_scalar: bool = False) -> Any:
         plain = array.view(numpy.ndarray)
         return plain[()] if plain.ndim == 0 else plain
@@ -21,11 +23,14 @@ class _Derived(numpy.ndarray[Any, Any]):
 class _Equalities(_Derived):
     """The result of `==` for each item. It is true if all are."""
 
+    __slots__ = ()
+
     def __bool__(self) -> bool:
         return bool(self.view(numpy.ndarray).all())
 
 
 class VectorArray(_Derived):
+    __slots__ = ()
     __hash__ = None  # type: ignore[assignment]
 
     def __eq__(self, other: object) -> Any:

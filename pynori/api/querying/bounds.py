@@ -189,6 +189,8 @@ def _of_stored_values(test: FieldTest) -> tuple[Clause, Clause]:
 
 
 def _of_equality(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, Clause]:
+    if not operands:
+        return NEVER, NEVER
     if len(operands) == 1 and type(operands[0]) is str and path.form is Form.TEXT:
         return _of_texts(path, operands)
     if path.form is Form.OTHER:

@@ -326,6 +326,12 @@ class EqualsIgnoringCase(TextTest):
         return folded(text) == folded(self.operands[0])
 
 
+def without_rql(condition: Condition) -> Condition:
+    """Those of the required parts of a condition that an object can be tested for without the database."""
+    required = condition.operands if isinstance(condition, AllOf) else [condition]
+    return AllOf([part for part in required if not part._rql_parts()])
+
+
 def comparable(value: Any) -> Any:
     """A date or a time as a timestamp, a member of an enumeration as its value, and anything else as it is."""
     if isinstance(value, datetime):

@@ -167,8 +167,9 @@ class Field(Fields, Computed):
 
     def removing(self, *items: object) -> Computed:
         """The list or set without any item that equals one of these, for an update."""
-        self._list("removing")
-        return Applied("removing", _removed, self, items)
+        kind = shapes.item_of(shapes.sole(self._list("removing").kind))
+        unwanted = [item if isinstance(item, (*LISTS, timedelta)) else self._operand(item, kind) for item in items]
+        return Applied("removing", _removed, self, tuple(unwanted))
 
     def _compute(self, record: Any) -> Any:
         value = self._path.value_of(record)

@@ -34,6 +34,7 @@ EVERYTHING = 2**31 - 1  # as the size of a page
 LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
 ALIAS = "pynori_document"  # in `select`, a name in quotes needs it, or would be a string
+_ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _PAGE_GROWTH = 8
 _NO_ANSWER = Answer([])
 _UNREAD: Any = object()
@@ -123,14 +124,17 @@ class Matching(Generic[T]):
             matches = self._confirmed_among(rows, unconfirmed)
         else:
             matches = [row for row in rows if self.condition._holds(row.record, ())]
-        documents = self.documents
-        matches = [
-            row
-            for row in matches
-            if documents.holds(row.stored) and (row.fits or not documents.model.is_foreign(row.stored))
-        ]
+        matches = list(filter(self._is_member, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
+
+    def _is_member(self, row: Row[T]) -> bool:
+        """Whether a document is in the collection, has not expired, and is not of another class."""
+        documents = self.documents
+        is_there = documents.holds(row.stored) or (
+            folded(documents.name) == _ALL_DOCUMENTS and not documents.has_expired(row.stored)
+        )
+        return is_there and (row.fits or not documents.model.is_foreign(row.stored))
 
     def _confirmed_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
         parts, condition = self._rql_parts, self.condition

@@ -19,7 +19,7 @@ from pynori.api.names import folded, quoted
 from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grouped
 from pynori.api.querying.assignments import Assignments
-from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition
+from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
 from pynori.api.querying.fields import Field, path_of
 from pynori.api.querying.matching import ALIAS, EVERYTHING, Matching, Row
 from pynori.api.querying.nearest import nearest_rows, vector_path
@@ -360,11 +360,11 @@ class Selection(Generic[T]):
         """The objects of a session whose stored versions match, and which still do with their unsaved changes."""
         scope, query, matching = self._scope, self._query, self._matching(writes=True)
         assert scope is not None
-        confirmed, count = matching.condition._rql_parts(), limit
+        expression, count = without_rql(matching.condition), limit
         while True:
             rows = ordering.page(matching, query.order, query.offset, count)
             records = [scope.track(self._documents, row.stored) for row in rows if not scope.is_deleted(row.stored.id)]
-            records = [record for record in records if confirmed or matching.condition._holds(record, ())]
+            records = [record for record in records if expression._holds(record, ())]
             if count is None or limit is None or len(records) >= limit or len(rows) < count:
                 return records[:limit]
             count *= 2
