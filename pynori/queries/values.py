@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import calendar
 import re
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from datetime import UTC, datetime, timedelta
@@ -89,6 +90,8 @@ class Values:
         value = self.of(expression)
         if isinstance(value, bool) or not isinstance(value, int | float):
             raise InvalidQuery(f"{what} must be a number, got {value!r}")
+        if isinstance(value, int) and abs(value) > sys.float_info.max:
+            raise InvalidQuery(f"{what} must be within the range of a double")
         return value
 
     def count(self, expression: Expression, what: str) -> int | None:

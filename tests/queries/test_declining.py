@@ -62,6 +62,15 @@ def test_a_geospatial_query_may_name_a_field_without_points(desk, clauses):
     desk(test)
 
 
+def test_an_argument_beyond_the_range_of_a_double_is_refused(desk):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        refusal = await desk.ask("from Users where boost(Age = 1, $factor)", 400, p={"factor": 10**400})
+        assert "InvalidQueryException" in refusal["Type"] and "range of a double" in refusal["Message"]
+
+    desk(test)
+
+
 @pytest.mark.parametrize("bug", [TypeError, ValueError, KeyError])
 def test_a_bug_in_a_native_plan_fails_the_query(desk, monkeypatch, bug):
     def fail(value):
