@@ -15,6 +15,7 @@ from pynori.cluster.consensus import channels
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.server.parts import replication
+from tests.cluster import cluster_of_nodes
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.faults.tools import missing
 from tests.waiting import until
@@ -145,6 +146,25 @@ def test_who_is_back_is_connected_to_at_once(tmp_path: Path, links: Links, monke
         await nodes[2].start()
         await until(lambda: seen(nodes[0], "C")["Connected"] and seen(nodes[1], "C")["Connected"])
         assert time.monotonic() - begun < 10
+
+    run(tmp_path, steps, **PERIODS)
+
+
+def test_a_node_that_starts_slowly_accuses_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It probes only once it listens, however long its databases take to open."""
+    listen = cluster_of_nodes.listen
+
+    async def listen_late(server: Any, address: Any) -> Any:
+        await asyncio.sleep(5 * PERIODS["probe_period_ms"] / 1_000)
+        assert server.state.gossip.sent == 0 and server.state.gossip.sights()["A"].state is Liveness.ALIVE
+        return await listen(server, address)
+
+    async def steps(cluster: Cluster) -> None:
+        _, second = await cluster.of(2)
+        await second.stop()
+        monkeypatch.setattr(cluster_of_nodes, "listen", listen_late)
+        await second.start()
+        await until(lambda: second.state.gossip.counts.answered)
 
     run(tmp_path, steps, **PERIODS)
 

@@ -99,6 +99,7 @@ class Gossip:
         self._transport: Transport | None = None  # none before the begin and after the end
         self._tags: dict[int, str] = {}  # of the other nodes, by raft id
         self._watched: set[int] = set()
+        self._is_probing = False
         self._timer: asyncio.TimerHandle | None = None
         self._due_ms = 0.0  # when it rings
         self.sent = 0  # messages,
@@ -113,6 +114,11 @@ class Gossip:
         self._swim.on_change = self._changed
         transport.on_gossip = self._take
         self._serve()
+
+    def start_probing(self) -> None:
+        """Call it when this node listens. Before, it has no channels, and would take every other node for failed."""
+        self._is_probing = True
+        self.set_nodes(self._tags)
 
     def end(self) -> None:
         self._transport = None
@@ -200,7 +206,7 @@ class Gossip:
                 self.sent += 1
                 self.sent_bytes += len(payload)
                 self._transport.gossip(message.target, payload)
-        due_ms = self._swim.next_ms if self._transport is not None else math.inf
+        due_ms = self._swim.next_ms if self._transport is not None and self._is_probing else math.inf
         if self._timer is not None:
             if due_ms == self._due_ms:
                 return

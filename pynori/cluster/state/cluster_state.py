@@ -289,6 +289,7 @@ class ClusterState(Replica):
         """This node listens at `url`: now others can be told where it is reached."""
         self.url = url
         self.driver.transport.open_all()
+        self.gossip.start_probing()
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node opens a channel for Raft. Raises: Forbidden when it is not of this cluster."""
