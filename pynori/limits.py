@@ -508,7 +508,7 @@ REFORM_INDEX_GAP: Final = 1_000_000_000
 REFORM_TERM_GAP: Final = 10_000
 REFORM_IDENTITY_GAP: Final = 10_000
 REPAIR_HAND_OVER_MS: Final = 30_000  # an instance that is to be removed or repaired sends its last writes for so long
-NODE_QUESTION_MS: Final = 3_000  # a node that does not say in this time who it is or what it has counts as down
+NODE_QUESTION_MS: Final = 3_000  # for a node to say who it is or what it has; one that is connected is asked again
 BACKGROUND_PAUSE_MS_MAX: Final = 200  # throttled work looks this often whether its limit has changed, or it is to end
 CLUSTER_REMOVED_KEPT: Final = 64  # removed nodes that the cluster remembers, to tell them and to reuse their tags
 

@@ -19,7 +19,7 @@ from pynori.cli.main import cli
 from pynori.cluster.commands import levels
 from pynori.cluster.model import topology
 from pynori.cluster.state import cluster_state
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, Unavailable
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import roles, run
 from tests.recovery.test_together import DB, command, create, stored
@@ -66,6 +66,28 @@ def test_an_instance_under_writes_hands_over_all_of_them(tmp_path, monkeypatch, 
         assert [id for id in written if not stored(a, id)] == []
         await until(lambda: not (b.directory / "Databases/db").exists())
         assert a.topology()["ReplicationFactor"] == 1 and a.state.used_level == (4 if level == 4 else 0)
+
+    run(tmp_path, steps)
+
+
+def test_a_connected_node_that_misses_one_question_still_hands_over(tmp_path):
+    def miss_next(node, operation):
+        accept = node.server.channels[operation]
+
+        def miss(hello):
+            node.server.channels[operation] = accept
+            raise Unavailable("busy")
+
+        node.server.channels[operation] = miss
+
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await create(a, "AB")
+        miss_next(b, "identity")
+        assert await a.server.nodes.responding() == ["A", "B"]
+        miss_next(b, "copy")
+        assert "given up" not in await command(a, "database", "remove-node", "db", "B")
+        assert "node A has all that it had" in await command(a, "cluster", "decisions")
 
     run(tmp_path, steps)
 

@@ -18,7 +18,7 @@ from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.identity import identify
-from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
+from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected, lacks_operation
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
 from pynori.runtime import log
 from pynori.runtime.net.address import is_secure
@@ -203,14 +203,16 @@ class Nodes:
         """Return the tags of the nodes that respond at their addresses now, with this one."""
         state = self._state
 
-        async def responds(node: topology.Node) -> bool:
+        async def responds(tag: str, node: topology.Node) -> bool:
             if node["id"] == state.driver.node_id:
                 return True
-            identity = await identify(node["url"], only_nodes(state.tls))
+            identity = await ask_while_connected(
+                lambda: identify(node["url"], only_nodes(state.tls)), lambda: tag in state.away()
+            )
             return identity is not None and (identity.id == node["id"] or not identity.is_told)
 
         nodes = topology.nodes(state.topology)
-        responses = await asyncio.gather(*map(responds, nodes.values()))
+        responses = await asyncio.gather(*map(responds, nodes.keys(), nodes.values()))
         return [tag for tag, has_responded in zip(nodes, responses, strict=True) if has_responded]
 
     async def _live_without(self, tag: str) -> list[str]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -13,6 +14,8 @@ from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import ClientTls
 
 _ANSWER = 1  # the kind of the response's frame, which is JSON
+_TRIES = 3  # of a question to a node that is connected
+T = TypeVar("T")
 
 
 async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientTls | None) -> dict[str, Any]:
@@ -36,6 +39,15 @@ async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientT
         raise RequestTimeout(f"the node at {url} did not respond in time") from None
     finally:
         channel.close()
+
+
+async def ask_while_connected(ask: Callable[[], Awaitable[T | None]], is_away: Callable[[], bool]) -> T | None:
+    """Return the response, or None if there is none. A node whose channel is open may be slow, and is asked again."""
+    for _ in range(_TRIES):
+        response = await ask()
+        if response is not None or is_away():
+            return response
+    return None
 
 
 def answer_with(channel: Channel, answer: dict[str, Any]) -> None:

@@ -13,7 +13,7 @@ from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.hand_over import CopyReport, Survey
 from pynori.cluster.model.records import group_id, instances
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
+from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected, lacks_operation
 from pynori.errors import PynoriError
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
@@ -56,11 +56,15 @@ class CopyReports:
         if node is None:
             return None
         hello = state.driver.transport.hello() | question | {"to": node["id"]}
-        try:
-            async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
-                return await self._ask_at(node["url"], hello)
-        except (PynoriError, TimeoutError, msgspec.ValidationError):
-            return None
+
+        async def ask_once() -> CopyReport | None:
+            try:
+                async with asyncio.timeout(limits.NODE_QUESTION_MS / 1_000):
+                    return await self._ask_at(node["url"], hello)
+            except (PynoriError, TimeoutError, msgspec.ValidationError):
+                return None
+
+        return await ask_while_connected(ask_once, lambda: tag in state.away())
 
     async def _ask_at(self, url: str, hello: dict[str, Any]) -> CopyReport:
         tls = only_nodes(self._state.tls)
