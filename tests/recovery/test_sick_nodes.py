@@ -100,6 +100,23 @@ def test_lines_that_nobody_reads_are_dropped_and_counted():
     os.close(write_end)
 
 
+def test_an_output_that_is_slow_for_a_moment_loses_no_line(monkeypatch):
+    monkeypatch.setattr(log_output, "STALL_S", 0.01)
+    resumes, lines = threading.Event(), []
+
+    class SlowOutput(logging.Handler):
+        def emit(self, record):
+            resumes.wait(60)
+            lines.append(record.msg)
+
+    handler = log_output.DroppingHandler(SlowOutput())
+    for number in range(100):
+        handler.handle(logging.makeLogRecord({"msg": number}))
+    resumes.set()
+    wait_until(lambda: lines == list(range(100)))
+    handler.close()
+
+
 def test_tasks_leave_a_silent_member_before_it_is_a_rehab(tmp_path):
     """They return when it has caught up. Pinned ones, and those of other nodes, stay."""
 
