@@ -18,6 +18,8 @@ from typing import Any, NoReturn
 
 import pytest
 
+from tests.waiting import wait_until
+
 SHIM_SOURCE = Path(__file__).with_name("fault_shim.c")
 MKFS = shutil.which("mkfs.ext4") or "/usr/sbin/mkfs.ext4"
 
@@ -138,7 +140,17 @@ def served(data: Path, *words: str, shim: Path | None = None) -> Iterator[Server
     """A server with one database named `db`."""
     server = ServerProcess(data, *words, shim=shim)
     try:
-        server.call("PUT", "/admin/databases?name=db", {"DatabaseName": "db"})
+        wait_until(lambda: _create_database(server))
         yield server
     finally:
         server.kill()
+
+
+def _create_database(server: ServerProcess) -> bool:
+    """Return whether `db` exists now. The first syncs of a new volume can be so slow that the outcome is not known."""
+    status, body, _ = server.call("PUT", "/admin/databases?name=db", {"DatabaseName": "db"})
+    if status == 201:
+        return True
+    record_status = server.call("GET", "/admin/databases?name=db")[0]
+    assert record_status == 200 or "Cluster.OperationTimeoutInSec" in str(body), (status, body)
+    return record_status == 200 and "is being opened" not in str(server.call("GET", "/databases/db/stats")[1])
