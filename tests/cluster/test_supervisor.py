@@ -97,6 +97,21 @@ TABLE: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
         group("A", "B"), {"A": node(vector=A3), "B": node(vector=A3, before="A:2-a")}, "Status B", "A/B/",
     ),
     (
+        "a repaired instance has not reported since it was deleted",
+        group("A", "B", Stamp={"Index": 9}), {"A": node(vector=A3, stamp=9), "B": node(vector=A3, stamp=7)},
+        "Status B", "A/B/",
+    ),
+    (
+        "a repaired instance is empty, and its earlier frames are those of the deleted one",
+        group("A", "B", Stamp={"Index": 9}), {"A": node(vector=A3, stamp=9), "B": node(before=A3, stamp=9)},
+        "Status B", "A/B/",
+    ),
+    (
+        "a newcomer has what its mentor has, but not what another member has",
+        group("AC", "B", PredefinedMentors={"B": "A"}),
+        {"A": node(vector=A3), "B": node(vector=A3), "C": node(vector=AB)}, "Status B", "AC/B/",
+    ),
+    (
         "a newcomer has the data, and indexes to read them",
         group("A", "B"), {"A": node(vector=A3), "B": node(vector=A3, stale=1)}, "Status B", "A/B/",
     ),
