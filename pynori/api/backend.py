@@ -382,7 +382,7 @@ class Connected(Locked):
     """A backend in use. Whatever needs the backend keeps this, and the last one to drop it closes the backend."""
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # the lock guards the changes of `unique` and `_has_declared`
+        super().__init__()  # the lock guards the changes of `unique`, `_has_declared` and `spelt_fields`
         self.options = options
         self.unique: dict[Declaration, bool] = {}  # those of this program, and whether each is stored yet
         self._has_declared = True
@@ -443,6 +443,10 @@ class Connected(Locked):
             for declaration in declarations:
                 self.unique.setdefault(declaration, False)
             self._has_declared = all(self.unique.values())
+
+    def note_spelt(self, fields: set[tuple[str, str]]) -> None:
+        with self._lock:
+            self.backend.spelt_fields |= fields
 
     def declare(self) -> None:
         while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:

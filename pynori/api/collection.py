@@ -531,7 +531,7 @@ def collection_of(database: Connected, kind: Any, name: str | None = None, uniqu
     if unique:
         rules = [unique] if isinstance(unique, str) else unique
         database.note_unique([(made.name, _stored_names(made.model, each)) for each in rules])
-        database.backend.spelt_fields |= _spelt_fields(made)
+        database.note_spelt(_spelt_fields(made))
     frameworks.teach(Collection)
     trace_if_wanted()
     return made

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Callable, Hashable
 from functools import partial
@@ -19,21 +20,20 @@ T = TypeVar("T")
 
 
 class NearQueries(ReadyQueries):
-    """Belongs to the thread that holds its lock. The loop notes new shapes and renews their plans."""
+    """Belongs to the thread that holds its lock. The loop, on which it is made, changes its shapes."""
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock, on_loop: OnLoop) -> None:
         super().__init__(database, indexes, clock)
         self._on_loop = on_loop
+        self._loop = asyncio.get_running_loop()
         self._lock = threading.Lock()
 
     def try_answer(self, body: bytes) -> bytes | None:
         """None: the loop has to answer. So it does for projections, whose scripts only it keeps short."""
-        if body.lower().find(b"select") >= 0 or not self._lock.acquire(blocking=False):
+        if body.lower().find(b"select") >= 0 or self._lock.locked():
             return None
-        try:
+        with self._lock:
             answer = self.answer(body)
-        finally:
-            self._lock.release()
         return None if answer is None else answer[0]
 
     def remember(self, name: Hashable) -> None:
@@ -42,8 +42,11 @@ class NearQueries(ReadyQueries):
     def renew(self, shape: Shape, asked: Body, metadata_only: bool) -> bool:
         return self._run_on_loop(partial(super().renew, shape, asked, metadata_only))
 
+    def rest(self, shape: Shape) -> None:
+        self._run_on_loop(partial(super().rest, shape))
+
     def _run_on_loop(self, call: Callable[[], T]) -> T:
         async def run() -> T:
             return call()
 
-        return self._on_loop(run)
+        return call() if asyncio._get_running_loop() is self._loop else self._on_loop(run)
