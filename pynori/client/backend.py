@@ -259,7 +259,7 @@ class ServerBackend(Backend):
             if self._options.cluster_wide and commands:
                 from pynori.client import cluster_wide
 
-                return cluster_wide.write(self.router, self.name, commands, checks, marks)
+                return cluster_wide.write(self.router, self.name, list(map(self._numbered, commands)), checks, marks)
             results = writes.write(self.router, self.name, commands, checks, marks) if commands or checks else []
         except ConcurrencyError as error:
             if any(each.is_generated and each.id == error.document_id for each in transaction.commands):
@@ -268,6 +268,12 @@ class ServerBackend(Backend):
         finally:
             self._cache.note_change()
         return results[len(results) - len(transaction.commands) :]
+
+    def _numbered(self, command: Command) -> Command:
+        """A node numbers an id that ends with a slash, but a cluster-wide write must have the whole id."""
+        if command.body is None or not command.id.endswith("/"):
+            return command
+        return msgspec.structs.replace(command, id=self.new_ids(command.id, 1)[0], expected="")
 
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None

@@ -43,6 +43,7 @@ def test_cluster_wide_writes_hold_across_nodes(nodes: list[str]) -> None:  # noq
             assert session.get(claims.Job, "jobs/missing") is None
 
         first.transaction(copy)
+        assert first.get(first.put("notes/", {"text": "numbered"}).id) == {"text": "numbered"}
         assert handles[0][ids[2]].number == 1 and handles[0].put(claims.Job(7), id=ids[2]) == ids[2]
         with pytest.raises(errors.AlreadyExists):
             handles[0].insert(claims.Job(8), id=ids[2])
