@@ -294,14 +294,28 @@ class ClassModel(Model[T]):
                 merged[field.name] = normal = self.dump(made).get(field.name, after.get(field.name))
                 if not isinstance(loss.given, str) or self._is_renewed(merged, {field.name: normal}, field, id):
                     raise self._lossy(loss._replace(path=field.attribute + loss.path))
-        return merged
+        if shape.is_passive or not changed:
+            return merged
+        derived = self._derived(stored, self.dump(made), self.dump(self._made_of(merged, id)), id)
+        others = (field.name for field in shape.fields if field not in changed)
+        return merged | {name: derived[name] for name in others if name in derived}
+
+    def _derived(self, stored: Members, after: Members, again: Members, id: str) -> Members:
+        """What a change makes the class read differently. after, again: two readings of the changed document."""
+        try:
+            before = self.dump(self._made_of(stored, id))
+        except DocumentDoesNotFit:
+            return {}
+        return {name: text for name, text in after.items() if before.get(name) != text == again.get(name)}
 
     def _is_renewed(self, stored: Members, before: Members, field: FieldShape, id: str) -> bool:
         return bool(self.dump(self._made_of(stored, id)).get(field.name) != before.get(field.name))
 
     def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
         """The document need not be valid before, so that an update can repair it."""
-        named = [self.field(each) for each in fields]
+        owner = self._own_shape(stored, fields, id)
+        own_fields = {} if owner is None else owner.by_attribute
+        named = [own_fields.get(attribute) or self.field(attribute) for attribute in fields]
         given = {field.name: self.field_text(field, fields[field.attribute]) for field in named}
         if self._id and self._id.name in given:
             own = to_json(id) if self._id_is_text else bytes(stored.get(self._id.name, b""))
@@ -325,10 +339,16 @@ class ClassModel(Model[T]):
         again = self.dump(self._made_of(merged, id))
         for field in (each for each in named if again.get(each.name) != after.get(each.name)):
             raise self._lossy(f"`{field.attribute}` changes each time that it is read")
-        with contextlib.suppress(DocumentDoesNotFit):  # fields that the class derives from those that were set
-            before = self.dump(self._made_of(stored, id))
-            merged |= {name: each for name, each in after.items() if before.get(name) != each == again.get(name)}
-        return merged
+        return merged | self._derived(stored, after, again, id)
+
+    def _own_shape(self, stored: Members, attributes: Iterable[str], id: str) -> Shape | None:
+        """The class of a document, if the classes that it may have store one of some fields under different names."""
+        family = [shape for declared in self.shapes for shape in declared.family()]
+        for attribute in attributes if len(family) > 1 else ():
+            if len({shape.by_attribute[attribute].name for shape in family if attribute in shape.by_attribute}) > 1:
+                with contextlib.suppress(DocumentDoesNotFit):
+                    return shape_of(type(self._made_of(stored, id)))
+        return None
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:
         """Validators need a whole object, and a subclass may have other types: then a document has to decide."""

@@ -177,7 +177,10 @@ class Results(Generic[T]):
         return {id: Document.of(each) for id, each in found.items() if each is not None}
 
     def related(self, kind: type[Other], id: str | None) -> Other | None:
-        """Return a document that `include` has loaded as an object of a class, or `None` if it does not exist."""
+        """Return a document that `include` has loaded as an object of a class, or `None` if it has not loaded it.
+
+        `include` follows the full ids that are stored, not short keys or the defaults of a class.
+        """
         text = None if id is None else self._included_texts.get(folded(id))
         stored = None if text is None else received(text)
         related: Other | None = None if stored is None else model_of(kind).read(stored)

@@ -405,6 +405,13 @@ class _Scope:
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         return self._session._found(documents, stored)
 
+    def guard(self, stored: Stored) -> None:
+        self._session._first_read.setdefault(folded(stored.id), stored.change_vector)
+
+    @property
+    def guards_reads(self) -> bool:
+        return self._session._guards_reads
+
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
         self._session._note_included(included)
 

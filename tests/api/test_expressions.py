@@ -1,9 +1,11 @@
 """Field expressions agree with Python for classes of every kind, and leave the work to the index."""
 
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import datetime, time, timedelta
 from typing import Any, Literal
 
+import msgspec
 import numpy
 import pyarrow
 import pydantic
@@ -323,3 +325,85 @@ def test_a_unique_time_stays_taken_when_its_field_is_declared_again(memory: pyno
         slots.put({"at": f"2026-03-01T{hour}:00:00Z"})
     with pytest.raises(errors.DuplicateValue):
         memory.collection("Slots", unique=["at"]).put({"at": "2026-03-01T13:00:00Z"})
+
+
+def test_every_update_stores_the_fields_that_the_class_derives(memory: pynori.Database) -> None:
+    @dataclass
+    class Box:
+        side: int
+        area: int = 0
+
+        def __post_init__(self) -> None:
+            self.area = self.side**2
+
+    boxes = memory.collection(Box, unique=["area"])
+    P, (key, _) = boxes.fields, boxes.put_many([Box(1), Box(9)])
+    assert boxes.where(P.side == 1).update(side=P.side + 1) == 1 == boxes.where(P.area == 4).count()
+    with memory.session() as session:
+        box = session.get(Box, key)
+        for box.side in (3, 2):
+            session.save()
+            assert memory.get(key)["area"] == box.side**2
+    with pytest.raises(errors.DuplicateValue):
+        boxes.update(key, side=P.side + 7)
+
+
+def test_the_members_of_a_union_have_their_own_names_and_types(memory: pynori.Database, reads: list[Any]) -> None:
+    class Cat(pydantic.BaseModel):
+        kind: Literal["cat"] = "cat"
+        name: str
+        lives: int
+
+    class Dog(pydantic.BaseModel):
+        kind: Literal["dog"] = "dog"
+        name: str = pydantic.Field(alias="Name")
+        lives: str
+
+    pets = memory.collection(Cat | Dog, "Pets")
+    P, ids = pets.fields, pets.put_many([Cat(name="a", lives=9), Dog(Name="b", lives="one")])
+    assert pets.where(P.kind == "dog").all().ids == ids[1:] and len(reads) == 1
+    assert [pets.where(P.lives == lives).all().ids for lives in (9, "one")] == [ids[:1], ids[1:]]
+    assert pets.where().update(name="z") == 2 and [pet.name for pet in pets] == ["z", "z"]
+
+
+def test_a_struct_that_is_stored_as_an_array(memory: pynori.Database) -> None:
+    class Point(msgspec.Struct, array_like=True):
+        x: int
+
+    class Pin(msgspec.Struct):
+        at: Point
+
+    pins = memory.collection(Pin)
+    pins.put_many([Pin(Point(3)), Pin(Point(4))])
+    assert pins.where(pins.fields.at.x == 3).all() == [Pin(Point(3))]
+
+
+@pytest.mark.parametrize("read", ["count", "select", "bool"])
+def test_a_transaction_guards_what_a_selection_has_not_returned(memory: pynori.Database, read: str) -> None:
+    seats = memory.collection("Seats")
+    P, key, results = seats.fields, seats.put({"is_free": True}), []
+
+    def look(session: pynori.Session) -> None:
+        free = session.where(seats, P.is_free.is_in([True]))
+        results.append({"count": free.count, "select": lambda: len(free.select(P.id)), "bool": free.__bool__}[read]())
+        if len(results) == 1:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(seats.update, key, is_free=False).result()
+
+    memory.transaction(look)
+    assert results == [1, 0]
+
+
+def test_groups_take_keys_and_values_from_the_same_item(memory: pynori.Database) -> None:
+    orders = memory.collection("Orders")
+    lines = [{"sku": "tea", "quantity": 1}, {"sku": "rice", "quantity": 10}, {"sku": "rice", "quantity": 100}]
+    orders.put_many([{"total": 5, "lines": lines}, {"total": 7, "lines": lines[:1]}, {"total": 9, "lines": []}])
+    P, everything = orders.fields, orders.where()
+    sums = {"orders": pynori.Count(), "sold": pynori.Sum(P.lines.quantity), "revenue": pynori.Sum(P.total)}
+    assert everything.group_by(P.lines.sku, **sums) == [
+        {"lines.sku": "rice", "orders": 1, "sold": 110, "revenue": 5},
+        {"lines.sku": "tea", "orders": 2, "sold": 2, "revenue": 12},
+    ]
+    pairs = [tuple(group.values()) for group in everything.group_by(P.lines.sku, P.lines.quantity)]
+    assert pairs == [("rice", 10), ("rice", 100), ("tea", 1)]
+    assert [group["sold"] for group in everything.group_by(P.total, **sums)] == [111, 1, 0]

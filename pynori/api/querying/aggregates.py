@@ -12,25 +12,26 @@ from pynori import limits
 from pynori.api.mapping import shapes
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.ordering import rank_of
-from pynori.api.querying.paths import FieldPath, items_of
+from pynori.api.querying.paths import LISTS, FieldPath, Step, items_of, member_of
 from pynori.errors import InvalidArgument
 
 _EXACT = Context(prec=limits.DECIMAL_SUM_DIGITS)
+NestedKeys = Mapping[int, Sequence[Step]]  # the steps that remain of each key, by its position
+Combination = dict[int, Any]  # values of keys, by their positions
 
 
 class Tally:
     """The values of one field so far, without None. The items of a list count one by one."""
 
     def __init__(self, path: FieldPath) -> None:
-        self._path = path
         kind = next(iter(path.types)) if len(path.types) == 1 else Any
         self.total: Any = kind() if kind in (int, float, Decimal) else 0
         self.count = 0  # of the numbers
         self.least: Any = None
         self.greatest: Any = None
 
-    def add(self, record: Any) -> None:
-        for value in items_of(self._path.values_of(record)):
+    def add(self, values: Iterable[Any]) -> None:
+        for value in items_of(values):
             if type(value) in (int, float, Decimal):
                 is_decimal = Decimal in (type(value), type(self.total))
                 self.total = _EXACT.add(Decimal(self.total), Decimal(value)) if is_decimal else self.total + value
@@ -119,12 +120,16 @@ def grouped(
     titles = [key.title for key in keys]
     paths = _aggregated_paths(root, titles, aggregates)
     groups: dict[tuple[Any, ...], _Group] = {}
+    nested = {place: key.steps for place, key in enumerate(keys) if len(key.steps) > 1}
     for record in records:
-        for values in _keys_of(record, keys):
+        for values in _keys_of(record, keys, nested):
             group = groups.get(values) or groups.setdefault(values, _Group(paths))
             group.count += 1
-            for tally in group.tallies.values():
-                tally.add(record)
+            for name, path in paths.items():
+                is_nested = len(path.steps) > 1
+                group.tallies[name].add(
+                    _values_in_group(record, path.steps, nested, values) if is_nested else path.values_of(record)
+                )
     rows = []
     for values in sorted(groups, key=rank_of):
         group, row = groups[values], dict(zip(titles, values, strict=True))
@@ -150,9 +155,45 @@ def _aggregated_paths(root: FieldPath, titles: list[str], aggregates: Mapping[st
     return paths
 
 
-def _keys_of(record: Any, keys: Sequence[FieldPath]) -> Iterator[tuple[Any, ...]]:
+def _keys_of(record: Any, keys: Sequence[FieldPath], nested: NestedKeys) -> Iterable[tuple[Any, ...]]:
     """A document belongs to a group for each distinct item of a list."""
+    choices = [_combinations(record, nested)]
+    for place, key in enumerate(keys):
+        if place not in nested:
+            choices.append([{place: value} for value in items_of(key.values_of(record))])
     try:
-        return product(*(dict.fromkeys(items_of(key.values_of(record))) for key in keys))
+        return dict.fromkeys(tuple(values[place] for place in range(len(keys))) for values in _crossed(choices))
     except TypeError as error:
         raise InvalidArgument(f"the key of a group must be hashable: {error}") from error
+
+
+def _combinations(holder: Any, keys: NestedKeys) -> list[Combination]:
+    """The values that keys have together. Those that lead through one list take theirs from the same item."""
+    onward = {steps[0].attribute: steps[0] for steps in keys.values() if steps}
+    if onward and isinstance(holder, LISTS):
+        return [combination for item in holder for combination in _combinations(item, keys)]
+    choices = [[{place: value} for value in items_of([holder])] for place, steps in keys.items() if not steps]
+    choices += [_combinations(member_of(holder, step), _beyond(step, keys)) for step in onward.values()]
+    return _crossed(choices)
+
+
+def _crossed(choices: Sequence[list[Combination]]) -> list[Combination]:
+    return [{place: value for part in parts for place, value in part.items()} for parts in product(*choices)]
+
+
+def _beyond(step: Step, keys: NestedKeys) -> NestedKeys:
+    """The rest of the keys that begin with a step."""
+    return {place: steps[1:] for place, steps in keys.items() if steps and steps[0].attribute == step.attribute}
+
+
+def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group: tuple[Any, ...]) -> Iterator[Any]:
+    """The values at the end of some steps. Of a list that a key leads through, only the items of a group count."""
+    if not steps:
+        yield holder
+    elif not isinstance(holder, LISTS):
+        yield from _values_in_group(member_of(holder, steps[0]), steps[1:], _beyond(steps[0], keys), group)
+    else:
+        wanted = {place: group[place] for place in keys}
+        for item in holder:
+            if wanted in _combinations(item, keys):
+                yield from _values_in_group(item, steps, keys, group)

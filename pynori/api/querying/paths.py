@@ -11,7 +11,7 @@ from decimal import Decimal
 from enum import Enum, IntEnum, auto
 from functools import cached_property
 from pathlib import PurePath
-from typing import Any, Literal, NamedTuple, get_args, get_origin
+from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 from uuid import UUID
 
 import msgspec
@@ -224,9 +224,10 @@ class FieldPath:
         fallbacks = [fallback for shape in owners for fallback in _fallbacks_of(shape, attribute)]
         if is_partial or type(None) in get_args(shapes.bare(container)):
             fallbacks.append([None])
-        path = self._longer(Step(attribute, field.name, name_in_rql(field.name)), field.kind, fallbacks)
+        path = self._longer(Step(attribute, field.name, name_in_rql(field.name)), _common_kind(fields), fallbacks)
         readings = [_reading_of(shape, attribute) for shape in owners]
-        if any((other.name, other.kind) != (field.name, field.kind) for other in fields):
+        is_tag = all(get_origin(other.kind) is Literal for other in fields)
+        if any(other.name != field.name or (other.kind != field.kind and not is_tag) for other in fields):
             readings.append(Reading.UNKNOWN)
         if any(registered(shape.of) for shape in owners) or (self._has_size_under(field.name) and field.default):
             readings.append(Reading.UNKNOWN)
@@ -299,10 +300,23 @@ def _members(holders: Iterable[Any], step: Step) -> list[Any]:
     return members
 
 
+def member_of(holder: Any, step: Step) -> Any:
+    """The value of a field in something that is not a list."""
+    return _members([holder], step)[0]
+
+
 def _keyed(holder: Mapping[Any, Any], step: Step) -> Any:
     if not step.has_typed_keys:
         return holder.get(step.name)
     return next((value for key, value in holder.items() if str(getattr(key, "value", key)) == step.name), None)
+
+
+def _common_kind(fields: Sequence[FieldShape]) -> Any:
+    """The type of a field that several classes have. A list keeps the first type, for a union has no items."""
+    kinds = tuple(field.kind for field in fields)
+    if all(kind == kinds[0] for kind in kinds) or any(shapes.is_sequence(shapes.sole(kind)) for kind in kinds):
+        return kinds[0]
+    return Union[kinds]  # noqa: UP007
 
 
 def _types_of(kind: Any) -> Iterable[Any]:
@@ -370,6 +384,8 @@ def _has_object_code(shape: Shape) -> bool:
 def _reading_of(shape: Shape, attribute: str) -> Reading:
     field = shape.by_attribute[attribute]
     annotations, has_code, is_respelt = repr(field.kind), _has_object_code(shape), field.is_custom
+    if shape.library == "msgspec" and shape.of.__struct_config__.array_like:
+        return Reading.UNKNOWN
     if shape.library == "pydantic":
         info, config, code = shape.of.model_fields[attribute], shape.of.model_config, shape.of.__pydantic_decorators__
         choices = getattr(info.validation_alias, "choices", [info.validation_alias or attribute])

@@ -56,6 +56,11 @@ class Scope(Protocol):
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         """The session's object for a document that was read."""
 
+    def guard(self, stored: Stored) -> None:
+        """Let a transaction fail if this version is replaced."""
+
+    @property
+    def guards_reads(self) -> bool: ...
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
     def is_deleted(self, id: str) -> bool: ...
     def delete(self, record: object) -> None: ...
@@ -151,6 +156,17 @@ class Selection(Generic[T]):
     def _page(self, matching: Matching[T]) -> list[Row[T]]:
         return ordering.page(matching, self._query.order, self._query.offset, self._query.limit)
 
+    @property
+    def _is_guarded(self) -> bool:
+        """Whether it belongs to a transaction, which has to know each version that a result depends on."""
+        return self._scope is not None and self._scope.guards_reads
+
+    def _guarded(self, rows: Iterable[Row[T]]) -> Iterator[Row[T]]:
+        for row in rows:
+            if self._scope is not None and self._scope.guards_reads:
+                self._scope.guard(row.stored)
+            yield row
+
     def _object(self, row: Row[T]) -> T:
         if self._scope is not None:
             tracked: T = self._scope.track(self._documents, row.stored)
@@ -193,7 +209,7 @@ class Selection(Generic[T]):
 
     def __bool__(self) -> bool:
         query = self._query
-        return bool(ordering.page(self._matching(), (), query.offset, query.limit_of_first))
+        return bool(list(self._guarded(ordering.page(self._matching(), (), query.offset, query.limit_of_first))))
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self.all().__arrow_c_stream__(requested_schema)
@@ -211,7 +227,10 @@ class Selection(Generic[T]):
 
     def count(self) -> int:
         """Return the number of matching documents, within `limit` and `offset`."""
-        total = builtins.max(0, self._matching().count() - self._query.offset)
+        matching = self._matching()
+        if self._is_guarded:
+            return builtins.sum(1 for _ in self._rows(matching))
+        total = builtins.max(0, matching.count() - self._query.offset)
         return total if self._query.limit is None else builtins.min(total, self._query.limit)
 
     def select(self, *fields: Field) -> Results[Document]:
@@ -222,11 +241,11 @@ class Selection(Generic[T]):
         select, query, matching = f" select {', '.join(columns)}", self._query, self._matching()
         take = EVERYTHING if query.limit is None else query.limit
         try:
-            if (order := ordering.settled_order(matching, query.order)) is not None:
+            if not self._is_guarded and (order := ordering.settled_order(matching, query.order)) is not None:
                 return Results(matching.ask(matching.upper, order + select, take, query.offset), Document.of)
         except InvalidQuery:  # as in `ordering.page`
             pass
-        ids = [row.stored.id for row in self._page(matching)]
+        ids = [row.stored.id for row in self._guarded(self._page(matching))]
         answer = matching.ask(Clause("id() in ({})", (ids,)) if ids else NEVER, select)
         places = {folded(id): place for place, id in enumerate(ids)}
         answer.results.sort(key=lambda text: places[folded(metadata_of(text).id or "")])
@@ -259,16 +278,19 @@ class Selection(Generic[T]):
         Example: `orders.where().group_by(P.city, orders=pynori.Count(), revenue=pynori.Sum(P.total))`.
 
         Keys and aggregates have the types of their fields. If a key is a list, a document belongs to the group of each
-        item. This reads every match; a grouping in RQL is kept up to date by an index.
+        item, and other fields of the same list are taken from the group's items: `group_by(P.lines.sku,
+        sold=pynori.Sum(P.lines.quantity))`.
+
+        This reads every match; a grouping in RQL is kept up to date by an index.
         """
         return grouped(self._records(), self._documents.root, fields, aggregates)
 
     def _records(self, matching: Matching[T] | None = None) -> Iterator[Any]:
-        matching = matching or self._matching()
-        for row in self._page(matching) if self._query.is_paged else matching.stream():
-            if self._scope is not None:
-                self._scope.track(self._documents, row.stored)  # a transaction guards it
-            yield row.record
+        return (row.record for row in self._rows(matching or self._matching()))
+
+    def _rows(self, matching: Matching[T]) -> Iterator[Row[T]]:
+        """The matches within `limit` and `offset`, in any order."""
+        return self._guarded(self._page(matching) if self._query.is_paged else matching.stream())
 
     def _totals(self, path: FieldPath) -> tuple[Any, int]:
         """The sum and the number of values."""
@@ -377,7 +399,7 @@ def _changed(documents: Documents[Any], change: Assignments | None, fields: Mapp
 def _tallied(path: FieldPath, records: Iterable[Any]) -> Tally:
     tally = Tally(path)
     for record in records:
-        tally.add(record)
+        tally.add(path.values_of(record))
     return tally
 
 
