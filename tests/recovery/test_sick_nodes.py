@@ -15,7 +15,7 @@ from pynori.server import health
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
-from tests.recovery.test_slips import keys_of_problems
+from tests.recovery.test_slips import keys_of_problems, write_apart
 from tests.recovery.test_together import DB, command, create, stored
 from tests.waiting import until, wait_until
 
@@ -24,11 +24,11 @@ from tests.waiting import until, wait_until
 def quick(monkeypatch):
     monkeypatch.setattr(limits, "REPORT_MS", 100)
     monkeypatch.setattr(limits, "DISK_WATCH_MS", 50)
-    for name, value in (("LOOK_MS", 50), ("PROBE_AFTER_MS", 100), ("HANG_MS", 1_000)):
-        monkeypatch.setattr(file_watch, name, value)
+    monkeypatch.setattr(file_watch, "LOOK_MS", 50)
 
 
 def test_a_node_whose_disk_hangs_steps_back_and_returns(tmp_path, monkeypatch):
+    monkeypatch.setattr(file_watch, "PROBE_AFTER_MS", 100)
     responds, write, probe = threading.Event(), Store.write, file_watch.probe_disk
 
     async def steps(cluster):
@@ -40,11 +40,13 @@ def test_a_node_whose_disk_hangs_steps_back_and_returns(tmp_path, monkeypatch):
             write(store, work)
 
         def hanging_probe(folder):
-            assert not folder.is_relative_to(a.directory) or responds.wait(120)
-            probe(folder)
+            if folder.is_relative_to(a.directory):  # a real sync of the others may take longer than HANG_MS
+                assert responds.wait(120)
+                probe(folder)
 
         monkeypatch.setattr(Store, "write", hanging_write)
         monkeypatch.setattr(file_watch, "probe_disk", hanging_probe)
+        monkeypatch.setattr(file_watch, "HANG_MS", 1_000)
         try:
             stuck = asyncio.ensure_future(a.state.decisions.suspend(False))
             await until(lambda: b.topology()["Rehabs"] == ["A"] and b.state.leader_tag in ("B", "C"), 60)
@@ -56,7 +58,7 @@ def test_a_node_whose_disk_hangs_steps_back_and_returns(tmp_path, monkeypatch):
             responds.set()
         await asyncio.gather(stuck, return_exceptions=True)
         await until(lambda: "A" in b.topology()["Members"] and stored(a, "served"), 60)
-        assert health.ready(a.server)[0] == 200
+        await until(lambda: health.ready(a.server)[0] == 200)
 
     run(tmp_path, steps, rotate_after_seconds=2)
 
@@ -77,6 +79,22 @@ def test_a_database_whose_files_vanish_refuses_documents_and_stays_readable(tmp_
         await until(lambda: not keys_of_problems(node))
 
     run(tmp_path, steps)
+
+
+def test_a_repair_saves_the_unsent_writes_of_files_that_have_vanished(tmp_path):
+    """They exist only while the instance is open, and a rehab has not sent them."""
+
+    async def steps(cluster):
+        a, b = nodes = await cluster.of(2)
+        await create(a, "AB")
+        await write_apart(b, nodes, "own")
+        shutil.rmtree(b.directory / "Databases/db")
+        await until(lambda: all(node.topology()["Rehabs"] == ["B"] for node in nodes))
+        await command(a, "database", "resume-replication", "db")
+        said = await command(a, "database", "repair", "db", "B")
+        assert stored(a, "own") and stored(b, "own") and "given up" not in said
+
+    run(tmp_path, steps, rotate_after_seconds=2)
 
 
 def test_lines_that_nobody_reads_are_dropped_and_counted():

@@ -113,8 +113,8 @@ class OpenDatabase:
         if record is None or group_id(record) != self.group_id:
             return
         self.is_retired = database_topology.is_retired(record["Topology"], self._state.node_tag)
-        is_in_memory = self.database.directory is None  # it cannot be opened again
-        self.is_sealed = self.is_retired and (self.is_sealed or is_in_memory)
+        cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
+        self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._unfollowed = []
         for part in self._parts:
             try:
