@@ -387,6 +387,7 @@ class Collection(Generic[T]):
         steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
         if (
             not self.model.is_passive
+            or any(map(self.model.has_several_names, fields))
             or any(each.is_constrained or shapes.sole(each.kind) is Decimal for each in fields.values())
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
         ):  # fmt: skip

@@ -107,6 +107,10 @@ class Model(Generic[T]):
         """Raises: InvalidArgument."""
         return FieldShape(attribute, attribute, Any)
 
+    def has_several_names(self, attribute: str) -> bool:
+        """Whether the classes that a document may have store a field under different names."""
+        return False
+
     def key_of(self, value: Any, collection: str) -> Key | None:
         """The id that a value carries."""
         is_whole = isinstance(value, Document) and "@projection" not in value.metadata
@@ -342,13 +346,15 @@ class ClassModel(Model[T]):
         return merged | self._derived(stored, after, again, id)
 
     def _own_shape(self, stored: Members, attributes: Iterable[str], id: str) -> Shape | None:
-        """The class of a document, if the classes that it may have store one of some fields under different names."""
-        family = [shape for declared in self.shapes for shape in declared.family()]
-        for attribute in attributes if len(family) > 1 else ():
-            if len({shape.by_attribute[attribute].name for shape in family if attribute in shape.by_attribute}) > 1:
-                with contextlib.suppress(DocumentDoesNotFit):
-                    return shape_of(type(self._made_of(stored, id)))
+        """The class of a document, if that decides how one of some fields is stored."""
+        if any(map(self.has_several_names, attributes)):
+            with contextlib.suppress(DocumentDoesNotFit):
+                return shape_of(type(self._made_of(stored, id)))
         return None
+
+    def has_several_names(self, attribute: str) -> bool:
+        family = (shape for declared in self.shapes for shape in declared.family())
+        return len({shape.by_attribute[attribute].name for shape in family if attribute in shape.by_attribute}) > 1
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:
         """Validators need a whole object, and a subclass may have other types: then a document has to decide."""

@@ -43,7 +43,9 @@ def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
     yield f"## {name}\n"
     yield _described(name, kind)
     shared: dict[bool, list[str]] = {True: [], False: []}
-    for attribute, member in vars(kind).items():
+    for attribute, declared in vars(kind).items():
+        is_descriptor = hasattr(declared, "__get__") and not isinstance(declared, staticmethod)
+        member = getattr(kind, attribute) if is_descriptor else declared
         is_method = inspect.isfunction(member)
         if attribute.startswith("_") or attribute in INTERNAL.get(name, ()):
             continue

@@ -407,3 +407,22 @@ def test_groups_take_keys_and_values_from_the_same_item(memory: pynori.Database)
     pairs = [tuple(group.values()) for group in everything.group_by(P.lines.sku, P.lines.quantity)]
     assert pairs == [("rice", 10), ("rice", 100), ("tea", 1)]
     assert [group["sold"] for group in everything.group_by(P.total, **sums)] == [111, 1, 0]
+
+
+def test_a_subclass_keeps_its_alias_in_an_increment(memory: pynori.Database) -> None:
+    class Item(pydantic.BaseModel):
+        stock: int = 0
+
+    class Import(Item):
+        stock: int = pydantic.Field(0, alias="Stock")
+
+    items = memory.collection(Item)
+    key = items.put(Import(Stock=2))
+    assert items.increment(key, stock=5).stock == 7 == items[key].stock
+
+
+def test_a_nested_field_may_be_named_any(memory: pynori.Database) -> None:
+    rules = memory.collection("Rules")
+    P, ids = rules.fields, rules.put_many([{"match": {"any": 1}}, {"match": [1]}])
+    assert rules.where(P.match.any == 1).all().ids == ids[:1]
+    assert rules.where(P.match.any(lambda item: item == 1)).all().ids == ids[1:]

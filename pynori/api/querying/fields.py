@@ -6,7 +6,8 @@ import re
 from collections.abc import Callable, Iterable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, NoReturn
+from types import MethodType
+from typing import Any, NoReturn, TypeVar, cast
 
 from pynori.api.computed import Applied, Computed
 from pynori.api.document import decode
@@ -30,9 +31,10 @@ from pynori.api.querying.conditions import (
 from pynori.api.querying.paths import LISTS, FieldPath
 from pynori.api.querying.rql import Clause
 from pynori.api.values import to_json
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, UnknownField
 
 __all__ = ["Condition", "Field", "Fields"]
+Method = TypeVar("Method", bound=Callable[..., Any])
 _NUMBERS = (int, float, Decimal)
 _OWN_TYPES = (str, int, bool, type(None))  # that every field which can have them reads as they are
 
@@ -61,6 +63,26 @@ class Fields:
     def __dir__(self) -> list[str]:
         shape = shape_of(shapes.sole(self._path.kind))
         return [*(shape.by_attribute if shape else ()), *(name for name in dir(type(self)) if name[0] != "_")]
+
+
+class _MethodOrField:
+    """A method of `Field` whose name also reaches a nested field: `P.rule.any == True`."""
+
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self._method = method
+
+    def __get__(self, parent: Field | None, owner: type) -> Callable[..., Any]:
+        if parent is None:
+            return self._method
+        bound = MethodType(self._method, parent)
+        try:
+            return _CallableField(parent._path.child(self._method.__name__), bound)
+        except UnknownField:
+            return bound
+
+
+def _or_nested_field(method: Method) -> Method:
+    return cast("Method", _MethodOrField(method))
 
 
 class Field(Fields, Computed):
@@ -124,6 +146,7 @@ class Field(Fields, Computed):
         """Match lists that contain this item."""
         return Contains(self._list("contains"), [self._operand(item, shapes.item_of(shapes.sole(self._path.kind)))])
 
+    @_or_nested_field
     def any(self, condition: Callable[[Field], Condition]) -> Condition:
         """Match lists in which one item fulfils a condition.
 
@@ -155,16 +178,19 @@ class Field(Fields, Computed):
 
     # ---- orders and new values
 
+    @_or_nested_field
     def ignoring_case(self) -> Field:
         """Sort strings case-insensitively: `order_by(P.name.ignoring_case())`."""
         self._string("")
         return Field(self._path, self._is_descending, True)
 
+    @_or_nested_field
     def appending(self, *items: object) -> Computed:
         """The list or set with these items added, for an update: `tags=P.tags.appending("new")`."""
         self._list("appending")
         return Applied("appending", _appended, self, items)
 
+    @_or_nested_field
     def removing(self, *items: object) -> Computed:
         """The list or set without any item that equals one of these, for an update."""
         kind = shapes.item_of(shapes.sole(self._list("removing").kind))
@@ -240,6 +266,17 @@ class Field(Fields, Computed):
             pass
         shown = re.sub(r"<\w+ '(.*)'>|typing\.", r"\1", str(shapes.bare(kind)))
         raise InvalidArgument(f"'{path.title}' must be compared with a {shown}, got {value!r:.60}")
+
+
+class _CallableField(Field):
+    """A nested field, and when it is called the method of its parent that has the same name."""
+
+    def __init__(self, path: FieldPath, method: Callable[..., Any]) -> None:
+        super().__init__(path)
+        self._method = method
+
+    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
+        return self._method(*arguments, **keywords)
 
 
 def _untyped(value: object, path: FieldPath) -> Any:
