@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -487,6 +488,32 @@ def test_a_change_that_is_on_its_way_when_the_node_stops_is_not_called_refused(t
             await change
 
     run(tmp_path, steps)
+
+
+def test_a_single_node_whose_first_sync_is_slow_takes_a_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It leads once its own vote is on the disk. No majority is missing meanwhile."""
+    monkeypatch.setattr(limits, "LEADERLESS_WAIT_MS", 0)
+    responds, write = threading.Event(), Store.write
+
+    def slow_write(store: Store, work: Any) -> None:
+        assert responds.wait(60)
+        write(store, work)
+
+    monkeypatch.setattr(Store, "write", slow_write)
+
+    async def steps(cluster: Cluster) -> None:
+        try:
+            node = await cluster.add()
+            await asyncio.sleep(0.5)  # more than four election timeouts
+            assert not node.state.driver.is_leader
+            founding = asyncio.ensure_future(node.state.found())
+            await until(lambda: founding.done() or node.state.driver.is_busy)
+        finally:
+            responds.set()
+        await founding
+        assert not node.state.is_passive
+
+    run(tmp_path, steps, election_timeout_ms=100, operation_timeout_seconds=60)
 
 
 def test_a_change_waits_for_the_cluster_as_long_as_the_setting_says(tmp_path: Path) -> None:

@@ -152,5 +152,6 @@ def _create_database(server: ServerProcess) -> bool:
     if status == 201:
         return True
     record_status = server.call("GET", "/admin/databases?name=db")[0]
-    assert record_status == 200 or "Cluster.OperationTimeoutInSec" in str(body), (status, body)
+    has_timed_out = "Cluster.OperationTimeoutInSec" in str(body) or "had no leader for" in str(body)
+    assert record_status == 200 or has_timed_out, (status, body)
     return record_status == 200 and "is being opened" not in str(server.call("GET", "/databases/db/stats")[1])

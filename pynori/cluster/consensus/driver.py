@@ -300,8 +300,9 @@ class Driver:
             raise StorageFailed(f"the cluster's state cannot be changed, because a write failed: {self._failure}")
 
     def _check_leader(self) -> None:
-        """Raise NoLeader when there has been none for a while."""
-        self.leaders.check(self._loop.time(), len(self._node.membership.voters))
+        """Raise NoLeader when there has been none for a while. A node that is alone only waits for its own disk."""
+        if not self.is_alone:
+            self.leaders.check(self._loop.time(), len(self._node.membership.voters))
 
     def _check_leader_is_heard(self) -> None:
         """As `_check_leader`, before something new. The core of a node without a vote never forgets a lost leader."""
