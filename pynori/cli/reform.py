@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,6 +21,7 @@ from pynori.cli.terminal import end, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.errors import InvalidArgument
 from pynori.runtime.net.address import Address, is_secure
+from pynori.runtime.net.sockets import dial_blocking
 
 if TYPE_CHECKING:
     from pynori.cluster.consensus.store import Store
@@ -119,9 +120,9 @@ def _responds(url: str, topology_id: str) -> bool:
     A secured node cannot be asked without a certificate, and a stalled one does not say. So whatever accepts a
     connection counts, unless it says that it belongs to another cluster.
     """
-    address = Address.parse(url)
+    without_tls = replace(Address.parse(url), scheme="http")
     try:
-        socket.create_connection((address.host, address.port), limits.NODE_QUESTION_MS / 1_000).close()
+        dial_blocking(without_tls, limits.NODE_QUESTION_MS).close()
     except OSError:
         return False
     if is_secure(url):
