@@ -114,8 +114,9 @@ def _attributes_of(owner: Any) -> dict[str, Any]:
     if connected is not None:
         attributes["db.namespace"] = connected.backend.name
         if connected.backend.is_remote:
-            from urllib.parse import urlsplit
+            from pynori.runtime.net.address import Address
 
-            address = urlsplit(connected.backend.location.partition(",")[0])
-            attributes |= {"server.address": address.hostname or "", "server.port": address.port or 0}
+            nodes = connected.backend.location.removesuffix(f"/{connected.backend.name}")
+            address = Address.parse(nodes.partition(",")[0])
+            attributes |= {"server.address": address.host, "server.port": address.port}
     return attributes
