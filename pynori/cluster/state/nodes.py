@@ -275,7 +275,7 @@ class Nodes:
         A node that is removed meanwhile begins anew. It must not propose the change to itself, so this ends then.
         check: raises when the cluster would refuse the change as things are now.
         """
-        driver = self._state.driver
+        driver, was_removed = self._state.driver, self._state.was_removed
         loop = asyncio.get_running_loop()
         deadline = loop.time() + driver.operation_s
         next_try = 0.0
@@ -287,7 +287,8 @@ class Nodes:
                 )
             if now > deadline:
                 raise OutcomeNotKnown("the cluster did not agree on the change; it is not known whether it will")
-            if now >= next_try:
+            is_leaving = self._state.was_removed and not was_removed  # its driver is closed, and not replaced yet
+            if now >= next_try and not is_leaving:
                 check()
                 try:
                     driver.propose_change(change)
