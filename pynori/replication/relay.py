@@ -16,7 +16,7 @@ async def relay(
 ) -> bytes | None:
     """The answer to a request without a body; None: the node does not answer. Raises: OperationFailed when it refuses.
 
-    wait_ms: 0 for as long as a change of the cluster may take.
+    wait_ms: 0 stands for PEER_RESPONSE_WAIT_MS.
     """
 
     def post() -> bytes:

@@ -1,6 +1,6 @@
 """Makes the nodes of one run from a plan's conditions and the parameters. `__init__.pyi` lists the conditions.
 
-It needs the GIL. It raises LookupError, OverflowError, TypeError or ValueError for what it leaves to the general path.
+It needs the GIL. It raises NotNative for what it leaves to the general path.
 """
 
 cimport cython

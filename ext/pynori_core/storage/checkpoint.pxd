@@ -13,11 +13,11 @@ from pynori_core.base cimport ErrorDetail
 cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) noexcept nogil
 # Marks the environment as failed: no more writes (rule D7).
 cdef void env_poison(Env* env, const ErrorDetail* cause) noexcept nogil
-# Why nothing is written any more; code 0 while writing goes on.
 # A reader of an encrypted environment sees zeros once a page is lost (`window.pyx`). So whoever has read pages asks
 # here before the result is used. E_CORRUPT replaces what `error` held, and ends all writing.
 cdef int env_confirm(Env* env, ErrorDetail* error) noexcept nogil
 cdef int env_confirm_or_raise(Env* env) except -1
+# Why nothing is written any more; code 0 while writing goes on.
 cdef void env_failure(Env* env, ErrorDetail* failure) noexcept nogil
 # The journal step's flag, for whoever has to stand between two commits.
 cdef void journal_acquire(Env* env) noexcept nogil
