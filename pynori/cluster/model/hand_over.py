@@ -68,6 +68,8 @@ class Delete:
 class LastCopy(OperationFailed):
     """The instance is the only complete copy of its database."""
 
+    code = "last_copy"
+
 
 @dataclass(frozen=True, slots=True)
 class Survey:
