@@ -1,9 +1,9 @@
 """The CPU time of an embedded database beside sqlite3 and LanceDB: typed queries, unique fields, and loading vectors.
 
-    python bench/macro/embedded.py [--lancedb FOLDER] [query] [unique] [vectors] [plain]
+    python bench/macro/embedded.py [query] [unique] [vectors] [plain]
 
 The time is that of the whole process, so it includes indexing in other threads. Both sides of a row take turns, and the
-row shows the medians. `pip install --target FOLDER lancedb` installs LanceDB for the run.
+row shows the medians.
 """
 
 import argparse
@@ -11,7 +11,6 @@ import itertools
 import json
 import sqlite3
 import statistics
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -152,11 +151,8 @@ def vectors(folder: Path) -> None:
 def main() -> None:
     workloads = {workload.__name__: workload for workload in (query, unique, plain, vectors)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--lancedb", help="the folder in which LanceDB is installed")
     parser.add_argument("workloads", nargs="*", help="default: all")
     arguments = parser.parse_args()
-    if arguments.lancedb:
-        sys.path.append(arguments.lancedb)
     print("| workload | Pynori | beside | its time | ratio |\n| --- | --- | --- | --- | --- |")
     for name in arguments.workloads or workloads:
         with tempfile.TemporaryDirectory() as folder:
