@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pynori.kv
+from tests import soak_seeds
 from tests.concurrency import http_reads, http_writes
 from tests.concurrency.crowd import Crowd
 from tests.concurrency.http_caller import WAIT_S, HttpCaller
@@ -106,14 +107,16 @@ def run_embedded(folder, seconds, seed):
 def main():
     parser = argparse.ArgumentParser(prog="ci/soak concurrency")
     parser.add_argument("minutes", nargs="?", type=float, default=10, help="of each kind of run")
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seed", type=int, help="by default the first one that no run has tried")
     parser.add_argument("--only", choices=["server", "embedded"])
     options = parser.parse_args()
+    seed = soak_seeds.first_seed("concurrency") if options.seed is None else options.seed
     runs = {"server": partial(run_server, routes_used=set()), "embedded": run_embedded}
     failures = []
     for kind in [options.only] if options.only else runs:
         with tempfile.TemporaryDirectory(prefix="pynori-concurrency-") as folder:
-            failures += runs[kind](Path(folder), options.minutes * 60, options.seed)
+            failures += runs[kind](Path(folder), options.minutes * 60, seed)
+    soak_seeds.move_on("concurrency", seed, seed + 1)
     print(*failures, sep="\n")
     return 1 if failures else 0
 

@@ -89,6 +89,8 @@ def test_the_keyboard_alone(page: Page, stage: Stage, pets: Path) -> None:
     """Tab reaches every control that the jobs need, and shows where it is."""
     page.add_init_script(COUNT_CLICKS)
     keys = page.keyboard
+    # Playwright turns on the interception of file choosers in the background, and a key press can overtake that.
+    page.on("filechooser", lambda chooser: None)
 
     def reach(target: Locator) -> None:
         expect(target).to_be_visible()
@@ -119,6 +121,7 @@ def test_the_keyboard_alone(page: Page, stage: Stage, pets: Path) -> None:
     go_to("Import")
     reach(page.get_by_label("Drop or choose a file"))
     with page.expect_file_chooser() as chooser:
+        expect(page.get_by_label("Drop or choose a file")).to_be_focused()
         keys.press("Space")
     chooser.value.set_files(pets)
     use("button", "Import")
