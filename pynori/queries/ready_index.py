@@ -32,12 +32,15 @@ class IndexPlans:
         return self._compiled[1]
 
     def __call__(self, snapshot: IndexSnapshot) -> Plan:
+        compiler = self.compiler_for(snapshot)
+        plan = compiler.plan(snapshot)
+        return plan if self.facets is None else plan.with_facets(self.facets.plain_fields(compiler.names))
+
+    def compiler_for(self, snapshot: IndexSnapshot) -> Compiler:
+        """Return a compiler that knows the fields of this snapshot. Other threads may read other snapshots."""
         compiled, field_count = self._compiled, len(snapshot.fields())
         if compiled is None or compiled[0] != field_count:
             view = self.index.view(snapshot)
             names = IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared)
             compiled = self._compiled = field_count, Compiler(self._query, names, view)
-            if self.facets is not None:
-                self.facets.names, self.facets.compiler = names, compiled[1]
-        plan = compiled[1].plan(snapshot)
-        return plan if self.facets is None else plan.with_facets(self.facets.plain_fields())
+        return compiled[1]

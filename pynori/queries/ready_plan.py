@@ -93,7 +93,7 @@ class ReadyPlan:
 
             require(not (query.order_by or query.includes or query.loads or self._is_distinct))
             require(not self.request.metadata_only)
-            facets = plans.facets = FacetResults(query)
+            facets = plans.facets = FacetResults(query, plans.compiler_for)
             native.aggregate_by(facets, tuple(encode(each.name) for each in facets.plain))
             return
         try:

@@ -21,6 +21,8 @@ from pynori.rql.ast import Call, Parameter, Query, walk
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from pynori_core.index import IndexSnapshot, Matches
 
     from pynori.queries.match.names import IndexNames
@@ -57,33 +59,32 @@ class ScriptProjection:
 
 
 class FacetResults:
-    """Gives the results of a query for facets. `names` and `compiler` follow the fields of the index."""
+    """Gives the results of a query for facets. Any thread may call it."""
 
-    names: IndexNames
-    compiler: Compiler
-
-    def __init__(self, query: Query) -> None:
+    def __init__(self, query: Query, compiler_for: Callable[[IndexSnapshot], Compiler]) -> None:
         assert query.select is not None
         used = [each for field in query.select.fields for each in walk(field.expression)]
         require(not any(isinstance(each, Call) and each.name in ("now", "today", "cmpxchg") for each in used))
         self._query = query
+        self._compiler_for = compiler_for
         self._fixed = None if any(isinstance(each, Parameter) for each in used) else self._facets({})
         fixed = self._fixed or []
         self.plain = fixed if all(each.path and each == Facet(each.name, each.path) for each in fixed) else []
 
-    def plain_fields(self) -> tuple[int, ...]:
+    def plain_fields(self, names: IndexNames) -> tuple[int, ...]:
         """Those of the plain facets that the index has."""
-        fields = [self.names.find(each.path) for each in self.plain if each.path is not None]
+        fields = [names.find(each.path) for each in self.plain if each.path is not None]
         return tuple(each.number for each in fields if each is not None)
 
     def _facets(self, parameters: dict[str, Any]) -> list[Facet]:
         return facets_of(self._query, Values(parameters, NEVER), _no_setup)
 
     def __call__(self, snapshot: IndexSnapshot, matches: Matches, parameters: dict[str, Any]) -> list[bytes]:
+        compiler = self._compiler_for(snapshot)
         facets = Facets(
             snapshot,
-            self.names.find,
-            lambda condition, within: self.compiler.unordered(condition).matches(snapshot, parameters, within),
+            compiler.names.find,
+            lambda condition, within: compiler.unordered(condition).matches(snapshot, parameters, within),
         )
 
         def results() -> list[bytes]:

@@ -80,6 +80,10 @@ class Compiler:
         self._where = where  # in the order of scores
         self._condition = None if where is None else self._of(where, False)
 
+    @property
+    def names(self) -> IndexNames:
+        return self._names
+
     def plan(self, snapshot: IndexSnapshot) -> Plan:
         """The plan for one commit, since the keys of an order depend on the kinds of values that a field has."""
         orders = self._orders
