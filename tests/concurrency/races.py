@@ -6,7 +6,8 @@ to the same place race if at least one is a change, if they hold no lock in comm
 at the same time: neither has handed anything over or waited for anything since the earlier access. A thread that runs
 an event loop is always at work.
 
-Reading an attribute is not reported, because one thread may replace an immutable value that others read.
+Reading an attribute is not reported, because one thread may replace an immutable value that others read. Nor is
+what a constructor sets, because no other thread has the object yet.
 """
 
 import ast
@@ -55,6 +56,7 @@ class Rewriter(ast.NodeTransformer):
 
     def __init__(self, module, tree):
         self._module = module
+        self._is_in_constructor = False
         assignments = [node for node in tree.body if isinstance(node, ast.Assign | ast.AnnAssign)]
         stored = (name for node in assignments for name in ast.walk(node) if isinstance(name, ast.Name))
         self._globals = {name.id for name in stored if isinstance(name.ctx, ast.Store)}
@@ -78,9 +80,19 @@ class Rewriter(ast.NodeTransformer):
             return node
         return self._container(node, is_change=False)
 
+    def visit_FunctionDef(self, node):
+        outer = self._is_in_constructor
+        self._is_in_constructor = node.name == "__init__"
+        self.generic_visit(node)
+        self._is_in_constructor = outer
+        return node
+
+    visit_AsyncFunctionDef = visit_FunctionDef
+
     def visit_Attribute(self, node):
         self.generic_visit(node)
-        if not isinstance(node.ctx, ast.Load):
+        is_of_new_object = self._is_in_constructor and getattr(node.value, "id", None) == "self"
+        if not isinstance(node.ctx, ast.Load) and not is_of_new_object:
             node.value = self._hook("race_attribute", node, node.value, ast.Constant(node.attr))
         return node
 

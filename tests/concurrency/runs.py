@@ -25,10 +25,15 @@ DATABASE = "Sample"
 # right: either all compute the same, or it is a recent observation that the next request corrects.
 PUBLISHED = {
     "Cache._era",
+    "Connected._expires",
+    "Index._covered",
     "Index._named",
+    "IndexPlans._compiled",
+    "Job._reason",
     "Node.has_failed",
     "Node.ticket",
     "Router._used_ms",
+    "RowResults._projector",
     "ServerBackend._unique",
 }
 

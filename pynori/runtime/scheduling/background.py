@@ -27,10 +27,10 @@ class Background:
 
     def charge(self, size_bytes: int = 0) -> float:
         """Count bytes that were moved. Returns the milliseconds until all are paid for, at the present rate."""
-        if not (rate := self.bytes_per_s / 1_000):
-            self._owed_bytes = 0.0
-            return 0.0
         with self._lock:
+            if not (rate := self.bytes_per_s / 1_000):
+                self._owed_bytes = 0.0
+                return 0.0
             now_ms = self._now_ms()
             self._owed_bytes = max(0.0, self._owed_bytes - (now_ms - self._paid_ms) * rate) + size_bytes
             self._paid_ms = now_ms
