@@ -15,13 +15,15 @@ from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
-from pynori.client.http import HttpClient, database_path, with_query
+from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
 from pynori.runtime.durations import timespan_text
+from pynori.runtime.scheduling import threads
 from pynori.security.keys import key_in
 
 SERVER_WIDE = "/admin/configuration/server-wide"
 ALL = "*"  # in the place of a database
 UNITS_MS = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+RUNNING_POLL_MS = 200
 TASK = click.option("--name", help="The name or id of the task, if there are several.")
 DATABASE = click.argument("database")
 
@@ -133,12 +135,27 @@ def now(url: str, database: str, name: str | None, incremental: bool) -> None:
     url, database = _located(url, database, one=True)
     with server_at(url) as client:
         path, task_id = database_path(database, "/admin/backup/database"), _task(client, database, name)["TaskId"]
-        started = client.call("POST", with_query(path, taskId=task_id, isFullBackup=str(not incremental).lower()))
+        started = _start_when_idle(client, with_query(path, taskId=task_id, isFullBackup=str(not incremental).lower()))
         cluster = client.get_json("/cluster/topology")
     node = started["ResponsibleNode"]
     with server_at(url if node == cluster["NodeTag"] else cluster["Topology"]["AllNodes"][node]) as client:
         paths = database_path(database, "/operations/state"), database_path(database, "/operations/kill")
         show(*result_of(client, started, *paths)["Messages"])
+
+
+def _start_when_idle(client: HttpClient, path: str) -> Any:
+    """Start a task after the backup that it is making, which may lack the latest writes. Return the response."""
+    has_announced_wait = False
+    while True:
+        try:
+            return client.call("POST", path)
+        except RequestFailed as refusal:
+            if "is already running" not in str(refusal):
+                raise
+            if not has_announced_wait:
+                say(f"Waiting, because {refusal}")
+                has_announced_wait = True
+        threads.sleep(RUNNING_POLL_MS)
 
 
 @subcommands.command()

@@ -6,6 +6,8 @@ import asyncio
 import json
 import os
 import socket
+import sys
+import threading
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -244,6 +246,30 @@ def test_a_failure_is_told_and_tried_again(tmp_path: Path, folder: Path, later: 
         later(minutes=11)
         assert (await settled(node, id))["Error"] is None
         assert chains(folder) == chains(Bucket(s3_settings)) == ["Af"]
+
+    run(tmp_path, steps)
+
+
+def test_backup_now_waits_for_a_scheduled_backup_and_makes_its_own(tmp_path: Path, later: Later, monkeypatch) -> None:
+    may_write, write = threading.Event(), Folder.write
+
+    def held_write(*arguments):
+        assert may_write.wait(WAIT_S)
+        return write(*arguments)
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(tmp_path / "backups"))
+        monkeypatch.setattr(Folder, "write", held_write)
+        later(hours=1)
+        await until(lambda: node.server.backups.status("db", id).progress is not None, WAIT_S)
+        command = [sys.executable, "-m", "pynori", "backup", "now", f"{node.server.url}/db"]
+        process = await asyncio.create_subprocess_exec(*command, stderr=asyncio.subprocess.PIPE)
+        try:
+            assert b"is already running" in await process.stderr.readline()
+        finally:
+            may_write.set()
+        await process.communicate()
+        assert process.returncode == 0 and chains(tmp_path / "backups") == ["Af", "Af"]
 
     run(tmp_path, steps)
 
