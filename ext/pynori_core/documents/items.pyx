@@ -78,10 +78,11 @@ cdef class DocumentStore:
             raise_error(&error)
         with nogil:
             code = env_close(env, &error)
+        if code != E_BUSY:         # the environment is freed also when its last checkpoint has failed
+            self.env = NULL
         if code != OK:
             error_set(&error, code, b"cannot close the environment")
             raise_error(&error)
-        self.env = NULL
 
     def checkpoint(self):
         """Write all that is committed to its place in the data file; waits for it."""
