@@ -69,6 +69,9 @@ class OpenDatabases:
         """
         found = self._open.get(name) or self._open.get(name.lower())
         if found is not None:
+            # A removed node has forgotten its databases a moment before it closes them.
+            if self._state.was_removed and not self._state.records.has(name):
+                raise DatabaseDoesNotExist(name)
             if found.is_retired:
                 raise DatabaseNotRelevant(f"Database '{name}' is being removed from node {self._state.node_tag}")
             if found.disk_failure:
