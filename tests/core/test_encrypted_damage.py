@@ -3,14 +3,17 @@
 import asyncio
 import ctypes
 import mmap
+import os
 import random
+import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from pynori_core.base import CorruptError, EngineError
-from pynori_core.storage import Env
+from pynori_core.storage import Env, set_page_budget
 
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import PynoriError
@@ -19,7 +22,9 @@ from tests.damage.sample import DATA, PAGE_SIZE
 from tests.encrypted import KEY
 
 pytestmark = pytest.mark.usefixtures("one_megabyte")
+ROOT = Path(__file__).resolve().parents[2]
 MAP_FIXED = 0x10
+MAPPINGS_MAX = int(Path("/proc/sys/vm/max_map_count").read_text())
 LOST = "a page that was in use is lost"
 LARGE = random.Random(0).randbytes(3 * MIB)
 
@@ -118,6 +123,46 @@ def test_a_page_that_is_lost_with_its_copy_fails_all_readers(env: Env, tmp_path:
     bystander.close()
     env.close()
     assert len(read_all(tmp_path / "env")) == 1_000
+
+
+def use_up_mappings() -> None:
+    """Map one page of a file again and again, until the system refuses."""
+    map_file = ctypes.CDLL(None).mmap
+    map_file.restype = ctypes.c_ssize_t
+    with tempfile.TemporaryFile() as empty:
+        arguments = None, ctypes.c_size_t(1), mmap.PROT_READ, mmap.MAP_SHARED, empty.fileno(), ctypes.c_long(0)
+        while map_file(*arguments) != -1:
+            pass
+
+
+def lose_a_page_without_mappings(folder: Path) -> None:
+    """The body of a process that can map nothing afterwards."""
+    set_page_budget(2 * MIB)
+    env = Env.open(folder / "env", key=KEY, read_only=True)
+    txn = env.read()
+    waiting = txn.tree(b"values").items()
+    assert next(waiting)[1] == value(0)
+    assert txn.tree(b"large").get(b"one") == LARGE
+    flip(folder / "env", range(env.statistics()["file_pages"]))
+    overwrite_temporary_files(folder)
+    set_page_budget(0)  # an eviction could give a mapping back
+    use_up_mappings()
+    with pytest.raises(CorruptError, match=LOST):
+        next(waiting)
+    txn.close()
+    env.close()
+
+
+@pytest.mark.skipif("PYNORI_VARIANT" in os.environ, reason="a sanitizer cannot work without new mappings")
+@pytest.mark.skipif(MAPPINGS_MAX > 1 << 20, reason="vm.max_map_count is too high to be reached")
+def test_a_loss_does_not_end_a_process_that_has_used_up_its_mappings(env: Env, tmp_path: Path) -> None:
+    env.close()
+    program = f"""if True:
+        from tests.core.test_encrypted_damage import Path, lose_a_page_without_mappings
+        lose_a_page_without_mappings(Path({str(tmp_path)!r}))
+    """
+    ended = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, timeout=120)
+    assert ended.returncode == 0, ended.stderr
 
 
 @DAMAGES

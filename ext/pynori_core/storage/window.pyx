@@ -19,7 +19,7 @@ Locks: `windows_mutex`, then a window's. Whoever holds one of them touches no vi
 
 from libc.errno cimport EIO, ENOMEM, errno
 from libc.stdint cimport uint8_t, uint64_t
-from libc.stdlib cimport abort, calloc, free, realloc
+from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memset
 from posix.mman cimport PROT_NONE, mprotect
 
@@ -37,9 +37,6 @@ cdef extern from "pynori_window.h" nogil:
 
 cdef extern from "<unistd.h>" nogil:
     int getpagesize() noexcept
-
-cdef extern from "pynori_guard.h" nogil:
-    void guard_say "pyn_guard_say"(const char* text) noexcept
 
 cdef enum:
     WINDOWS_BYTES_DEFAULT = 536870912      # of all windows, in a process without a budget
@@ -489,11 +486,21 @@ cdef void window_blank(PageWindow* window) noexcept nogil:
     for i in range(window.view_count):
         view = &window.views[i]
         if not memory_blank(view.base, view.size_bytes, window_access(window)):
-            guard_say(b"pynori: the kernel has no memory to replace a mapping; the process ends\n")
-            abort()
+            window_blank_in_place(window, view)
     memset(window.marks, 0, window.pages_high)
     punch_hole(window.descriptor, 0, window.pages_high << PAGE_SHIFT)
     window_count(window, -window.loaded_bytes, -window.islands)
+
+
+cdef void window_blank_in_place(PageWindow* window, const WindowView* view) noexcept nogil:
+    """Shows the emptied memory file, for a process that has used up `vm.max_map_count` and gets no mapping at all.
+
+    Protecting a whole view splits no mapping. Its readers wait in the handler meanwhile, so they see all zeros at once.
+    If the view stays shut, their next fault tries again. Unlike blank memory, each page that they touch takes memory.
+    """
+    mprotect(view.base, view.size_bytes, PROT_NONE)
+    punch_hole(window.descriptor, 0, view.size_bytes)
+    mprotect(view.base, view.size_bytes, window_access(window))
 
 
 cdef void windows_forget(void* argument) noexcept nogil:
