@@ -1,4 +1,4 @@
-"""The pytest plugin that selects tests by how they use the machine.
+"""The pytest plugin that selects and orders tests by how they use the machine.
 
 `--group` chooses the tests with the mark `serial`, or all others. `--fast` leaves out what tests/slow.txt lists, and
 `--record-slow` writes that list.
@@ -7,7 +7,9 @@ A test function is slow when all its cases together take long. A whole file is s
 the next test of the file would pay for that fixture instead.
 """
 
+import gc
 from collections import Counter
+from collections.abc import Generator
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,8 @@ LIST = Path(__file__).with_name("slow.txt")
 HEAD = "# What `ci/test --fast` leaves out. `ci/test --record-slow` writes this file."
 FAST_SECONDS = 150  # of all tests that stay, summed over the processes of a parallel run
 FIXTURE_SECONDS_MAX = 2
+# They begin a parallel run, so that no process is left with a long file in the end.
+LONGEST = ("tests/core/test_crash_images.py", "tests/official/", "tests/simulation/", "tests/studio/")
 
 
 def function_of(test: str) -> str:
@@ -72,6 +76,7 @@ class Group:
 
         config.hook.pytest_deselected(items=[item for item in items if not belongs(item)])
         items[:] = [item for item in items if belongs(item)]
+        items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
 
 
 class Recorder:
@@ -86,6 +91,18 @@ class Recorder:
 
     def pytest_sessionfinish(self) -> None:
         LIST.write_text("\n".join([HEAD, *slowest(self._functions, self._files)]) + "\n")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector from walking the modules and the tests, which live until the end."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

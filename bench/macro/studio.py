@@ -80,7 +80,8 @@ def main() -> None:
     parser.add_argument("--ravendb", metavar="URL", help="also time the list of databases of this server")
     arguments = parser.parse_args()
     with Served("--RunInMemory=true") as server, sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        program = shutil.which("chromium") or shutil.which("chromium-headless-shell")
+        browser = playwright.chromium.launch(executable_path=program)
         server.call("PUT", f"/admin/databases?name={NAME}", {"DatabaseName": NAME})
         ours, size_bytes = first_page(browser, server.url, arguments.runs)
         print(f"first page: {ours:,.0f} ms, {size_bytes / 1_000:,.0f} KB")

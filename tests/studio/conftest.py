@@ -9,22 +9,25 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
+from axe_playwright_python.base import AXE_SCRIPT, AxeResults
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
 from tests.walk.stage import Stage
 
 WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
+BROWSERS = ["chromium-headless-shell", "chromium"]  # the first one takes less CPU time
 MARKUP = '<b>Tom & "Jerry\'s"</b> ?#%+\\'
 LARGE = 2**63 - 1
+RUN_AXE = "async options => ({violations: (await axe.run(options)).violations})"
 SCREENSHOTS = os.environ.get("PYNORI_SCREENSHOTS")
 
 
 @pytest.fixture(scope="module")  # Playwright holds the thread's event loop while it runs
 def browser() -> Iterator[Browser]:
-    program = shutil.which(os.environ.get("PYNORI_CHROMIUM", "chromium"))
+    names = [os.environ["PYNORI_CHROMIUM"]] if "PYNORI_CHROMIUM" in os.environ else BROWSERS
+    program = next(filter(None, map(shutil.which, names)), None)
     if program is None:
-        pytest.fail("Chromium is not installed (Debian: apt-get install chromium); PYNORI_CHROMIUM names another one")
+        pytest.fail(f"{names[0]} is not installed; PYNORI_CHROMIUM names another browser")
     expect.set_options(timeout=WAIT_MS)
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=program)
@@ -142,10 +145,12 @@ def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = (
         for width in (400, 1280):
             page.set_viewport_size({"width": width, "height": 720})
             page.screenshot(path=Path(SCREENSHOTS, f"{name}-{width}.png"))
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE_SCRIPT)
     for scheme in schemes:
         page.emulate_media(color_scheme=scheme)
-        only = (
-            {} if scheme == schemes[-1] else {"runOnly": ["color-contrast", "link-in-text-block"]}
-        )  # themes differ so
-        found = Axe().run(page, options={"resultTypes": ["violations"], "preload": False, **only})
-        assert found.violations_count == 0, found.generate_report()
+        options = {"resultTypes": ["violations"], "preload": False}
+        if scheme != schemes[-1]:
+            options["runOnly"] = ["color-contrast", "link-in-text-block"]  # all that differs between themes
+        results = AxeResults(page.evaluate(RUN_AXE, options))
+        assert results.violations_count == 0, results.generate_report()

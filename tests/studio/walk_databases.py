@@ -1,4 +1,7 @@
-"""W3, the garden shed, by mouse: eight databases on five nodes, as the start page tells of them while nodes fail."""
+"""W3, the garden shed, by mouse: eight databases on five nodes, as the start page tells of them while nodes fail.
+
+`ci/walk studio` runs it.
+"""
 
 from playwright.sync_api import expect
 

@@ -1,4 +1,4 @@
-"""W1, from one node to five, and within it W2, two nodes of which one is lost."""
+"""W1, from one node to five, and within it W2, two nodes of which one is lost. `ci/walk studio` runs it."""
 
 import re
 from collections.abc import Callable
