@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -14,6 +16,15 @@ from pynori.http.connection.listener import Listener, listen
 from pynori.runtime.net.address import Address
 from pynori.server.server import Server
 from tests.waiting import until
+
+
+def reserve(port: int) -> int:
+    """Keep the system from giving a free port to another test for a minute. A server that names it still gets it."""
+    with socket.socket() as holder, contextlib.suppress(OSError):  # it is in use, or reserved already
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", port))
+        holder.connect(holder.getsockname())  # a connection to itself, which its close leaves in TIME_WAIT
+    return port
 
 
 class Node:
@@ -36,6 +47,7 @@ class Node:
 
     async def stop(self) -> None:
         self.listener.close()
+        reserve(self.listener.address.port)  # the other nodes keep calling it, and this one may start again
         await self.server.stop()
 
     @property
@@ -81,6 +93,17 @@ class Cluster:
 def roles(node: Node, kind: str) -> dict[str, str]:
     found: dict[str, str] = node.state.shapes.cluster_topology(node.server.url)["Topology"][kind]
     return found
+
+
+async def make_leader(node: Node, others: list[Node]) -> None:
+    """Have whichever of the others leads hand over to a node."""
+
+    def leads() -> bool:
+        for other in others:
+            other.state.driver.step_down({node.state.driver.node_id})
+        return bool(node.state.driver.is_leader)
+
+    await until(leads)
 
 
 def run(directory: Path, steps: Callable[[Cluster], Awaitable[None]], **settings: Any) -> None:

@@ -48,6 +48,7 @@ class Node(cluster_of_nodes.Node):
     async def stop(self) -> None:
         if self.rpc is not None:
             self.rpc.close()
+            cluster_of_nodes.reserve(self.rpc.address.port)
         await super().stop()
 
     @property
@@ -107,7 +108,7 @@ class Cluster(cluster_of_nodes.Cluster):
         """A node called n1, n2 and so on, which has not started."""
         self.count += 1
         node = Node(self.directory / f"n{self.count}", {"node_id": f"n{self.count}", **self.settings, **settings})
-        node.rpc_port = free_port()
+        node.rpc_port = cluster_of_nodes.reserve(free_port())
         return node
 
     async def start(self, *nodes: Node) -> None:

@@ -12,7 +12,7 @@ from pynori.cluster.model import topology
 from pynori.errors import CannotStart
 from pynori.server.services.addresses import Addresses
 from tests.backup.test_tasks import ask
-from tests.cluster.cluster_of_nodes import Node, run
+from tests.cluster.cluster_of_nodes import Node, make_leader, run
 from tests.recovery.test_slips import keys_of_problems
 from tests.recovery.test_together import DB, command, create, stored
 from tests.waiting import until
@@ -30,7 +30,6 @@ async def offline(*words, code=0):
 
 
 async def clone_of(node, nodes, directory):
-    await until(lambda: all(stored(other, "first") for other in nodes))
     await node.stop()
     shutil.copytree(node.directory, directory)
     await node.start()
@@ -42,6 +41,7 @@ async def with_a_document(cluster):
     nodes = await cluster.of(3)
     await create(nodes[0], "ABC")
     await ask(nodes[0], "PUT", f"{DB}/docs?id=first", {}, 201)
+    await until(lambda: all(stored(node, "first") for node in nodes))
     return nodes
 
 
@@ -147,7 +147,10 @@ def test_two_nodes_swap_their_addresses(tmp_path):
     run(tmp_path, steps)
 
 
-def test_all_nodes_move_and_find_each_other_by_a_seed_or_a_command(tmp_path):
+@pytest.mark.parametrize("is_leader_told", (True, False))
+def test_all_nodes_move_and_find_each_other_by_a_seed_or_a_command(tmp_path, is_leader_told):
+    """A leader that is not told of the last node learns its address from the node that is."""
+
     async def steps(cluster):
         a, b, c = nodes = await with_a_document(cluster)
         await asyncio.gather(*(node.stop() for node in nodes))
@@ -156,6 +159,8 @@ def test_all_nodes_move_and_find_each_other_by_a_seed_or_a_command(tmp_path):
         b.settings = {"seed_nodes": (a.server.url,)}
         await asyncio.gather(b.start(), c.start())
         await until(lambda: "B" not in a.state.away())
+        leader, follower = (a, b) if is_leader_told else (b, a)
+        await make_leader(leader, [follower])
         assert "node C is at" in await command(a, "cluster", "locate", c.server.url)
         await until(lambda: have_their_addresses(nodes), 30)
         stranger = await cluster.add()

@@ -64,6 +64,7 @@ class Channels(ABC):
         self.tls: ClientTls | None = None  # of a secured node
         self.on_removed: Callable[[int], None] = lambda node_id: None  # that node says that this one has left
         self.on_change: Callable[[int, bool], None] = lambda node_id, is_open: None  # of the channel to a node
+        self.on_move: Callable[[], None] = lambda: None  # a node is met at another address than the topology has
         self._tasks = Tasks()
         self._closed = False
 
@@ -185,6 +186,11 @@ class Channels(ABC):
             self._peers[node_id] = moved = _Peer(url)
             moved.is_moved = True
             self._open(node_id, moved)
+            self.on_move()
+
+    def moved(self) -> dict[int, str]:
+        """Return the addresses that nodes have named and that the topology lacks so far, by raft id."""
+        return {node_id: peer.url for node_id, peer in self._peers.items() if peer.is_moved}
 
     def channel(self, node_id: int) -> Channel | None:
         """The channel to a node, if it takes something now."""

@@ -179,7 +179,7 @@ class ClusterState(Replica):
         self._change_listeners.add(listener)
 
     def listen_to_nodes(self, listener: Callable[[], None]) -> None:
-        """Have `listener` called when the nodes, their roles or the leader have changed."""
+        """Have `listener` called when the nodes, their roles or addresses, or the leader have changed."""
         self._node_listeners.add(listener)
 
     def _published(self, changed: Changed) -> None:
@@ -205,6 +205,7 @@ class ClusterState(Replica):
         driver.on_leader = self._leader_changed
         driver.on_doubt = self._doubt_changed
         driver.transport.on_removed = self._told_removed
+        driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         driver.transport.on_report = lambda payload: self.on_report(payload)
         driver.transport.tls = self.tls

@@ -18,7 +18,9 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.problems import Problem
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
 
 COPY_REPORTED_MS = 300_000  # after the last sign of a copy
@@ -33,6 +35,7 @@ class Addresses(Service):
         self._seeds = seeds
         self._clock = clock
         self._copy_started_ms: float | None = None  # when a copy of this node last tried to start
+        self._searches = Tasks()  # for nodes at the addresses that another node has told
 
     # ------------------------------------------------------------ copies
 
@@ -65,6 +68,7 @@ class Addresses(Service):
         if hello.get("starts_as") == self._state.driver.node_id:
             self._copy_started_ms = self._clock.monotonic_ms()
             log.warn("cluster", "a server was started on a copy of this node's data directory, and was refused")
+        self._hear_of_moves(hello)
 
         def respond() -> None:
             answer_with(channel, self._state.driver.transport.hello())
@@ -89,15 +93,56 @@ class Addresses(Service):
     # ------------------------------------------------------------ nodes that have moved
 
     async def run(self) -> None:
+        await asyncio.gather(self._search_seeds(), self._spread_moves())
+
+    async def stop(self) -> None:
+        await self._searches.cancel()
+
+    async def _search_seeds(self) -> None:
         """While a node cannot be reached, look for it at the addresses of the seed nodes."""
         while self._seeds:
             await asyncio.sleep(limits.PEER_RETRY_MS_MAX / 1_000)
             if self._state.url and self._state.away():
-                await asyncio.gather(*map(self._try_seed, self._seeds))
+                await asyncio.gather(*map(self._try_address, self._seeds))
 
-    async def _try_seed(self, seed: str) -> None:
+    async def _spread_moves(self) -> None:
+        """Tell the others of new addresses until the topology has them.
+
+        A node enters its address through the leader. If both have moved, only a third node can bring them together.
+        """
+        changed = asyncio.Event()
+        self._state.listen_to_nodes(changed.set)
+        while True:
+            changed.clear()
+            if self._state.driver.transport.moved():
+                await asyncio.sleep(limits.PEER_RETRY_MS_MAX / 1_000)
+                await self._tell_moves()
+            else:
+                await changed.wait()
+
+    async def _tell_moves(self) -> None:
+        state, transport = self._state, self._state.driver.transport
+        reached = {node_id: transport.url(node_id) for node_id, is_open in transport.connected().items() if is_open}
+        moved = {
+            topology.tag_of(state.topology, node_id): url
+            for node_id, url in transport.moved().items()
+            if node_id in reached
+        }
+        if moved:
+            hello: dict[str, object] = {"topology": state.topology_id, "moved": moved}
+            await asyncio.gather(*(identify(url, only_nodes(state.tls), hello) for url in reached.values() if url))
+
+    def _hear_of_moves(self, hello: dict[str, Any]) -> None:
+        moved = hello.get("moved")
+        if not isinstance(moved, dict) or hello.get("topology") != self._state.topology_id:
+            return
+        for tag in self._state.away():
+            if isinstance(url := moved.get(tag), str):
+                self._searches.start(f"search for node {tag}", self._try_address(url))
+
+    async def _try_address(self, address: str) -> None:
         with contextlib.suppress(PynoriError):
-            await self.locate(with_scheme(seed))
+            await self.locate(with_scheme(address))
 
     async def locate(self, url: str) -> str:
         """Call the node at an address there from now on, unless it is reached elsewhere, and return its tag.
