@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 import shutil
 import stat
@@ -11,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.cluster.state import folder_marks
+from pynori.cluster.state import folder_marks, high_water
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
 from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database
@@ -66,9 +67,11 @@ async def start(cluster: Cluster, *nodes: Node) -> None:
 
 
 async def take_copy(cluster: Cluster, node: Node) -> Path:
+    open_count = len(node.server.databases.open_databases())
     await cluster.stop(node)
     copy = Path(shutil.copytree(node.directory, node.directory.with_name("copy")))
     await start(cluster, node)
+    await until(lambda: len(node.server.databases.open_databases()) == open_count)  # one may wait for a witness
     return copy
 
 
@@ -333,3 +336,18 @@ def test_marks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert read_mark(folder).origin is Origin.COPIED
     (folder / folder_marks.RECORD).write_bytes(b"")
     assert read_mark(folder).origin is Origin.REBOOTED
+
+
+def test_a_high_water_mark_outlasts_another_one_in_its_slot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without it, a node that has merely restarted would wait for a witness, as in a new container."""
+    with (tmp_path / "shared").open("w+b") as shared:
+        monkeypatch.setattr(high_water, "_descriptor", shared.fileno)
+        monkeypatch.setattr(high_water, "_SLOTS", 64)
+        own = HighWater(Path("/data"), "group")
+        assert own.read() is None
+        for number, offset in enumerate(own._offsets):
+            others = (HighWater(Path("/data"), str(owner)) for owner in itertools.count())
+            rival = next(other for other in others if set(other._offsets) & set(own._offsets) == {offset})
+            own.note(number)
+            rival.note(100)
+            assert (own.read(), rival.read()) == (number, 100)
