@@ -188,6 +188,8 @@ def test_a_node_with_a_nearly_full_disk_steps_aside(tmp_path: Path) -> None:
             await c.ask("GET", "/health/quick")
         b.server.disk_watch.measure = c.server.disk_watch.measure
         await until(lambda: "shards-disk" in b.problems() and c.kv.is_ready())
+        leader = a.kv.hosting().host._node
+        await until(lambda: not leader.has_healthy_majority(leader.placement.nodes))
         with pytest.raises(DiskFull, match=r"node n[23]"):
             await c.put({b"key-1": b"refused"})
         del b.server.disk_watch.measure, c.server.disk_watch.measure

@@ -43,6 +43,7 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
         await a.server.databases.create({"DatabaseName": "db"}, 3)
         await a.server.databases.find("db").database.put("first", b"{}")
         await a.put(keys)
+        await in_process.settled(a)
         await until(lambda: all(stored(node, "first") for node in nodes))
         ids = [id_at(a), id_at(b)]
         for node in (c, a, b):
@@ -61,7 +62,6 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
 def test_a_rollback_is_noticed_in_a_power_cut_and_waits_for_space(tmp_path, monkeypatch):
     async def steps(cluster):
         a, b, c = await with_a_document(cluster)
-        await until(lambda: stored(b, "first"))
         copy, old_id = await take_copy(cluster, b), id_at(b)
         await ask(b, "PUT", f"{DB}/docs?id=later", {}, 201)
         await until(lambda: stored(a, "later"))

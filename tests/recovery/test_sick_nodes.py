@@ -105,14 +105,15 @@ def test_lines_that_nobody_reads_are_dropped_and_counted():
     os.set_blocking(read_end, False)
     lines = bytearray()
 
-    def has_count():
+    def has_later_line():
         lines.extend(os.read(read_end, 2**20))
         handler.handle(logging.makeLogRecord({"msg": "later"}))
-        return b"lines were dropped" in lines
+        return b"later" in lines
 
-    wait_until(has_count, 30, (BlockingIOError,))
-    (dropped,) = (int(line.split()[0]) for line in lines.splitlines()[: lines.count(b"x\n") + 1] if b"dropped" in line)
-    assert 2_000 - lines.count(b"x\n") <= dropped < 4_000
+    wait_until(has_later_line, 30, (BlockingIOError,))
+    flood = lines.partition(b"later")[0]
+    dropped = sum(int(line.split()[0]) for line in flood.splitlines() if b"lines were dropped" in line)
+    assert 0 < 2_000 - flood.count(b"x\n") <= dropped < 4_000
     handler.close()
     os.close(read_end)
     os.close(write_end)
