@@ -148,8 +148,12 @@ class Prepared:
             try:
                 return self._index.view()
             except IndexDoesNotExist:
-                if not self._index.is_deleted or asyncio._get_running_loop() is self._loop:
+                if not self._index.is_deleted:
                     raise
+            if asyncio._get_running_loop() is self._loop:
+                from pynori.queries.threads import TooLongForTheLoop
+
+                raise TooLongForTheLoop
             reopening = open_index(self._indexes, self.plan, self.request.wait_ms)
             self._index = self.job.wait_for(asyncio.run_coroutine_threadsafe(reopening, self._loop))
         return None

@@ -10,6 +10,7 @@ import pytest
 
 from pynori.queries.request import QueryRequest
 from pynori.queries.service import prepare
+from pynori.runtime.scheduling.query_threads import Pace
 from tests.queries.conftest import Desk
 from tests.waiting import until
 
@@ -70,7 +71,13 @@ def test_an_index_that_is_reset_before_the_query_runs_does_not_pass_for_current(
     desk(test)
 
 
-def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again(desk: Run) -> None:
+@pytest.mark.parametrize("is_short", [False, True])
+def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again(
+    desk: Run, is_short: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A short one may wait behind others too, and then begins on the event loop."""
+    monkeypatch.setattr(Pace, "is_short", lambda pace, text: is_short)
+
     async def test(desk: Desk) -> None:
         server = desk.api.server
         opened = server.databases.find("db")
@@ -89,7 +96,8 @@ def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again
         (index,) = opened.indexes.all()
         await opened.indexes.delete(index.name)
         await until(lambda: not opened.indexes._doomed)
-        with closing(await server.query_threads.run(prepared.begin, prepared.job)) as execution:
+        answering = server.query_threads.answer(request.text, server.clock, prepared.begin, prepared.job)
+        with closing(await answering) as execution:
             assert b"users/1" in b"".join(execution.pieces())
         assert [rebuilt.name for rebuilt in opened.indexes.all()] == [index.name]
 
