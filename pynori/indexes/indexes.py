@@ -15,7 +15,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pynori import limits
-from pynori.errors import DatabaseClosed, IndexDoesNotExist, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
+from pynori.errors import (
+    Corrupt,
+    DatabaseClosed,
+    IndexDoesNotExist,
+    InvalidArgument,
+    InvalidQuery,
+    PynoriError,
+    TimeoutExpired,
+)
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.definition import LOCK_MODES, PRIORITIES, REPLACEMENT_PREFIX, IndexDefinition
 from pynori.indexes.feeders import check_new, content_of, make_feeder
@@ -502,6 +510,8 @@ class Indexes:
             self._follow(index)
         except DatabaseClosed:
             return  # whoever closes it closes this next
+        except Corrupt:
+            return  # the database reports its own damage
 
     def _follow(self, index: Index) -> None:
         self._hold(index)

@@ -26,7 +26,7 @@ from pynori_core.storage import page_budget
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.errors import DatabaseClosed, OperationCanceled, PynoriError
+from pynori.errors import Corrupt, DatabaseClosed, OperationCanceled, PynoriError
 from pynori.indexes.backlog import Backlog
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.index import Index
@@ -179,6 +179,8 @@ class IndexWorker:
             return self._index.has_work()
         except DatabaseClosed:
             return False  # whoever closes it ends this worker next
+        except Corrupt:
+            return False  # the database reports its own damage, and is opened again after a lost page
 
     async def _keep_distance(self) -> None:
         index = self._index
@@ -202,7 +204,7 @@ class IndexWorker:
         index, end_ms = self._index, self._last_commit_ms + limits.INDEX_BATCH_INTERVAL_LOW_MS
         if not self._is_streaming or index.definition.priority == "High":
             return
-        with suppress(DatabaseClosed):
+        with suppress(DatabaseClosed, Corrupt):
             first = seen = self._database.last_etag
             while not (self._stopping or index.hurry) and self._clock.monotonic_ms() < end_ms:
                 await asyncio.sleep(limits.INDEX_STREAM_STEP_MS / 1_000)

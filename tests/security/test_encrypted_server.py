@@ -345,6 +345,9 @@ def test_a_database_that_has_lost_a_page_is_opened_again(certificates: Certifica
             await ok(node, "POST", "/databases/Vault/bulk_docs", {"Commands": puts})
             assert await found_by_index(node) == 1
             database = node.server.databases.find("Vault").database
+            indexes = node.server.databases.find("Vault").indexes
+            index = indexes.find(INDEX["Name"])
+            indexing = indexes._workers[index]._task
             await asyncio.to_thread(database.checkpoint)
             waiting = database.items_since(400)
             next(waiting)
@@ -357,10 +360,12 @@ def test_a_database_that_has_lost_a_page_is_opened_again(certificates: Certifica
                 next(waiting)
             flip(folder, pages)
             waiting.close()
+            index.wake()
             await ok(node, "PUT", "/databases/Plain/docs?id=notes/1", NOTE)
             await node.server.databases.restart_failed()
             await until(lambda: any(opened.name == "Vault" for opened in node.server.databases.open_databases()))
             await ok(node, "PUT", "/databases/Vault/docs?id=notes/2", NOTE)
             assert await found_by_index(node) == 2
+            await indexing  # it has ended without an exception
 
     asyncio.run(run())
