@@ -51,7 +51,10 @@ class Scripts:
         self._threads = ThreadPoolExecutor(SCRIPT_THREADS_MAX, "pynori-script")
 
     def define(self, program: Program) -> Any:
-        """Compile; returns what the program says of itself. Raises JavaScriptError."""
+        """Compile; returns what the program says of itself. Raises JavaScriptError.
+
+        It may wait for a child, so it belongs in a thread.
+        """
         if program.kind not in RUNNING_KINDS or self._is_short(program):
             with contextlib.suppress(ScriptTooSlow):  # the time in this process includes that of other threads
                 return self.engine.define(program)

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
+from pynori.js.scripts import Scripts
+
 Run = Callable[..., None]
 DB = "/databases/db"
 WAIT = "waitForIndexesTimeout=00:00:15&waitForIndexThrow=true"
@@ -148,3 +150,23 @@ def test_sorters_in_another_language(open_api: Callable[..., Any], run: Run) -> 
             assert (await api.json("GET", f"{DB}/sorters"))["Sorters"] == []
 
     run(steps())
+
+
+def test_no_script_is_compiled_on_the_event_loop(run: Run, open_api: Any, monkeypatch: Any) -> None:
+    """Compiling may wait for a child process, and that for the CPU."""
+    loops, define = [], Scripts.define
+
+    def noting_the_loop(*arguments: Any) -> Any:
+        loops.append(asyncio._get_running_loop())
+        return define(*arguments)
+
+    async def main() -> None:
+        async with open_api() as api:
+            monkeypatch.setattr(Scripts, "define", noting_the_loop)
+            sorter = {"Name": "ByLength", "Code": "(a, b) => a.length - b.length"}
+            await api.json("PUT", f"{DB}/admin/sorters", {"Sorters": [sorter]}, 201)
+            rules = {"ResolveByCollection": {"Users": {"Script": "return docs[0]"}}}
+            await api.json("POST", "/admin/replication/conflicts/solver?name=db", rules)
+
+    run(main())
+    assert loops == [None, None]

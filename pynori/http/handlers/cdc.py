@@ -22,6 +22,7 @@ from pynori.server.tasks.etl.kinds import CDC_SINK
 
 if TYPE_CHECKING:
     from pynori.cdc.definition import Sink
+    from pynori.documents.database import Database
     from pynori.sql.postgresql import Session
 
 
@@ -33,7 +34,7 @@ async def put(request: Request) -> Response:
     record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
     if string := CDC_SINK.string(record, task):
         await asyncio.to_thread(source_address, string, request.server.databases.etl_folders)
-    _compile(request, task)
+    await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
     given, group = task.get("Postgres") or {}, group_id(record)
     task.pop(STATE_NAME, None)
     earlier = next((each for each in CDC_SINK.tasks(record) if each["TaskId"] == task["TaskId"]), None)
@@ -105,12 +106,11 @@ def _sink(body: Mapping[str, Any]) -> Sink:
     return parse_sink(typed(body, Configuration=OBJECT).get("Configuration") or {})
 
 
-def _compile(request: Request, task: Mapping[str, Any]) -> None:
-    """Raises: JavaScriptParseError."""
+def _compile(database: Database, task: Mapping[str, Any]) -> None:
+    """Blocks. Raises: JavaScriptParseError."""
     from pynori.cdc.definition import parse_sink
     from pynori.documents.patch import PatchScript, patch_realm
 
-    database = request.server.databases.find(request.database_name).database
     for table in (table for root in parse_sink(task).tables for table in root.walk()):
         for source in filter(None, (table.patch, table.on_delete.patch)):
             database.scripts.define(PatchScript(source).program(patch_realm(database.id)))

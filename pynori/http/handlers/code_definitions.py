@@ -6,6 +6,7 @@ values of a field, such as `(a, b) => a.length - b.length`. Code in C# is read o
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 
 from pynori.errors import DatabaseDoesNotExist, InvalidArgument
@@ -57,7 +58,7 @@ async def put(request: Request, kind: str, check: Callable[[Request, Definition]
     definitions = [definition_of(each) for each in given]
     request.note(names=[each["Name"] for each in definitions])
     for each in definitions:
-        check(request, each)
+        await asyncio.to_thread(check, request, each)
     await request.server.state.definitions.register(kind, existing_database(request), definitions)
     await follow(request)
     return Response(201)

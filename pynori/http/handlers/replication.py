@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -94,8 +95,8 @@ async def put_solver(request: Request) -> Response:
     """Set the rules that resolve a database's conflicts, also those that exist. It needs database admin."""
     name = request.named_database()
     request.require(Permission.DATABASE_ADMIN, database_name=name)
-    given = named_record(request, name)["ConflictSolverConfig"]
-    config = {**given, **checked_solver(request.json_object(), request.server.scripts)}
+    checked = await asyncio.to_thread(checked_solver, request.json_object(), request.server.scripts)
+    config = {**named_record(request, name)["ConflictSolverConfig"], **checked}
     index = await request.server.state.records.update(name, lambda record: record.update(ConflictSolverConfig=config))
     return json_response({"RaftCommandIndex": index, "Key": name, "ConflictSolverConfig": config})
 

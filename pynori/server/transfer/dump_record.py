@@ -5,6 +5,7 @@ Each part is checked as its own route checks it, and needs the same permission. 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import filterfalse
@@ -102,7 +103,8 @@ class RecordImport:
         if field in CONFIGURATIONS:
             await self._set(field, CONFIGURATIONS[field](_typed(field, value, OBJECT)))
         elif field == SOLVER:
-            await self._set(field, code_checks.checked_solver(_typed(field, value, OBJECT), self._scripts))
+            rules = await asyncio.to_thread(code_checks.checked_solver, _typed(field, value, OBJECT), self._scripts)
+            await self._set(field, rules)
         elif field == "LockMode":
             await self._set(field, checked_lock_mode(value))
         elif field == "Settings":
@@ -149,7 +151,7 @@ class RecordImport:
         if field == "Analyzers":
             code_checks.check_analyzer(definition)
         else:
-            code_checks.check_sorter(definition, self._scripts)
+            await asyncio.to_thread(code_checks.check_sorter, definition, self._scripts)
         await self._state.definitions.register(field, self._database, [definition])
         self._result.updated[field + "Updated"] = True
 
