@@ -1,6 +1,7 @@
 """Background tasks, the clocks, and randomness from a seed."""
 
 import asyncio
+import inspect
 import io
 from datetime import UTC, datetime
 
@@ -9,7 +10,7 @@ import pytest
 from pynori.runtime import log
 from pynori.runtime.clock import ManualClock, wire_time
 from pynori.runtime.rand import SeededRand, SystemRand, base64_id, guid
-from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.scheduling.tasks import Tasks, cancel_with_arguments
 
 
 def test_failed_tasks_are_reported_and_the_rest_goes_on() -> None:
@@ -57,3 +58,21 @@ def test_ids_from_randomness() -> None:
     assert guid(SeededRand(1)) == guid(SeededRand(1)) != guid(SeededRand(2))
     assert len(base64_id(SystemRand())) == 22 and base64_id(SystemRand()) != base64_id(SystemRand())
     assert guid(SystemRand())[14] == "4"
+
+
+def test_a_task_that_is_cancelled_before_it_begins_closes_its_arguments() -> None:
+    """Python would warn that they were never awaited."""
+
+    async def wait_for(work) -> None:
+        await work
+
+    async def main() -> None:
+        inner = asyncio.sleep(0)
+        outer = wait_for(inner)
+        task = asyncio.create_task(wait_for(outer))
+        cancel_with_arguments(task)
+        await asyncio.wait([task])
+        assert task.cancelled()
+        assert {inspect.getcoroutinestate(work) for work in (inner, outer)} == {inspect.CORO_CLOSED}
+
+    asyncio.run(main())

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-import inspect
 import itertools
 import random
 from asyncio import events
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
+
+from pynori.runtime.scheduling.tasks import cancel_with_arguments
 
 ROUNDING_S = 1e-9  # by which a timer is late, so that it is not early for a loop whose clock drifts
 TURNS_MAX = 20_000  # of all loops, within one moment: more, and time stands still for good
@@ -180,8 +181,7 @@ class NodeLoop(asyncio.BaseEventLoop):
         tasks = sorted(asyncio.all_tasks(self), key=lambda task: task.get_name())
         with self.running():
             for task in tasks:
-                _close_arguments(task.get_coro())
-                task.cancel()
+                cancel_with_arguments(task)
             for _ in range(1_000):
                 if not self._ready:
                     break
@@ -224,11 +224,3 @@ class NodeLoop(asyncio.BaseEventLoop):
     def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if not self.is_dead:
             self.failures.append(f"{context.get('message')}: {context.get('exception')!r}")
-
-
-def _close_arguments(coroutine: Any) -> None:
-    """A task that is cancelled before its first step would never await the coroutines that it was given."""
-    if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
-        for each in filter(inspect.iscoroutine, list(inspect.getcoroutinelocals(coroutine).values())):
-            _close_arguments(each)
-            each.close()

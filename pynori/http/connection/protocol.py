@@ -54,6 +54,7 @@ from pynori.limits import (
 from pynori.runtime.net.sockets import peer_has_gone
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.gates import Gate
+from pynori.runtime.scheduling.tasks import cancel_with_arguments
 
 LONG_READS = frozenset(("query", "stream", "multi_get"))  # operations of routes
 RESET = b"RESET "
@@ -640,7 +641,7 @@ class Connection(Wire, asyncio.Protocol):
         if self.drained is not None and not self.drained.done():
             self.drained.set_result(None)
         if self.task is not None:
-            self.task.cancel()
+            cancel_with_arguments(self.task)
         self.drop_requests()
 
     def drop_requests(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 from collections.abc import Coroutine
 from typing import Any
 
@@ -40,3 +41,16 @@ class Tasks:
         for task in self._running:
             task.cancel()
         await self.finish()
+
+
+def cancel_with_arguments(task: asyncio.Task[Any]) -> None:
+    """Cancel a task. If it has not begun, close the coroutines that it was given, which it will never await."""
+    _close_arguments(task.get_coro())
+    task.cancel()
+
+
+def _close_arguments(coroutine: Any) -> None:
+    if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+        for argument in filter(inspect.iscoroutine, list(inspect.getcoroutinelocals(coroutine).values())):
+            _close_arguments(argument)
+            argument.close()
