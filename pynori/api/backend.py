@@ -195,6 +195,22 @@ class Operations(Protocol):
         """Returns the path of the file within the folder."""
 
 
+class _Turns(Locked):
+    """The locks of the documents for which threads compete, as long as one of them uses its lock."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._by_key: weakref.WeakValueDictionary[str, threading.RLock] = weakref.WeakValueDictionary()
+
+    def find(self, key: str) -> threading.RLock | None:
+        with self._lock:
+            return self._by_key.get(key)
+
+    def find_or_add(self, key: str) -> threading.RLock:
+        with self._lock:
+            return self._by_key.setdefault(key, threading.RLock())
+
+
 class Backend(ABC):
     """One open database."""
 
@@ -206,7 +222,7 @@ class Backend(ABC):
     spelt_fields: frozenset[tuple[str, str]] = frozenset()  # by lower-case collection: unique fields that hold strings
 
     def __init__(self) -> None:
-        self._turns: weakref.WeakValueDictionary[str, threading.RLock] = weakref.WeakValueDictionary()
+        self._turns = _Turns()
 
     @abstractmethod
     def close(self) -> None:
@@ -259,7 +275,7 @@ class Backend(ABC):
 
     def retried(self, id: str, attempt: Callable[[], T]) -> T:
         """Repeat a read and a write of a document until no other write comes between. Threads that meet take turns."""
-        turn = self._turns.get(key := folded(id))
+        turn = self._turns.find(key := folded(id))
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             has_turn = turn is not None and turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
             try:
@@ -270,7 +286,7 @@ class Backend(ABC):
             finally:
                 if turn is not None and has_turn:
                     turn.release()
-            turn = self._turns.setdefault(key, threading.RLock())
+            turn = self._turns.find_or_add(key)
         raise AssertionError("the last try returns or raises")
 
     def increment(

@@ -45,7 +45,7 @@ class Router:
         self._written: Counts = {}
         self._existing: Counts = {}  # what a node had when it was last asked
         self._turns = itertools.count()
-        self._lock = threading.Lock()  # guards nodes, _written, what nodes have, and _prober
+        self._lock = threading.Lock()  # guards nodes, _written, what nodes have, the configuration, and _prober
         self._prober: threading.Thread | None = None
         self._used_ms = self._next_return_ms = self._existing_due_ms = _now_ms()
         self.closed = threading.Event()
@@ -131,8 +131,9 @@ class Router:
             told = reply.json()
             configuration = told["Configuration"] or {}
             wanted = "" if configuration.get("Disabled") else str(configuration.get("ReadBalanceBehavior"))
-            self._balance = BALANCES.get(wanted, self.options.read_balance)
-            self._configuration_etag = told["Etag"]
+            with self._lock:
+                self._balance = BALANCES.get(wanted, self.options.read_balance)
+                self._configuration_etag = told["Etag"]
 
     # ---- the order of nodes
 

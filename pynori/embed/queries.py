@@ -38,8 +38,7 @@ class EmbeddedQueries(Part):
         self._database, self._clock, self._thread = embedded.database, embedded.clock, embedded.thread
         self._on_loop = embedded.on_loop
         self._running = RunningQueries()
-        embedded.open_on_loop(self._open, lambda: self.indexes.close())
-        embedded.parts.add(self)
+        embedded.open_on_loop(self._open, self._close_unused)
 
     async def _open(self) -> None:
         database = self._database
@@ -54,6 +53,11 @@ class EmbeddedQueries(Part):
         self._ready = ReadyQueries(database, self.indexes, self._clock)
         self._near = NearQueries(database, self.indexes, self._clock, self._on_loop)
         database.note_commit()
+        self._embedded.parts.add(self)
+
+    async def _close_unused(self) -> None:
+        self._embedded.parts.remove(self)
+        await self.indexes.close()
 
     async def close(self) -> None:
         for each in self._running.all():

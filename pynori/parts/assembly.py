@@ -31,6 +31,7 @@ class Parts:
     """The parts of one open database, in the order in which they open. Belongs to its event loop."""
 
     def __init__(self, database: Database, host: Host) -> None:
+        self._owner = database.owner
         self._parts: list[Part] = []
         self.tasks = TaskRunner(host, database.name)
         self.revisions = self.add(DatabaseRevisions(database, self.tasks))
@@ -38,8 +39,13 @@ class Parts:
         self.add(SeriesPolicies(database, self.tasks))
 
     def add(self, part: P) -> P:
+        self._owner.check()
         self._parts.append(part)
         return part
+
+    def remove(self, part: Part) -> None:
+        self._owner.check()
+        self._parts.remove(part)
 
     def __iter__(self) -> Iterator[Part]:
         return iter((*self._parts, self.tasks))

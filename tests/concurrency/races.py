@@ -13,9 +13,11 @@ what a constructor sets, because no other thread has the object yet.
 import ast
 import asyncio
 import builtins
+import contextlib
 import functools
 import hashlib
 import itertools
+import logging
 import marshal
 import os
 import queue
@@ -291,6 +293,17 @@ def synchronizing(function, detector):
     return call
 
 
+def holding_its_lock(handle, detector):
+    """Return the method `handle` of log handlers, with the lock noted that it takes around `emit`."""
+
+    @functools.wraps(handle)
+    def call(handler, record):
+        with detector.context(handler.lock or contextlib.nullcontext(), "logging"):
+            return handle(handler, record)
+
+    return call
+
+
 def install(packages, report):
     """Watch the modules of some packages that are imported from now on, for the rest of the process."""
     detector = Detector(report)
@@ -316,4 +329,5 @@ def install(packages, report):
     ]
     for owner, name in handovers:
         setattr(owner, name, synchronizing(getattr(owner, name), detector))
+    logging.Handler.handle = holding_its_lock(logging.Handler.handle, detector)
     sys.meta_path.insert(0, RewritingFinder(packages))

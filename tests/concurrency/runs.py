@@ -25,16 +25,24 @@ DATABASE = "Sample"
 # right: either all compute the same, or it is a recent observation that the next request corrects.
 PUBLISHED = {
     "Cache._era",
+    "ClassModel._has_good_aliases",
+    "ClassModel._reads_whole",
     "Connected._expires",
     "Index._covered",
     "Index._named",
+    "IndexNames._lowered",
     "IndexPlans._compiled",
     "Job._reason",
+    "Node.answer_ms",
     "Node.has_failed",
     "Node.ticket",
+    "Router._existing",
+    "Router._existing_due_ms",
+    "Router._next_return_ms",
     "Router._used_ms",
     "RowResults._projector",
     "ServerBackend._unique",
+    "_Asker.free",
 }
 
 

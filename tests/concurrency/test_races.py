@@ -7,6 +7,7 @@ import sys
 from tests.concurrency.runs import ROOT
 
 WATCHED = """
+import logging
 import threading
 
 registry = {}
@@ -24,12 +25,22 @@ class Tally:
             self.guarded += 1
         self.unguarded += 1
         registry[name] = self
+        logger.error(name)
 
     def initials(self):
         return [name[0] for name in self.names]
 
     def rename(self, name):
         self.names.append(name)
+
+
+class LastLine(logging.Handler):
+    def emit(self, record):
+        self.record = record
+
+
+logger = logging.getLogger("watched")
+logger.addHandler(LastLine())
 
 
 class Parcel:

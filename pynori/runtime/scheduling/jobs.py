@@ -81,7 +81,8 @@ class Job:
         if of_cpu:
             self._thread = threading.get_ident()
             self._cpu_end_ms = time.thread_time() * 1_000 + time_ms
-            self._charged_ms = 0.0
+            with _charging:
+                self._charged_ms = 0.0
         token = _current.set(self)
         try:
             self.brake_with(self._brake)

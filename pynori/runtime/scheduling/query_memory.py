@@ -1,9 +1,12 @@
 """Counts the memory that the queries of one database hold, and refuses what goes beyond its limit.
 
-Each query has an account, which only the thread that runs the query changes. So nothing here takes a lock.
+Each query has an account. The lock of the database's memory guards all of them, so that two queries cannot both take
+the last bytes. It is reentrant, because a loan ends in a finalizer.
 """
 
 from __future__ import annotations
+
+import threading
 
 from pynori.errors import LimitExceeded, Overloaded
 from pynori.limits import MIB
@@ -16,10 +19,12 @@ class QueryMemory:
         self.size_bytes_max = 0  # 0: no limit, and nothing is counted
         self.refusals = 0
         self.accounts: set[Account] = set()
+        self.lock = threading.RLock()
 
     @property
     def held_bytes(self) -> int:
-        return sum(each.held_bytes for each in self.accounts.copy())
+        with self.lock:
+            return sum(each.held_bytes for each in self.accounts.copy())
 
     def open(self) -> Account | None:
         """The account of a query that begins, which has to close it; None without a limit."""
@@ -36,14 +41,16 @@ class Account:
         self.held_bytes = 0
         self.lent_bytes = 0  # the part of them that loans hold
         self._memory = memory
-        memory.accounts.add(self)
+        with memory.lock:
+            memory.accounts.add(self)
 
     def hold(self, size_bytes: int) -> None:
         """Count bytes until the query ends. Raises: LimitExceeded; Overloaded when the query would fit by itself."""
-        if self._memory.held_bytes + size_bytes <= self.size_bytes_max:
-            self.held_bytes += size_bytes
-            return
-        self._memory.refusals += 1
+        with self._memory.lock:
+            if self._memory.held_bytes + size_bytes <= self.size_bytes_max:
+                self.held_bytes += size_bytes
+                return
+            self._memory.refusals += 1
         limit = f"Limits.MaxQueryMemoryInMb ({self.size_bytes_max // MIB})"
         way_on = "or ask an operator to raise the limit."
         if self.held_bytes + size_bytes > self.size_bytes_max:
@@ -51,7 +58,8 @@ class Account:
         raise Overloaded(f"the running queries of this database hold {limit}. Retry the query later, {way_on}")
 
     def close(self) -> None:
-        self._memory.accounts.discard(self)
+        with self._memory.lock:
+            self._memory.accounts.discard(self)
 
 
 class Loan:
@@ -62,9 +70,11 @@ class Loan:
     def __init__(self, account: Account, size_bytes: int) -> None:
         self._account, self._size_bytes = account, 0
         account.hold(size_bytes)
-        account.lent_bytes += size_bytes
+        with account._memory.lock:
+            account.lent_bytes += size_bytes
         self._size_bytes = size_bytes
 
     def __del__(self) -> None:
-        self._account.held_bytes -= self._size_bytes
-        self._account.lent_bytes -= self._size_bytes
+        with self._account._memory.lock:
+            self._account.held_bytes -= self._size_bytes
+            self._account.lent_bytes -= self._size_bytes
