@@ -61,8 +61,8 @@ class AsyncSelection(_Async[Selection[T]]):
         return AsyncSelection(self.sync.offset(count), self._calls)
 
     @like(Selection.include)
-    def include(self, *fields: Field) -> AsyncSelection[T]:
-        return AsyncSelection(self.sync.include(*fields), self._calls)
+    def include(self, *fields: Field, of: type[Any] | None = None) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.include(*fields, of=of), self._calls)
 
     @like(Selection.claim)
     async def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:

@@ -28,6 +28,7 @@ from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.documents.wire import ChangePage, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
+    DuplicateValue,
     InvalidArgument,
     LimitExceeded,
     OperationFailed,
@@ -62,6 +63,9 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     expected: str | None = None  # change vector; "": the document must be new
     keeps_collection: bool = False  # the caller has named none, so that of a stored document counts
     is_generated: bool = False  # its id, which no other client has
+
+
+WriteCheck = Callable[["Connected", Sequence[Command]], None]
 
 
 class Transaction:
@@ -398,10 +402,11 @@ class Connected(Locked):
     """A backend in use. Whatever needs the backend keeps this, and the last one to drop it closes the backend."""
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        super().__init__()  # the lock guards the changes of `unique`, `_has_declared` and `spelt_fields`
+        super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_checks`, `spelt_fields`
         self.options = options
         self.unique: dict[Declaration, bool] = {}  # those of this program, and whether each is stored yet
         self._has_declared = True
+        self._checks: dict[Declaration, WriteCheck] = {}  # replaced, never changed
         self.reopen: Callable[[], Backend] | None = None  # gives the backend for the child of a fork
         self.users: SharedWeakSet[Any] = SharedWeakSet()  # each has an attribute `read` of the backend
         self.closers = ExitStack()
@@ -444,6 +449,8 @@ class Connected(Locked):
         self.refuse_in_transaction()
         if not self._has_declared:
             self.declare()
+        if self._checks:
+            self._check(transaction.commands)
         return self.backend.write(transaction)
 
     def put(self, command: Command) -> Written:
@@ -451,7 +458,26 @@ class Connected(Locked):
             self.refuse_in_transaction()
         if not self._has_declared:
             self.declare()
+        if self._checks:
+            self._check([command])
         return self.backend.put(command)
+
+    def _check(self, commands: Sequence[Command]) -> None:
+        for (collection, fields), check in self._checks.items():
+            try:
+                check(self, commands)
+            except DuplicateValue:
+                if fields in self.unique_fields(collection):  # else the declaration has been deleted
+                    raise
+
+    def checks_field(self, collection: str, names: set[str]) -> bool:
+        """Whether one of these checks is about one of some fields."""
+        return any(folded(name) == folded(collection) and names & {*fields} for name, fields in self._checks)
+
+    def note_check(self, declaration: Declaration, check: WriteCheck) -> None:
+        """Add a check of a unique field that only this program can make."""
+        with self._lock:
+            self._checks = self._checks | {declaration: check}
 
     def note_unique(self, declarations: Iterable[Declaration]) -> None:
         """They are stored by `declare`, at the latest before the next write."""

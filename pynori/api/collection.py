@@ -386,10 +386,10 @@ class Collection(Generic[T]):
                 )
         steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
         if (
-            not self.model.is_passive
-            or any(map(self.model.has_several_names, fields))
-            or any(each.is_constrained or shapes.sole(each.kind) is Decimal for each in fields.values())
+            not all(map(self.model.is_plain, fields))
+            or any(shapes.sole(each.kind) is Decimal for each in fields.values())
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
+            or self._database.checks_field(self.name, {field.name for field in fields.values()})
         ):  # fmt: skip
             return self._increment_here(id, amounts)
         self._database.refuse_in_transaction()
@@ -411,7 +411,7 @@ class Collection(Generic[T]):
                 value = msgspec.json.Decoder(float_hook=Decimal).decode(stored.json)
             sums = {}
             for name, amount in amounts.items():
-                held: Any = (value.get(name) if isinstance(value, dict) else getattr(value, name)) or 0
+                held: Any = (value.get(name) if isinstance(value, dict) else getattr(value, name, None)) or 0
                 if type(held) not in (int, float, Decimal):
                     raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
                 sums[name] = held + (Decimal(str(amount)) if isinstance(held, Decimal) else amount)
@@ -442,8 +442,8 @@ class Collection(Generic[T]):
             function: Receives each document as a dict with its stored field names, and modifies it or returns a new
                 one. A later migration may complete the result, but a document that was valid for the collection's
                 class must stay so.
-            name: Identifies the migration. Default: the function's name. If the code of a finished migration has
-                changed, it is skipped with a warning.
+            name: Identifies the migration. Default: the function's name. If a finished migration had other code,
+                or had captured other values, the function is skipped with a warning.
         """
         from pynori.api.migrations import migrate
 
@@ -533,9 +533,21 @@ def collection_of(database: Connected, kind: Any, name: str | None = None, uniqu
         rules = [unique] if isinstance(unique, str) else unique
         database.note_unique([(made.name, _stored_names(made.model, each)) for each in rules])
         database.note_spelt(_spelt_fields(made))
+        for rule in rules:
+            _note_defaults(made, _stored_names(made.model, rule))
     frameworks.teach(Collection)
     trace_if_wanted()
     return made
+
+
+def _note_defaults(collection: Collection[Any], fields: tuple[str, ...]) -> None:
+    """Let writes check a unique field against the documents that lack it, if it has a default."""
+    model = collection.model
+    if any(field.default is not None and field.name in fields for shape in model.shapes for field in shape.fields):
+        from pynori.api.unique_defaults import DefaultsCheck
+
+        if (check := DefaultsCheck(collection.name, model, fields)).defaults:
+            collection.documents.database.note_check((collection.name, fields), check)
 
 
 def _spelt_fields(collection: Collection[Any]) -> set[tuple[str, str]]:

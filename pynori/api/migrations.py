@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import ast
-import hashlib
-import inspect
-import textwrap
 import warnings
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -14,6 +10,7 @@ from pynori import limits
 from pynori.api.backend import Command, Transaction
 from pynori.api.document import Document, body_of, decode, members_of
 from pynori.api.documents import Documents
+from pynori.api.fingerprints import fingerprint_of
 from pynori.api.models import DICTS
 from pynori.api.names import folded, quoted
 from pynori.api.records import ReceivedDocument, Stored
@@ -27,15 +24,18 @@ Function = Callable[[Document], object]
 def migrate(documents: Documents[Any], function: Function, name: str) -> int:
     """In the order of the ids. Each step notes its last id in its own transaction, so it happens once."""
     database, record_id = documents.database, f"{MIGRATIONS}/{documents.name}/{name}"
-    fingerprint = _fingerprint(function)
+    fingerprint = fingerprint_of(function)
     ids: list[str] | None = None
     changed = conflicts = 0
     while True:
         record = database.backend.read_latest(record_id)
         state: dict[str, Any] = {"Last": "", "Changed": 0} if record is None else decode(record.json)
         if state.get("Finished"):
-            if fingerprint is not None and state.get("Function") not in (None, fingerprint):
-                message = f"the migration '{name}' has finished with other code, and is skipped. Rename it to run it."
+            if fingerprint not in (state.get("Function") or [fingerprint]):
+                message = (
+                    f"the migration '{name}' has finished with other code or other captured values, and is skipped. "
+                    "To run it, pass a new name=."
+                )
                 warnings.warn(message, stacklevel=3)
             return changed
         if ids is None:
@@ -49,7 +49,7 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
             "Last": step[0] if step else "",
             "Changed": state["Changed"] + len(commands),
             "Finished": wire_time(SystemClock().now()) if len(step) == len(ids) else None,
-            "Function": fingerprint,
+            "Function": [fingerprint, fingerprint_of(function)],  # it may change what it has captured
         }
         progress = Command(record_id, body_of(note, MIGRATIONS), "" if record is None else record.change_vector)
         try:
@@ -58,20 +58,6 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
         except ConcurrencyError:
             if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
                 raise
-
-
-def _fingerprint(function: Function) -> str | None:
-    """A hash of the statements of a function, without their layout and comments. None: its source is not there."""
-    try:
-        definition = ast.parse(textwrap.dedent(inspect.getsource(function))).body[0]
-    except (OSError, TypeError, SyntaxError):
-        return None
-    if not isinstance(definition, ast.FunctionDef):
-        return None
-    statements = definition.body[0 if ast.get_docstring(definition) is None else 1 :]
-    code = "".join(filter(str.isalnum, "".join(map(ast.unparse, statements))))  # Python versions differ in brackets
-    operators = [type(node).__name__ for statement in statements for node in ast.walk(statement) if not node._fields]
-    return hashlib.sha256(f"{code} {operators}".encode()).hexdigest()[:16]
 
 
 def _migrated(documents: Documents[Any], function: Function, ids: Iterable[str]) -> list[Command]:

@@ -19,6 +19,7 @@ import msgspec
 
 from pynori.api.document import METADATA, Document, Members, decode, members_of, unwritable
 from pynori.api.mapping import codec, relatives, shapes
+from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
@@ -107,9 +108,9 @@ class Model(Generic[T]):
         """Raises: InvalidArgument."""
         return FieldShape(attribute, attribute, Any)
 
-    def has_several_names(self, attribute: str) -> bool:
-        """Whether the classes that a document may have store a field under different names."""
-        return False
+    def is_plain(self, attribute: str) -> bool:
+        """Whether the stored value of a field can be changed without the class, in any document of the collection."""
+        return True
 
     def key_of(self, value: Any, collection: str) -> Key | None:
         """The id that a value carries."""
@@ -245,6 +246,7 @@ class ClassModel(Model[T]):
         if (usual := self.usual_text(value)) is not None:
             return members_of(usual)
         is_own = isinstance(value, self._classes)
+        value = value if is_own else self._converted(value)
         members = super().members(value)
         metadata = {METADATA: members.pop(METADATA)} if METADATA in members else {}
         try:
@@ -259,6 +261,14 @@ class ClassModel(Model[T]):
             raise self._lossy(loss)
         members = members if is_own else members | self.dump(made)
         return members | metadata if metadata else members
+
+    def _converted(self, value: Any) -> Any:
+        result = converted(self.kind, value)
+        if result is value or not isinstance(value, Document):
+            return result
+        document = Document(result)
+        document.metadata = value.metadata
+        return document
 
     def usual_text(self, value: Any) -> bytes | None:
         """Only of an object of the class whose text is read back equal."""
@@ -287,7 +297,7 @@ class ClassModel(Model[T]):
         shape = shape_of(type(value)) or self.shapes[0]
         changed = [each for each in shape.fields if before.get(each.name) != after.get(each.name)]
         _drop_other_names(merged, changed)
-        made = self._made_of(merged, id)
+        made = self._made_of(merged, id, _updated(id))
         for field in (each for each in changed if each != self._id):
             if loss := loss_of(shape.value_of(value, field), shape.value_of(made, field), field.kind, True):
                 # A field that the class renews whenever it makes an object was not changed by the program.
@@ -320,6 +330,7 @@ class ClassModel(Model[T]):
         owner = self._own_shape(stored, fields, id)
         own_fields = {} if owner is None else owner.by_attribute
         named = [own_fields.get(attribute) or self.field(attribute) for attribute in fields]
+        fields = {field.attribute: converted_field(field, fields[field.attribute]) for field in named}
         given = {field.name: self.field_text(field, fields[field.attribute]) for field in named}
         if self._id and self._id.name in given:
             own = to_json(id) if self._id_is_text else bytes(stored.get(self._id.name, b""))
@@ -332,7 +343,7 @@ class ClassModel(Model[T]):
         for field in named:
             merged.pop(field.name + codec.CLASS, None)
             merged |= members_of(to_json(codec.dtype_member(field, fields[field.attribute])))
-        made = self._made_of(merged, id)
+        made = self._made_of(merged, id, _updated(id))
         shape = shape_of(type(made)) or self.shapes[0]
         if unknown := fields.keys() - shape.by_attribute.keys():
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")
@@ -347,20 +358,31 @@ class ClassModel(Model[T]):
 
     def _own_shape(self, stored: Members, attributes: Iterable[str], id: str) -> Shape | None:
         """The class of a document, if that decides how one of some fields is stored."""
-        if any(map(self.has_several_names, attributes)):
+        if not all(map(self._is_declared_alike, attributes)):
             with contextlib.suppress(DocumentDoesNotFit):
                 return shape_of(type(self._made_of(stored, id)))
         return None
 
-    def has_several_names(self, attribute: str) -> bool:
-        family = (shape for declared in self.shapes for shape in declared.family())
-        return len({shape.by_attribute[attribute].name for shape in family if attribute in shape.by_attribute}) > 1
+    def _family(self) -> list[Shape]:
+        return [shape for declared in self.shapes for shape in declared.family()]
+
+    def _is_declared_alike(self, attribute: str) -> bool:
+        first, *others = (shape.by_attribute.get(attribute) for shape in self._family())
+        return all(field == first for field in others)
+
+    def is_plain(self, attribute: str) -> bool:
+        field, (shape, *others) = self.field(attribute), self._family()
+        if others or not shape.is_passive or self.relatives() or field == self._id:
+            return False
+        has_one_name = not field.other_names and (shape.library != "pydantic" or field.name == attribute)
+        return has_one_name and field.is_stored and not field.is_constrained and not field.is_custom
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:
         """Validators need a whole object, and a subclass may have other types: then a document has to decide."""
-        shape, *others = (each for declared in self.shapes for each in declared.family())
+        shape, *others = self._family()
         for attribute, value in fields.items():
-            text = bytes(self.field_text(field := self.field(attribute), value))
+            field = self.field(attribute)
+            text = bytes(self.field_text(field, converted_field(field, value)))
             try:
                 if others or field.is_custom or not self.is_passive:
                     continue
@@ -464,6 +486,8 @@ def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
 
     close = difflib.get_close_matches(name, known := list(known), 1)
     advice = f"Did you mean '{close[0]}'?" if close else f"Its fields are {', '.join(known)}."
+    if not known:
+        return f"{owner} has no field '{name}' that queries can use"
     return f"{owner} has no field '{name}'. {advice}"
 
 
@@ -476,6 +500,10 @@ def _field_loader(field: FieldShape) -> codec.Loader:
         found = field, codec.loader_of(field.kind)
         _field_loaders.put(id(field), found)
     return found[1]
+
+
+def _updated(id: str) -> str:
+    return f"the updated document '{id}'" if id else "the updated value"
 
 
 def _is_simple(kind: Any) -> bool:

@@ -39,6 +39,27 @@ def over(collection: str, condition: str) -> str:
     return f"from {quoted(collection)} {'' if re.match(_CLAUSE, condition) else 'where '}{condition}"
 
 
+def sources_of(text: str, is_count: bool) -> str | None:
+    """The query for the documents on which a result depends. None: those are its results. Raises: InvalidQuery."""
+    from pynori.rql import ast, format_query, parse
+
+    query = parse(text)
+    select = query.select or ast.Select()
+    has_facets = any(
+        isinstance(field.expression, ast.Call) and field.expression.name == "facet" for field in select.fields
+    )
+    if not (is_count or query.group_by or query.loads or select.distinct or has_facets):
+        return None
+    loaded = tuple(load.path for load in query.loads if isinstance(load.path, ast.Path))
+    where = None if query.group_by else query.where  # that of a grouping is about the groups
+    sources = format_query(ast.Query(query.source, where=where, includes=loaded))
+    return sources if loaded else f"{sources} select id()"
+
+
+def used_in(text: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in parameters.items() if re.search(_use_of(name), text)}
+
+
 def request(
     text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None, start: int = 0
 ) -> Query:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+import warnings
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, overload
@@ -11,11 +13,12 @@ import msgspec
 from pynori import limits
 from pynori.api import frameworks
 from pynori.api.document import Document, decode
-from pynori.api.models import model_of
+from pynori.api.models import Key, model_of
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
-from pynori.errors import DocumentDoesNotFit, RequestTimeout
+from pynori.documents.numbers import id_prefix
+from pynori.errors import DocumentDoesNotFit, InvalidArgument, RequestTimeout
 
 if TYPE_CHECKING:
     import pandas
@@ -55,6 +58,20 @@ def fresh_answer(text: bytes, options: Options) -> Answer:
 def received(text: msgspec.Raw) -> ReceivedDocument | None:
     """A document of an answer; None where one is missing."""
     return None if len(text) == len(b"null") else ReceivedDocument.of(text)
+
+
+def prefix_of(kind: type[Any]) -> str:
+    """What precedes the short keys in the default collection of a class."""
+    collection = model_of(kind).collection
+    return "" if collection is None else id_prefix(collection)
+
+
+def _count_with_warning(count: Callable[[], int]) -> int:
+    asyncio = sys.modules.get("asyncio")
+    if asyncio is not None and asyncio._get_running_loop() is not None:
+        message = "`total` has to read every match, which blocks the event loop. Use `await selection.count()`."
+        warnings.warn(message, RuntimeWarning, stacklevel=4)
+    return count()
 
 
 class _Rows(Generic[T]):
@@ -119,12 +136,12 @@ class Results(Generic[T]):
     def total(self) -> int:
         """The number of matches, ignoring `limit` and `offset`.
 
-        If an index cannot count the matches of a selection, the first access reads them.
+        If no index can count a selection with over 1,000 candidates, the first access reads them, and blocks.
         """
         return self._count()
 
     def count_later(self, count: Callable[[], int]) -> None:
-        self._count = count
+        self._count = partial(_count_with_warning, count)
 
     def know(self, objects: list[T]) -> None:
         """Take the objects that were already made of the results."""
@@ -176,15 +193,25 @@ class Results(Generic[T]):
         found = {id: received(text) for id, text in self._answer.includes.items()}
         return {id: Document.of(each) for id, each in found.items() if each is not None}
 
-    def related(self, kind: type[Other], id: str | None) -> Other | None:
-        """Return a document that `include` has loaded as an object of a class, or `None` if it has not loaded it.
+    def related(self, kind: type[Other], id: Key | None) -> Other | None:
+        """Return a document that `Selection.include` has loaded, as an object of a class; `None` if it does not exist.
 
-        `include` follows the full ids that are stored, not short keys or the defaults of a class.
+        An id that was not included raises `InvalidArgument`.
         """
-        text = None if id is None else self._included_texts.get(folded(id))
-        stored = None if text is None else received(text)
-        related: Other | None = None if stored is None else model_of(kind).read(stored)
-        return related
+        if id is None or id == "":
+            return None
+        ids = [str(id)] if "/" in str(id) else [str(id), f"{prefix_of(kind)}{id}"]
+        texts = [self._included_texts.get(folded(full_id)) for full_id in (ids if isinstance(id, str) else ids[::-1])]
+        for stored in (received(text) for text in texts if text is not None):
+            if stored is not None:
+                related: Other = model_of(kind).read(stored)
+                return related
+        if any(text is None for text in texts):
+            raise InvalidArgument(
+                f"the document {id!r:.60} was not included. Name its field in the selection's include(), with "
+                f"of={kind.__name__} for short keys."
+            )
+        return None
 
     @cached_property
     def _included_texts(self) -> dict[str, msgspec.Raw]:
@@ -195,6 +222,7 @@ class Results(Generic[T]):
         known = model_of(model)
         results = Results(self._answer, known.read, known.kind)
         results._rows.read_part = known.read
+        results._count = partial(getattr, self, "total")
         return results
 
     def texts(self) -> Iterator[bytes]:

@@ -21,8 +21,8 @@ from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.models import Key
 from pynori.api.names import collection_of_id, folded
-from pynori.api.records import Stored
-from pynori.api.results import Results, fresh_answer, read_answer, received
+from pynori.api.records import Stored, metadata_of
+from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.tracking import Differences, Tracked
 from pynori.errors import InvalidArgument, LimitExceeded, PynoriError
 
@@ -227,16 +227,28 @@ class Session:
         for hook in self.hooks.before_query:
             hook(event)
         text = collection.translated(event.text, event.parameters)
-        answered = self._later(queries.request(text, event.parameters, options, page_size))
+        request = queries.request(text, event.parameters, options, page_size)
+        sources = queries.sources_of(text, is_count=page_size == 0) if self._guards_reads else None
+        answered = None if sources else self._later(request)
 
         def results() -> Results[Any]:
-            answer = fresh_answer(answered(), options)
-            self._note_included(answer.includes)
+            if sources:  # first, so that a later change of one fails the commit
+                guard = queries.request(sources, queries.used_in(sources, event.parameters), options)
+                self._guard(fresh_answer(self._later(guard)(), options))
+            answer = fresh_answer((answered or self._later(request))(), options)
+            self._guard(answer)
             found = Results(answer, partial(self._found, collection), collection.model.kind)
             iter(found)  # the session knows the objects from now on
             return found
 
         return results
+
+    def _guard(self, answer: Answer) -> None:
+        """Note the included documents. A transaction also notes the version of each result, even of a projection."""
+        self._note_included(answer.includes)
+        for version in map(metadata_of, answer.results) if self._guards_reads else ():
+            if version.id and version.change_vector:
+                self._first_read.setdefault(folded(version.id), version.change_vector)
 
     def _found(self, collection: Documents[Any], stored: Stored) -> Any:
         self._note({folded(stored.id): stored})
@@ -417,6 +429,9 @@ class _Scope:
 
     def is_deleted(self, id: str) -> bool:
         return folded(id) in self._session._deleted
+
+    def id_of(self, record: object) -> str:
+        return self._session.id_of(record)
 
     def delete(self, record: object) -> None:
         self._session.delete(record)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import wraps
 from importlib import import_module
@@ -18,6 +19,7 @@ import pynori
 
 _TRACED = {
     "database.Database": "get get_json query put update delete transaction put_index delete_index backup",
+    "aio.AsyncDatabase": "transaction",  # its other methods call those of Database
     "collection.Collection": "get get_versioned get_many query count put insert upsert put_many update increment "
     "delete migrate revisions",
     "querying.selection.Selection": "all __iter__ first count select sum avg min max group_by nearest update "
@@ -67,7 +69,8 @@ def trace_fields() -> dict[str, str]:
 
 
 def _traced(tracer: Any, method: Callable[..., Any], kind: type) -> Callable[..., Any]:
-    trace = import_module("opentelemetry.trace")
+    from inspect import iscoroutinefunction
+
     operation = "all" if method.__name__ == "__iter__" else method.__name__
     if kind.__module__.endswith(".extensions"):
         operation = f"{kind.__name__.lower()}.{operation}"
@@ -76,29 +79,41 @@ def _traced(tracer: Any, method: Callable[..., Any], kind: type) -> Callable[...
     def traced(self: Any, /, *arguments: Any, **keywords: Any) -> Any:
         if _traceparent.get() is not None:  # one call of the API makes another
             return method(self, *arguments, **keywords)
-        attributes = {"db.system.name": "pynori", "db.operation.name": operation, **_attributes_of(self)}
-        target = attributes.get("db.collection.name") or attributes.get("db.namespace", "")
-        with tracer.start_as_current_span(
-            f"{operation} {target}".rstrip(),
-            kind=trace.SpanKind.CLIENT,
-            attributes=attributes,
-            record_exception=False,
-            set_status_on_exception=False,
-        ) as span:
-            context = span.get_span_context()
-            header = f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
-            # The calls in the function of a transaction are spans of their own.
-            token = _traceparent.set(None if operation == "transaction" else header if context.is_valid else "")
-            try:
-                return method(self, *arguments, **keywords)
-            except Exception as error:
-                span.set_attribute("error.type", f"{type(error).__module__}.{type(error).__qualname__}")
-                span.set_status(trace.StatusCode.ERROR)
-                raise
-            finally:
-                _traceparent.reset(token)
+        with _span(tracer, operation, self):
+            return method(self, *arguments, **keywords)
 
-    return traced
+    @wraps(method)
+    async def traced_coroutine(self: Any, /, *arguments: Any, **keywords: Any) -> Any:
+        with _span(tracer, operation, self.sync):
+            return await method(self, *arguments, **keywords)
+
+    return traced_coroutine if iscoroutinefunction(method) else traced
+
+
+@contextmanager
+def _span(tracer: Any, operation: str, owner: Any) -> Iterator[None]:
+    trace = sys.modules["opentelemetry.trace"]
+    attributes = {"db.system.name": "pynori", "db.operation.name": operation, **_attributes_of(owner)}
+    target = attributes.get("db.collection.name") or attributes.get("db.namespace", "")
+    with tracer.start_as_current_span(
+        f"{operation} {target}".rstrip(),
+        kind=trace.SpanKind.CLIENT,
+        attributes=attributes,
+        record_exception=False,
+        set_status_on_exception=False,
+    ) as span:
+        context = span.get_span_context()
+        header = f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
+        # The calls in the function of a transaction are spans of their own.
+        token = _traceparent.set(None if operation == "transaction" else header if context.is_valid else "")
+        try:
+            yield
+        except Exception as error:
+            span.set_attribute("error.type", f"{type(error).__module__}.{type(error).__qualname__}")
+            span.set_status(trace.StatusCode.ERROR)
+            raise
+        finally:
+            _traceparent.reset(token)
 
 
 def _attributes_of(owner: Any) -> dict[str, Any]:

@@ -13,6 +13,7 @@ import functools
 import itertools
 import operator
 import random
+import re
 import time
 from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta, timezone
@@ -339,6 +340,17 @@ def check_order(selection: Any, fields: Any, keys: list[Column], expected: list[
     assert found == wanted, page
 
 
+def check_delete(selection: Any, things: Any, objects: dict[str, Any], expected: list[str]) -> None:
+    """It may be refused for a match that has a list where the condition has an item. Then nothing is deleted."""
+    try:
+        assert selection.delete() == len(expected), selection
+    except pynori.errors.InvalidArgument as refusal:
+        name, id = re.search(r"'(\w+)' is a list in document '(.*?)'", str(refusal)).groups()
+        assert id in expected and isinstance(value_in(objects[id], name), list), selection
+        expected = []
+    assert sorted(things.query().ids) == sorted(objects.keys() - expected), selection
+
+
 def check_class(db: pynori.Database, name: str, library: str, fields: list[Column], seed: int) -> None:
     dice = random.Random(seed)
     kind = dict if library == "dict" else class_of(library, fields)
@@ -355,8 +367,7 @@ def check_class(db: pynori.Database, name: str, library: str, fields: list[Colum
             keys = dice.sample(fields, dice.choice([1, 1, 2]))
             check_order(selection, things.fields, keys, [objects[id] for id in expected], dice)
         if number == CASES_PER_CLASS - 1:
-            assert selection.delete() == len(expected), selection
-            assert sorted(things.query().ids) == sorted(objects.keys() - expected), selection
+            check_delete(selection, things, objects, expected)
 
 
 def run(db: pynori.Database, cases: int, seed: int) -> int:

@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 import msgspec
 import numpy
+import orjson
 import pyarrow
 import pydantic
 import pytest
@@ -164,13 +165,22 @@ def test_a_condition_only_filters_neighbours(memory: pynori.Database) -> None:
         assert [round(match.score, 2) for match in photos.nearest([1, 0], 2, where=condition)] == [1, 0]
 
 
-def test_objects_with_vectors_can_be_compared(memory: pynori.Database) -> None:
-    photos, photo = memory.collection(Photo), Photo("a", numpy.array([1, 2], numpy.float32))
-    first, second = photos.put_many([photo, Photo("a", [1, 3])])
-    assert photos[first] == photos[first] == photo != photos[second]
-    vector = photos[first].embedding
-    assert (vector == photos[second].embedding).tolist() == [True, False] and type(vector.sum()) is numpy.float32
-    assert not hasattr(vector, "__dict__")  # FastAPI would send that instead of the numbers
+class Clip(msgspec.Struct, frozen=True):
+    text: str
+    embedding: pynori.Vector[2]
+
+
+class Song(pydantic.BaseModel):
+    text: str
+    embedding: pynori.Vector[2] | None
+
+
+@pytest.mark.parametrize("kind", [Photo, Clip, Song])
+def test_objects_with_vectors_can_be_compared(memory: pynori.Database, kind: Any) -> None:
+    photos, photo = memory.collection(kind), kind(text="a", embedding=numpy.array([1, 2], numpy.float32))
+    first, second = photos.put_many([photo, kind(text="a", embedding=[1, 3])])
+    assert photos[first] == photos[first] == photo != photos[second] == kind(text="a", embedding=[1, 3])
+    assert orjson.dumps(photos[first].embedding, option=orjson.OPT_SERIALIZE_NUMPY) == b"[1.0,2.0]"
 
 
 @pytest.mark.parametrize("text", ["Kraftfahrzeughaftpflicht", "あいうえおかきくけこさしすせそた", "Donaudampfschiff"])

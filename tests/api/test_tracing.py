@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any
 
 import pytest
 from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 import pynori
 from pynori.api import tracing
@@ -14,48 +15,23 @@ from pynori.client.http import HttpClient
 from pynori.server.monitor.queries import SlowQueries
 from tests.waiting import wait_until
 
-TRACE_ID = 0xABC
-
-
-class Span(trace.NonRecordingSpan):
-    def __init__(self, name: str, attributes: dict[str, Any]) -> None:
-        super().__init__(trace.SpanContext(TRACE_ID, 1, is_remote=False))
-        self.name = name
-        self.attributes = attributes
-
-    def set_attribute(self, key: str, value: Any) -> None:
-        self.attributes[key] = value
-
-
-class Recorder:
-    """A provider and its tracer."""
-
-    def __init__(self) -> None:
-        self.spans: list[Span] = []
-
-    def get_tracer(self, *names: Any, **more: Any) -> "Recorder":
-        return self
-
-    @contextmanager
-    def start_as_current_span(self, name: str, attributes: dict[str, Any], **options: Any) -> Iterator[Span]:
-        assert options == {"kind": trace.SpanKind.CLIENT, "record_exception": False, "set_status_on_exception": False}
-        self.spans.append(Span(name, attributes))
-        yield self.spans[-1]
-
 
 @pytest.fixture
-def spans(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Span]]:
-    recorder = Recorder()
-    monkeypatch.setattr(trace, "get_tracer_provider", lambda: recorder)
-    yield recorder.spans
+def exporter(monkeypatch: pytest.MonkeyPatch) -> Iterator[InMemorySpanExporter]:
+    """The provider is not set globally, which a process can do only once."""
+    provider, exporter = TracerProvider(shutdown_on_exit=False), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(trace, "get_tracer_provider", lambda: provider)
+    yield exporter
     tracing.uninstrument()
+    provider.shutdown()
 
 
 def test_nothing_is_wrapped_without_a_provider(memory: pynori.Database) -> None:
     assert not hasattr(type(memory.collection("Users")).get, "__wrapped__")
 
 
-def test_calls_are_spans_without_values(spans: list[Span], memory: pynori.Database) -> None:
+def test_calls_are_spans_without_values(exporter: InMemorySpanExporter, memory: pynori.Database) -> None:
     users = memory.collection("Users")
     users.put({"name": "secret"}, id="users/secret")
     users.where(users.fields.name == "secret").update(name="secret too")
@@ -65,9 +41,10 @@ def test_calls_are_spans_without_values(spans: list[Span], memory: pynori.Databa
     with memory.batch() as batch:
         batch.delete("users/secret")
     asyncio.run(pynori.AsyncDatabase(memory).query("from Users where name = 'secret'"))
+    spans = exporter.get_finished_spans()
     assert [span.name for span in spans] == [
         *("put Users", "update Users", "update Users"),
-        *("transaction memory", "get memory", "save memory", "commit memory", "query memory"),
+        *("get memory", "save memory", "transaction memory", "commit memory", "query memory"),
     ]
     assert spans[2].attributes == {
         "db.system.name": "pynori",
@@ -76,20 +53,49 @@ def test_calls_are_spans_without_values(spans: list[Span], memory: pynori.Databa
         "db.namespace": "memory",
         "error.type": "pynori.errors.DocumentDoesNotExist",
     }
-    assert "secret" not in repr([span.attributes for span in spans])
+    assert spans[2].status.status_code is trace.StatusCode.ERROR and spans[3].parent == spans[5].context
+    assert {span.kind for span in spans} == {trace.SpanKind.CLIENT}
+    assert not any("secret" in span.to_json() for span in spans)
 
 
-def test_a_slow_query_has_its_trace_id(spans: list[Span], url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_coroutine_is_the_parent_of_its_calls(exporter: InMemorySpanExporter, memory: pynori.Database) -> None:
+    db = pynori.AsyncDatabase(memory)
+    users = db.collection("Users")
+
+    async def rename(session: pynori.AsyncSession) -> None:
+        await session.where(users).update(name="Bob")
+
+    async def handle() -> None:
+        with trace.get_tracer_provider().get_tracer("shop").start_as_current_span("request"):
+            await users.get(await users.put({"name": "Ada"}))
+            await db.transaction(rename)
+
+    asyncio.run(handle())
+    spans = exporter.get_finished_spans()
+    names = {span.context.span_id: span.name for span in spans}
+    assert [(span.name, names[span.parent.span_id]) for span in spans[:-1]] == [
+        ("put Users", "request"),
+        ("get Users", "request"),
+        ("update Users", "transaction memory"),
+        ("save memory", "transaction memory"),
+        ("transaction memory", "request"),
+    ]
+
+
+def test_a_slow_query_has_its_trace_id(
+    exporter: InMemorySpanExporter, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(SlowQueries, "threshold_ms", property(lambda self: 0), raising=False)
     address, _, name = url.rpartition("/")
     with pynori.open(url) as db, HttpClient(address) as client:
         db.put("users/1", {"name": "Ada"})
         db.query("from Users where name = 'Ada'")
-        assert spans[-1].attributes["server.address"] == "127.0.0.1"
+        span = exporter.get_finished_spans()[-1]
+        assert span.attributes["server.address"] == "127.0.0.1"
 
         def trace_ids() -> list[str]:
             return [
                 entry["TraceId"] for entry in client.call("GET", f"/databases/{name}/admin/slow-queries")["Entries"]
             ]
 
-        wait_until(lambda: trace_ids() == [f"{TRACE_ID:032x}"])
+        wait_until(lambda: trace_ids() == [f"{span.context.trace_id:032x}"])

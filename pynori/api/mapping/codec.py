@@ -23,6 +23,7 @@ import msgspec
 
 from pynori.api.document import decode
 from pynori.api.mapping import shapes
+from pynori.api.mapping.equality import let_vectors_compare
 from pynori.api.mapping.relatives import relatives_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
 from pynori.api.mapping.vector import as_vector, vector_text
@@ -263,6 +264,7 @@ class RecordCodec:
         self._escaping = {each.name for each in own if parent and _escapes_pydantic(each.kind)}
         self._is_native = not _has_private_fields(shape)
         self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
+        let_vectors_compare(shape)
 
     def dump(self, value: Any) -> Any:
         own = self._own_members(value) if self._dumpers else {}

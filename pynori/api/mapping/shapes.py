@@ -32,6 +32,7 @@ class FieldShape(NamedTuple):
     is_custom: bool = False  # the class serializes it in its own way
     is_constrained: bool = False  # its type alone does not say which values are valid
     other_names: tuple[str, ...] = ()  # under which it is read too
+    converter: Callable[[Any], Any] | None = None  # of attrs
 
 
 class Shape:
@@ -92,8 +93,28 @@ def _shape_of(model: Any) -> Shape | None:
     for each in model.__attrs_attrs__:
         factory = getattr(each.default, "factory", None)
         default = _default(each.default, factory) if not getattr(each.default, "takes_self", False) else None
-        fields.append(_field(each.name, each.name, hints.get(each.name, each.type or Any), default))
+        field = _field(each.name, each.name, hints.get(each.name, each.type or Any), default)
+        if each.converter is not None:
+            field = field._replace(is_constrained=True, converter=_converter_of(each))
+        fields.append(field)
     return Shape(model, "attrs", fields, is_passive and not any(each.validator for each in model.__attrs_attrs__))
+
+
+def _converter_of(attribute: Any) -> Callable[[Any], Any] | None:
+    """None for a converter of attrs that needs the object."""
+    converter = attribute.converter
+    if not hasattr(converter, "takes_self"):
+        return typing.cast("Callable[[Any], Any]", converter)
+    more = [attribute] if converter.takes_field else []
+    return None if converter.takes_self else lambda value: converter.converter(value, *more)
+
+
+def set_field(record: Any, attribute: str, value: Any) -> None:
+    """Set a field without the checks of the class, also in a frozen object."""
+    if isinstance(record, msgspec.Struct):
+        msgspec.structs.force_setattr(record, attribute, value)
+    else:
+        object.__setattr__(record, attribute, value)
 
 
 def _field(attribute: str, name: str, kind: Any, default: Callable[[], Any] | None) -> FieldShape:

@@ -17,7 +17,7 @@ class Vector:
     """The type of a field that holds an embedding: `embedding: pynori.Vector[384]`.
 
     The field accepts a NumPy array or a list of that many finite numbers, is stored compactly as bytes, and is read as
-    a float32 array. Objects that were read can be compared with `==`.
+    a float32 array. Once a collection has used the class, its objects can be compared with `==`.
     Type checkers need the spelling `Vector[Literal[384]]`.
     """
 
@@ -53,12 +53,6 @@ def _sized(dimensions: int) -> type[Vector]:
 
 def as_vector(value: Any, dimensions: int | None) -> Any:
     """The value of a field for numbers, or for a vector's stored form. Raises: ValueError."""
-    from pynori.api.mapping import vector_array
-
-    return _checked_array(value, dimensions).view(vector_array.VectorArray)
-
-
-def _checked_array(value: Any, dimensions: int | None) -> Any:
     import numpy
 
     if isinstance(value, dict) and "@vector" in value:
@@ -80,4 +74,4 @@ def _checked_array(value: Any, dimensions: int | None) -> Any:
 
 def vector_text(value: Any, dimensions: int | None) -> str:
     """The stored form of a vector: its bytes in Base64. Raises: ValueError."""
-    return b2a_base64(_checked_array(value, dimensions).tobytes(), newline=False).decode()
+    return b2a_base64(as_vector(value, dimensions).tobytes(), newline=False).decode()

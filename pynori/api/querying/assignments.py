@@ -6,13 +6,12 @@ import copy
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import msgspec
-
 from pynori.api.computed import computed
-from pynori.api.mapping.shapes import shape_of
+from pynori.api.mapping.converters import converted_field
+from pynori.api.mapping.shapes import set_field, shape_of
 from pynori.api.models import ID_FIELDS
 from pynori.api.querying.fields import Field, path_of
-from pynori.api.querying.paths import FieldPath, Step
+from pynori.api.querying.paths import FieldPath, Step, key_in
 from pynori.errors import InvalidArgument
 
 # Those of MongoDB, which a program must not store as fields by mistake.
@@ -44,12 +43,21 @@ class Assignments:
         self._values = [(name, _target(root, name), value) for name, value in fields.items()]
 
     def __call__(self, record: Any) -> None:
-        values = [computed(value, record) for _, _, value in self._values]
+        values = [_unshared(computed(value, record)) for _, _, value in self._values]
         for (name, path, _), value in zip(self._values, values, strict=True):
             if isinstance(record, dict) and isinstance(name, str) and name in record:  # as tables have them, with a dot
                 record[name] = value
             else:
                 _assign(record, path.steps, value, path)
+
+
+def _unshared(value: Any) -> Any:
+    """A value with its own lists, sets and dicts, for the objects of a session are changed further."""
+    if type(value) is dict:
+        return {key: _unshared(item) for key, item in value.items()}
+    if type(value) in (list, set):
+        return type(value)(map(_unshared, value))
+    return copy.deepcopy(value) if shape_of(type(value)) else value
 
 
 def _target(root: FieldPath, name: object) -> FieldPath:
@@ -72,7 +80,7 @@ def _target(root: FieldPath, name: object) -> FieldPath:
 
 def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> None:
     """A nested object is replaced by a copy, for it may be a default that other objects share."""
-    name = steps[0].attribute
+    name = key_in(holder, steps[0]) if isinstance(holder, dict) else steps[0].attribute
     shape = shape_of(type(holder))
     if not isinstance(holder, dict) and (shape is None or name not in shape.by_attribute):
         raise InvalidArgument(f"'{path.title}' cannot be set, because {holder!r:.60} has no field '{name}'")
@@ -83,7 +91,5 @@ def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> 
         value = inner
     if isinstance(holder, dict):
         holder[name] = value
-    elif isinstance(holder, msgspec.Struct):
-        msgspec.structs.force_setattr(holder, name, value)
-    else:
-        object.__setattr__(holder, name, value)  # also in a frozen object
+    elif shape is not None:
+        set_field(holder, name, converted_field(shape.by_attribute[name], value))

@@ -55,7 +55,9 @@ class Fields:
         field = vars(self)[name] = self[name]
         return field
 
-    def __getitem__(self, name: str) -> Field:
+    def __getitem__(self, name: str | int) -> Field:
+        if type(name) is int and shapes.is_mapping(shapes.sole(self._path.kind)) and self._path.steps:
+            name = str(name)
         if not isinstance(name, str):
             raise TypeError(f"a field name must be a string, got {name!r:.60}")
         return Field(self._path.child(name))

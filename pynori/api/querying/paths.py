@@ -59,7 +59,7 @@ class Step(NamedTuple):
     attribute: str
     name: str  # in documents
     rql: str  # ends with [] if the path goes on in the items of a list
-    has_typed_keys: bool = False  # it is a key of a mapping whose keys need not be strings
+    key_kind: Any = None  # the type of the keys, if it is a key of a mapping whose keys need not be strings
 
 
 @dataclass(frozen=True, eq=False)
@@ -205,8 +205,8 @@ class FieldPath:
         return parent._key(name, shapes.sole(kind))
 
     def _key(self, name: str, container: Any) -> FieldPath:
-        has_typed_keys = get_args(container)[:1] not in ((), (str,), (Any,))
-        path = self._longer(Step(name, name, name_in_rql(name), has_typed_keys), shapes.item_of(container), [[None]])
+        key_kind = None if get_args(container)[:1] in ((), (str,), (Any,)) else get_args(container)[0]
+        path = self._longer(Step(name, name, name_in_rql(name), key_kind), shapes.item_of(container), [[None]])
         is_nested = container is Any and bool(self.steps)
         if self._has_size_under(name):
             is_nested = True
@@ -256,7 +256,7 @@ class FieldPath:
             writer=None,
             is_id=False,
             is_ambiguous=self.is_ambiguous or "." in step.name,
-            reading=Reading.UNKNOWN if "[" in step.name or not step.name else self.reading,  # RQL cannot name it
+            reading=self.reading if _can_be_named(step.name) else Reading.UNKNOWN,
             fallbacks=(*inherited, *fallbacks),
         )
 
@@ -268,6 +268,11 @@ class FieldPath:
             field = next(filter(None, (shape.by_name.get(step.name) for shape in declared)), None)
             path = path.child(step.name if field is None else field.attribute)
         return path
+
+
+def _can_be_named(name: str) -> bool:
+    """False for the name of a property that RQL takes for something else, also in quotes."""
+    return bool(name) and "[" not in name and not name.endswith("()")
 
 
 def has_own_order(kind: Any) -> bool:
@@ -306,9 +311,19 @@ def member_of(holder: Any, step: Step) -> Any:
 
 
 def _keyed(holder: Mapping[Any, Any], step: Step) -> Any:
-    if not step.has_typed_keys:
+    if step.key_kind is None:
         return holder.get(step.name)
     return next((value for key, value in holder.items() if str(getattr(key, "value", key)) == step.name), None)
+
+
+def key_in(holder: Mapping[Any, Any], step: Step) -> Any:
+    """The key that a step has in a mapping, also if it is new."""
+    if step.key_kind is None or step.attribute in holder:
+        return step.attribute
+    try:
+        return msgspec.convert(step.name, step.key_kind, strict=False)
+    except codec.MISFITS:  # the class judges it
+        return step.name
 
 
 def _common_kind(fields: Sequence[FieldShape]) -> Any:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import copy
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
@@ -11,6 +12,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
+from pynori import limits
 from pynori.api import queries
 from pynori.api.document import Document
 from pynori.api.documents import Documents
@@ -21,13 +23,15 @@ from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grou
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
 from pynori.api.querying.fields import Field, path_of
+from pynori.api.querying.includes import Include, included_for, without_expired
+from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.matching import ALIAS, EVERYTHING, Matching, Row
 from pynori.api.querying.nearest import nearest_rows, vector_path
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
-from pynori.api.results import Answer, Results
+from pynori.api.results import Answer, Results, prefix_of
 from pynori.errors import InvalidArgument, InvalidQuery
 
 T = TypeVar("T")
@@ -63,6 +67,7 @@ class Scope(Protocol):
     def guards_reads(self) -> bool: ...
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
     def is_deleted(self, id: str) -> bool: ...
+    def id_of(self, record: object) -> str: ...
     def delete(self, record: object) -> None: ...
 
 
@@ -71,7 +76,7 @@ class _Query(NamedTuple):
     order: tuple[SortKey, ...] = ()
     limit: int | None = None
     offset: int = 0
-    includes: tuple[str, ...] = ()
+    includes: tuple[Include, ...] = ()
 
     @property
     def is_paged(self) -> bool:
@@ -133,12 +138,13 @@ class Selection(Generic[T]):
         """Skip this many documents, for pagination."""
         return self._with(offset=_amount("offset", count))
 
-    def include(self, *fields: Field) -> Selection[T]:
-        """Load the documents whose full ids these fields contain, in the same request.
+    def include(self, *fields: Field, of: type[Any] | None = None) -> Selection[T]:
+        """Load the documents whose ids these fields contain, in the same request. Defaults and short keys need another.
 
-        `Results.related` returns them. In a session, `get` does, without another request.
+        `Results.related` returns them. In a session, `get` does, without a request. Short keys need their class in `of`.
         """
-        return self._with(includes=(*self._query.includes, *(self._path(field).rql for field in fields)))
+        includes = (Include(self._path(field), "" if of is None else prefix_of(of)) for field in fields)
+        return self._with(includes=(*self._query.includes, *includes))
 
     def _path(self, field: Field) -> FieldPath:
         return path_of(field, self._documents.root)
@@ -151,7 +157,19 @@ class Selection(Generic[T]):
         if writes and options.allow_stale:
             options = msgspec.structs.replace(options, allow_stale=False)
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
-        return Matching(documents, condition, options, self._query.includes)
+        if writes:
+            condition = unambiguous(documents, condition, options)
+        includes = self._query.includes
+        return Matching(documents, condition, options, [include.path.rql for include in includes] if includes else ())
+
+    def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
+        """The documents that some matches refer to. A session gets to know them."""
+        if not self._query.includes:
+            return {}
+        included = included_for(matching, rows, self._query.includes)
+        if self._scope is not None:
+            self._scope.note_included(included)
+        return included
 
     def _page(self, matching: Matching[T]) -> list[Row[T]]:
         return ordering.page(matching, self._query.order, self._query.offset, self._query.limit)
@@ -180,10 +198,9 @@ class Selection(Generic[T]):
         """Return the matching objects."""
         matching, model = self._matching(), self._documents.model
         rows, last = self._page(matching), matching.answer
-        answer = Answer([row.text for row in rows], matching.included, len(rows), last.index_name, last.is_stale)
+        included = without_expired(self._documents, self._included(matching, rows))
+        answer = Answer([row.text for row in rows], included, len(rows), last.index_name, last.is_stale)
         results = Results(answer, model.read, model.kind)
-        if self._scope is not None:
-            self._scope.note_included(matching.included)
         if self._scope is not None or builtins.all(row.fits for row in rows):
             results.know(list(map(self._object, rows)))
         self._note_total(results, matching)
@@ -193,8 +210,8 @@ class Selection(Generic[T]):
         query = self._query
         if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
             results.total = query.offset + len(results)
-        elif (certain := matching.certain()) is NEVER:  # counting would read all matches
-            results.count_later(matching.count)
+        elif (certain := matching.certain()) is NEVER and matching.count_in(matching.upper) > limits.BY_QUERY_BATCH:
+            results.count_later(matching.count)  # it has to read them all
         elif certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
             results.total = matching.answer.total_results
         else:
@@ -202,9 +219,10 @@ class Selection(Generic[T]):
 
     def __iter__(self) -> Iterator[T]:
         matching = self._matching()
-        objects = list(map(self._object, self._page(matching)))
+        rows = self._page(matching)
+        objects = list(map(self._object, rows))
         if self._scope is not None:
-            self._scope.note_included(matching.included)
+            self._included(matching, rows)
         return iter(objects)
 
     def __bool__(self) -> bool:
@@ -221,8 +239,8 @@ class Selection(Generic[T]):
             row = next(iter(ordering.page(matching, query.order, query.offset, query.limit_of_first)), None)
         else:
             row = next(matching.stream(wanted=1), None)
-        if self._scope is not None:
-            self._scope.note_included(matching.included)
+        if self._scope is not None and row is not None:
+            self._included(matching, [row])
         return None if row is None else self._object(row)
 
     def count(self) -> int:
@@ -371,6 +389,10 @@ class Selection(Generic[T]):
             documents.database.refuse_in_transaction()
             return self._write(self._matching(writes=True), partial(_changed, documents, assignments, plain), limit)
         records, assign = self._tracked(limit), Assignments(documents.root, fields)
+        for record in records:  # on copies first, so that a failure changes none of them
+            changed, before = copy.copy(record), documents.model.dump(record)
+            assign(changed)
+            documents.model.with_changes(before, before, changed, self._scope.id_of(record))
         for record in records:
             assign(record)
         return records

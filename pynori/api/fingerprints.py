@@ -1,0 +1,83 @@
+"""Tells a function from another one of the same name, by its code and by the values that it has captured."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import hashlib
+import inspect
+import textwrap
+from collections.abc import Callable
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from itertools import islice
+from pathlib import PurePath
+from re import Pattern
+from types import FunctionType, MethodType, NoneType
+from typing import Any
+from uuid import UUID
+
+_SCALARS = (NoneType, str, bytes, int, float, Decimal, date, time, timedelta, UUID, Enum, PurePath, Pattern, range)
+_DEPTH_MAX = 5  # of values within values, which may form a cycle
+_ITEMS_MAX = 1_000  # of one container
+
+
+def fingerprint_of(function: Callable[..., Any]) -> str:
+    """A hash that is the same in every process. Layout and comments do not count."""
+    return hashlib.sha256(repr(_described(function, 0)).encode(errors="replace")).hexdigest()[:16]
+
+
+def _described(value: Any, depth: int) -> Any:
+    """Of an object that is no plain data, such as a database, only the class counts."""
+    if isinstance(value, _SCALARS):
+        return repr(value)
+    if depth == _DEPTH_MAX:
+        return type(value).__name__
+    if isinstance(value, set | frozenset):
+        return sorted(repr(_described(item, depth + 1)) for item in value)
+    if (parts := _parts_of(value, is_called=depth == 0)) is not None:
+        return [_described(part, depth + 1) for part in islice(parts, _ITEMS_MAX)]
+    return (
+        getattr(value, "__qualname__", None)
+        if inspect.isroutine(value) or inspect.isclass(value)
+        else type(value).__name__
+    )
+
+
+def _parts_of(value: Any, is_called: bool) -> list[Any] | None:
+    if isinstance(value, list | tuple):
+        return list(value)
+    if isinstance(value, dict):
+        return sorted(value.copy().items(), key=lambda item: str(item[0]))
+    if isinstance(value, partial):
+        return [value.func, value.args, value.keywords]
+    if isinstance(value, MethodType):
+        return [value.__func__, getattr(value.__self__, "__dict__", None)]
+    if isinstance(value, FunctionType):
+        return [_code_of(value), value.__defaults__, value.__kwdefaults__, *_captured_by(value)]
+    return [type(value).__call__, getattr(value, "__dict__", None)] if is_called else None
+
+
+def _captured_by(function: FunctionType) -> list[Any]:
+    values = []
+    for cell in function.__closure__ or ():
+        with contextlib.suppress(ValueError):  # a variable that is not assigned yet
+            values.append(cell.cell_contents)
+    return values
+
+
+def _code_of(function: FunctionType) -> str:
+    """The statements, or without a source the names and constants."""
+    try:
+        definition = ast.parse(textwrap.dedent(inspect.getsource(function.__code__))).body[0]
+    except (OSError, TypeError, SyntaxError, IndexError):
+        definition = None
+    if not isinstance(definition, ast.FunctionDef):
+        constants = [value for value in function.__code__.co_consts if isinstance(value, str | int | float)]
+        return repr([function.__code__.co_names, constants])
+    statements = definition.body[0 if ast.get_docstring(definition) is None else 1 :]
+    code = "".join(filter(str.isalnum, "".join(map(ast.unparse, statements))))  # Python versions differ in brackets
+    operators = [type(node).__name__ for statement in statements for node in ast.walk(statement) if not node._fields]
+    return f"{code} {operators}"

@@ -1,0 +1,92 @@
+"""Keeps a unique field unique among documents that lack it, whose objects have its default.
+
+The index of a unique field has only stored values, and only the class knows the default. So the writing program looks
+for such documents before a write that has the default, or lacks the field itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from pynori.api.backend import Command, Connected
+from pynori.api.document import decode, members_of
+from pynori.api.documents import Documents
+from pynori.api.mapping import codec
+from pynori.api.models import Model
+from pynori.api.names import folded
+from pynori.api.querying import bounds
+from pynori.api.querying.conditions import AllOf, Among
+from pynori.api.querying.matching import Matching
+from pynori.api.querying.paths import FieldPath
+from pynori.api.querying.rql import any_of
+from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.values import to_json
+from pynori.errors import DocumentDoesNotFit, DuplicateValue
+
+
+class DefaultsCheck:
+    """For one declaration. fields: by their stored names. defaults: the JSON values of those that have one."""
+
+    def __init__(self, collection: str, model: Model[Any], fields: tuple[str, ...]) -> None:
+        self._collection = collection
+        self._model = model
+        self._fields = fields
+        owners = {name: shape for shape in reversed(model.shapes) for name in fields if name in shape.by_name}
+        self._attributes = {name: shape.by_name[name].attribute for name, shape in owners.items()}
+        defaults = {name: codec.default_of(shape, shape.by_name[name]) for name, shape in owners.items()}
+        self.defaults = {name: value for name, value in defaults.items() if value not in (None, msgspec.UNSET)}
+        if len(owners) < len(fields):  # a field of a subclass, which the other documents do not have
+            self.defaults = {}
+
+    def __call__(self, database: Connected, commands: Sequence[Command]) -> None:
+        """Raises: DuplicateValue."""
+        if not (versions := list(self._with_defaults(commands))):
+            return
+        documents = Documents(database, self._collection, self._model)
+        paths = {name: documents.root.child(self._attributes[name]) for name in self._fields}
+        options = msgspec.structs.replace(database.options, allow_stale=False)
+        lacking = any_of(*(bounds.missing(paths[name]) for name in self.defaults))
+        is_complete = all(self.defaults.keys() <= members_of(version.json).keys() for version in versions)
+        if is_complete and not Matching(documents, AllOf([]), options).count_in(lacking):
+            return
+        rewritten, owners = {folded(command.id) for command in commands}, dict[bytes, str]()
+        for version in versions:
+            values = self._values_of(version, paths)
+            if values is None:
+                continue
+            owner = owners.setdefault(to_json(values), version.id)
+            before = database.backend.read_latest(version.id) if version.id and version.id[-1] not in "/|" else None
+            if before is not None and self._values_of(before, paths) == values:
+                continue
+            if owner == version.id:
+                tests = [Among(path, [value]) for path, value in zip(paths.values(), values, strict=True)]
+                ids = (row.stored.id for row in Matching(documents, AllOf(tests), options).stream(wanted=2))
+                owner = next((id for id in ids if folded(id) not in rewritten), owner)
+            if owner != version.id:
+                shown = ", ".join(to_json(value).decode()[:60] for value in values)
+                message = f"{', '.join(self._fields)} must be unique, got {shown}, which document '{owner}' already has"
+                raise DuplicateValue(message, owner, list(self._fields))
+
+    def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
+        """The new versions in which a field has its default."""
+        for command in commands:
+            if command.body is None:
+                continue
+            version, members = ReceivedDocument.of(command.body), members_of(command.body)
+            if folded(version.collection) == folded(self._collection) and any(
+                name not in members or decode(bytes(members[name])) == default
+                for name, default in self.defaults.items()
+            ):
+                yield msgspec.structs.replace(version, id=command.id)
+
+    def _values_of(self, version: Stored, paths: dict[str, FieldPath]) -> list[Any] | None:
+        """None: one of them is None, which any number of documents may share."""
+        try:
+            record = self._model.read(version)
+        except DocumentDoesNotFit:
+            return None
+        values = [path.value_of(record) for path in paths.values()]
+        return None if any(value is None for value in values) else values

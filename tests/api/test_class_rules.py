@@ -1,0 +1,221 @@
+"""What a class does to its values holds on every path that writes or reads them."""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import attrs
+import pydantic
+import pytest
+
+import pynori
+from pynori import errors, limits
+
+
+@attrs.frozen
+class Place:
+    city: str = attrs.field(converter=str.upper)
+
+
+@attrs.define
+class Member:
+    name: str = attrs.field(converter=str.lower)
+    place: Place = Place("Ulm")
+    cents: int = attrs.field(default=0, converter=lambda euros: euros * 100)
+
+
+def test_updates_and_dicts_pass_the_converters(memory: pynori.Database) -> None:
+    members = memory.collection(Member, unique=["name"])
+    P, (key, _) = members.fields, members.put_many([Member("x"), Member("xy")])
+    for write in (
+        lambda: members.update(key, name="XY"),
+        lambda: members.update(key, name=P.name + "Y"),
+        lambda: members.where(P.name == "x").claim(name="XY"),
+        lambda: memory.transaction(lambda session: session.where(members, P.name == "x").update(name="XY")),
+        lambda: members.put({"name": "XY"}),
+    ):
+        with pytest.raises(errors.DuplicateValue):
+            write()
+    assert members.update(key, {P.place.city: "Bern"}).place.city == "BERN"
+    assert members.update(key, place={"city": "Zug"}).place.city == "ZUG"
+    assert members.update(key, cents=5).cents == 5 and members.increment(key, cents=1).cents == 6
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda session: session.lazy_count("Seats", "free = $free", free=1).value,
+        lambda session: len(session.query("Seats", "free = 1 select free limit $most", most=5)),
+        lambda session: len(session.query("Seats", "free = 1 select distinct free")),
+        lambda session: session.query("Seats", "group by row where row = 'a' select sum(free) as n")[0]["n"],
+        lambda session: session.query("Seats", "select facet(row, sum(free))")[0]["Values"][0]["Sum"],
+        lambda session: session.query("Tickets", "as t load t.seat as s select s.free as n")[0]["n"],
+    ],
+)
+def test_a_transaction_guards_the_sources_of_an_rql_result(memory: pynori.Database, read: Callable[..., int]) -> None:
+    seats, results = memory.collection("Seats"), []
+    key = seats.put({"row": "a", "free": 1})
+    memory.collection("Tickets").put({"seat": key})
+
+    def look(session: pynori.Session) -> None:
+        results.append(read(session))
+        if len(results) == 1:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(seats.update, key, free=0).result()
+
+    memory.transaction(look)
+    assert results == [1, 0]
+
+
+def test_a_migration_with_other_captured_values_is_not_skipped_silently(memory: pynori.Database) -> None:
+    rows, seen = memory.collection("Rows"), []
+    rows.put({})
+
+    def adding(*names: str) -> Callable[[Any], None]:
+        def add(row: Any) -> None:
+            seen.append(row.id)
+            row.update(dict.fromkeys(names, 1))
+
+        return add
+
+    def put(name: str, row: Any) -> None:
+        row[name] = 1
+
+    assert [rows.migrate(adding("x")) for _ in range(2)] == [1, 0] and rows.migrate(partial(put, "a"), name="put") == 1
+    for function, name in ((adding("y"), None), (partial(put, "b"), "put")):
+        with pytest.warns(UserWarning, match="other captured values"):
+            assert rows.migrate(function, name=name) == 0
+
+
+@dataclass
+class Job:
+    priority: int
+    tries: int = 0
+    tags: list[str] = field(default_factory=list)
+    scores: dict[int, int] = field(default_factory=dict)
+
+
+def test_a_failed_update_in_a_session_changes_nothing(memory: pynori.Database) -> None:
+    jobs = memory.collection(Job)
+    J, ids = jobs.fields, jobs.put_many(map(Job, range(4)))
+    with memory.session() as session:
+        ordered = session.where(Job).order_by(J.priority)
+        for value in (6 / (2 - J.priority), J.priority / 2):
+            with pytest.raises(errors.InvalidArgument):
+                ordered.update(tries=value)
+            assert session.changes() == {}
+        ordered.update(tags=["all"])
+        session.get(Job, ids[0]).tags.append("first")
+    assert jobs.where(J.tags.contains("first")).all().ids == ids[:1]
+
+
+def test_an_invalid_job_is_named(memory: pynori.Database) -> None:
+    jobs = memory.collection(Job)
+    memory.put("jobs/bad", {"priority": "high"})
+    with pytest.raises(errors.DocumentDoesNotFit, match="jobs/bad") as refusal:
+        jobs.where().claim(tries=1)
+    assert refusal.value.document_id == "jobs/bad"
+
+
+def test_keys_that_are_numbers_or_look_like_calls(memory: pynori.Database) -> None:
+    jobs, rows = memory.collection(Job), memory.collection("Rows")
+    J, key = jobs.fields, jobs.put(Job(0, scores={1: 2}))
+    assert jobs.where(J.scores[1] == 2).update({J.scores[1]: 7, J.scores["3"]: 4}) == 1
+    assert jobs[key].scores == {1: 7, 3: 4}
+    rows.put({"id()": 10})
+    assert rows.where(rows.fields["id()"] == 10).count() == 1
+
+
+def test_an_increment_follows_the_class_of_its_document(memory: pynori.Database) -> None:
+    @dataclass
+    class Cat:
+        lives: int = 9
+
+    @dataclass
+    class Dog:
+        barks: int = 1
+
+    class Item(pydantic.BaseModel):
+        stock: int = pydantic.Field(0, validation_alias=pydantic.AliasChoices("stock", "count"))
+
+    pets = memory.collection(Cat | Dog, "Pets")
+    cat = pets.put(Cat())
+    for collection in (pets, memory.collection(Dog, "Pets")):
+        with pytest.raises(errors.InvalidArgument):
+            collection.increment(cat, barks=5)
+    assert "barks" not in memory.get(cat) and pets.increment(cat, lives=-1) == Cat(8)
+    memory.put("items/old", {"count": 5})
+    assert memory.collection(Item).increment("old", stock=1).stock == 6
+
+
+def test_related_documents_by_defaults_and_short_keys(db: pynori.Database) -> None:
+    @dataclass
+    class Order:
+        job: str | int = "jobs/1"
+
+    db.collection(Job).put_many([{"id": 1, "priority": 1}, {"id": 2, "priority": 2}], id="id")
+    for number, order in enumerate([{}, {"job": "2"}, {"job": 2}, {"job": "jobs/3"}, {"job": "3"}]):
+        db.put(f"orders/{number}", order)
+    orders = db.collection(Order)
+    P, ordered = orders.fields, orders.where()
+    page = ordered.include(P.job, of=Job).all()
+    related = {id: page.related(Job, order.job) for id, order in zip(page.ids, page, strict=True)}
+    assert [related[id] for id in sorted(related)] == [Job(1), Job(2), Job(2), None, None]
+    for results, key in ((ordered.all(), "jobs/1"), (ordered.include(P.job).all(), "2")):
+        with pytest.raises(errors.InvalidArgument, match="not included"):
+            results.related(Job, key)
+
+
+def test_a_total_blocks_no_coroutine_unnoticed(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    memory.collection("Notes").put_many([{"name": "a.pdf"}] * 3)
+    notes = pynori.AsyncDatabase(memory).collection("Notes")
+    selection = notes.where(notes.fields.name.endswith(".pdf")).limit(1)
+
+    async def read() -> None:
+        counted = await selection.all()
+        monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
+        uncounted = await selection.all()
+        with pytest.warns(RuntimeWarning, match="blocks the event loop"):
+            assert uncounted.total == 3
+        memory.close()
+        assert counted.total == 3 == counted.of(dict).total
+
+    asyncio.run(read())
+
+
+def test_a_unique_field_sees_defaults(db: pynori.Database) -> None:
+    @dataclass
+    class User:
+        email: str
+        shop: int = 0
+
+    for name in ("ada", "bob"):
+        db.put(f"users/{name}", {"email": name})
+    users = db.collection(User, unique=[("email", "shop")])
+    others = users.put_many([User("eve"), User("ada", 1)])
+    for write in (
+        lambda: users.put(User("ada")),
+        lambda: users.update(others[1], shop=0),
+        lambda: users.increment(others[1], shop=-1),
+        lambda: users.update("ada", email="bob"),
+        lambda: users.update("ada", email="eve"),
+    ):
+        with pytest.raises(errors.DuplicateValue):
+            write()
+    assert users.upsert(User("bob"), on=("email", "shop")) == "users/bob" and users.update("ada", email="a").shop == 0
+
+
+def test_a_write_refuses_a_list_that_has_the_item_it_should_spare(db: pynori.Database) -> None:
+    rows = db.collection("Rows")
+    P, ids = rows.fields, rows.put_many({"tags": tags} for tags in (["keep", "x"], ["x"], "keep", "x", [5]))
+    assert rows.where(P.tags != "keep").count() == 4
+    for condition in (P.tags != "keep", ~P.tags.is_in(["keep", "y"]), ~(P.tags > 3)):
+        for write in (rows.where(condition).delete, partial(rows.where(condition).update, seen=True)):
+            with pytest.raises(errors.InvalidArgument, match="nothing was written"):
+                write()
+    assert rows.where(P.tags != "keep", ~P.tags.contains("keep")).delete() == 3
+    assert sorted(rows.query().ids) == [ids[0], ids[2]]
+    assert rows.where((P.tags != "keep") | P.tags.contains("keep")).delete() == 1
