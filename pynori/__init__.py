@@ -10,6 +10,8 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
+from pynori.runtime.forked_imports import abandon_foreign_imports
+
 if TYPE_CHECKING:
     from pynori import errors
     from pynori.api.aio import AsyncDatabase, Opening
@@ -183,3 +185,5 @@ def __dir__() -> list[str]:
 
 if not TYPE_CHECKING:  # or a type checker would take any misspelt name
     __getattr__ = _first_use
+
+os.register_at_fork(after_in_child=abandon_foreign_imports)

@@ -1,7 +1,9 @@
 """The containers that threads share stay consistent under contention and across a fork, and owners are checked."""
 
+import importlib
 import itertools
 import os
+import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -136,6 +138,35 @@ def test_the_child_of_a_fork_can_use_a_cache_that_another_thread_had_locked():
         os._exit(cache.get("a"))
     may_leave.set()
     holder.join()
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
+
+
+SLOW_MODULE = """
+import threading
+importer = threading.current_thread()
+if importer.name == "importer":
+    importer.is_inside.set()
+    importer.may_leave.wait()
+VALUE = 7
+"""
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_the_child_of_a_fork_can_import_a_module_that_another_thread_was_importing(tmp_path, monkeypatch):
+    (tmp_path / "slow_module.py").write_text(SLOW_MODULE)
+    monkeypatch.syspath_prepend(tmp_path)
+    importer = threading.Thread(target=importlib.import_module, args=["slow_module"], name="importer")
+    importer.is_inside, importer.may_leave = threading.Event(), threading.Event()
+    importer.start()
+    importer.is_inside.wait()
+    child = os.fork()
+    if child == 0:
+        signal.signal(signal.SIGALRM, signal.SIG_DFL)
+        signal.alarm(60)
+        os._exit(getattr(importlib.import_module("slow_module"), "VALUE", 1))
+    importer.may_leave.set()
+    importer.join()
+    assert sys.modules.pop("slow_module").VALUE == 7
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
 
 
