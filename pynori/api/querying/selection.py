@@ -141,7 +141,7 @@ class Selection(Generic[T]):
     def include(self, *fields: Field, of: type[Any] | None = None) -> Selection[T]:
         """Load the documents whose ids these fields contain, in the same request. Defaults and short keys need another.
 
-        `Results.related` returns them. In a session, `get` does, without a request. Short keys need their class in `of`.
+        `Results.related` returns them. In a session, `get` does, without a request. `of` is the class of short keys.
         """
         includes = (Include(self._path(field), "" if of is None else prefix_of(of)) for field in fields)
         return self._with(includes=(*self._query.includes, *includes))
