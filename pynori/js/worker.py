@@ -6,7 +6,8 @@ not come, the kernel ends the child. A child that computes for much longer witho
 calls that it has not answered are repeated one by one, so that a bad call costs no other call its answer.
 
 All of these limits count CPU time, so a child may wait for the CPU as long as it has to. One that neither runs nor
-waits for the CPU is killed too. No script can cause that, so its caller is told to try again.
+waits for the CPU is killed too. No script can cause that, so its caller is told to try again. Nor is it the fault of a
+script when somebody else kills its child, such as a kernel that is short of memory: another child repeats the calls.
 
 An order is one turn (shares.py): a child leaves the calls that it has not begun by then to the next order. Every wait
 of the parent looks at the job of its thread, and a job that ends takes its child with it.
@@ -24,6 +25,7 @@ import signal
 import subprocess
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -64,6 +66,12 @@ from pynori.runtime.scheduling.script_shares import Shares
 
 FLUSH_MS = 5  # answers wait no longer for company
 PIPE_SIZE_BYTES = 64 * 1024
+LOST_CHILD_RETRIES = 2
+EXIT_FAILED_CALL = os.EX_SOFTWARE
+# The exit statuses that a script can cause. 0 is an unknown status, in a program that ignores SIGCHLD.
+STATUSES_OF_SCRIPTS = {0, EXIT_FAILED_CALL} | {
+    -number for number in (signal.SIGPROF, signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGILL, signal.SIGFPE)
+}
 
 
 class WorkOrder(msgspec.Struct, array_like=True):
@@ -121,7 +129,11 @@ decode_answers = msgspec.msgpack.Decoder(Answers).decode
 
 
 class WorkerDied(Exception):
-    """The child ended or was killed."""
+    """The child was ended by its script, or because of it."""
+
+
+class WorkerLost(Exception):
+    """The child could not start, or somebody else has killed it."""
 
 
 class ScriptWorker:
@@ -158,7 +170,8 @@ class ScriptWorker:
     ) -> Any:
         """Append the answers of one turn.
 
-        Raises WorkerDied, Overloaded when the child stands still, JavaScriptError when the program does not compile.
+        Raises WorkerDied, WorkerLost, Overloaded when the child stands still, and JavaScriptError when the program does
+        not compile.
         """
         compiled = program.kind, program.sources, program.names, program.realm
         texts = [call.encoded() for call in calls]
@@ -178,10 +191,11 @@ class ScriptWorker:
                 answers.extend(said.answers)
                 if said.failure is not None or said.ends_turn or len(answers) >= wanted:
                     break
-        except BaseException as error:
+        except (BrokenPipeError, EOFError) as error:
+            status = self._exit_status()
+            raise (WorkerDied if status in STATUSES_OF_SCRIPTS else WorkerLost)(f"exit status {status}") from error
+        except BaseException:
             self.kill()
-            if isinstance(error, BrokenPipeError | EOFError):
-                raise WorkerDied from error
             raise
         self.used_ms = clock.monotonic_ms()
         self.is_grown |= size >= MIB
@@ -190,6 +204,15 @@ class ScriptWorker:
             assert isinstance(failure, JavaScriptError)
             raise definition_error(failure)
         return said.described
+
+    def _exit_status(self) -> int:
+        """Wait for a child that has closed its pipes."""
+        try:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(SCRIPT_WORKER_WAIT_MS / 1_000)
+        finally:
+            self.kill()
+        return self._process.returncode
 
     def _write(self, frame: memoryview) -> None:
         while frame := frame[self._input.write(frame) or 0 :]:
@@ -205,7 +228,7 @@ class ScriptWorker:
 
     def _read(self, size: int, wait_ms: int) -> bytes:
         if size > SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX:
-            raise EOFError
+            raise WorkerDied
         pieces = []
         while size:
             if not self._unread:
@@ -219,7 +242,7 @@ class ScriptWorker:
         return b"".join(pieces)
 
     def _wait(self, pipe: IO[bytes], event: int, wait_ms: int) -> None:
-        """Wait for a pipe. Raises EOFError after `wait_ms` of the child's CPU time, Overloaded when it stands still."""
+        """Wait for a pipe. Raises WorkerDied after `wait_ms` of the child's CPU time, Overloaded if it stands still."""
         poll = select.poll()
         poll.register(pipe, event)
         began_cpu_ms = last_cpu_ms = self._charge()
@@ -229,7 +252,7 @@ class ScriptWorker:
             cpu_ms = self._charge()
             self._check()
             if cpu_ms - began_cpu_ms > wait_ms:
-                raise EOFError
+                raise WorkerDied
             now_ms = clock.monotonic_ms()
             is_overdue = now_ms - alive_at_ms > wait_ms
             if cpu_ms > last_cpu_ms or (is_overdue and is_runnable(self._process.pid)):
@@ -321,8 +344,8 @@ class ScriptWorkers:
 
     def _killed(self, text: str | bytes) -> JavaScriptError:
         return JavaScriptError(
-            f"the script did not end within SCRIPT_TIME_MS_MAX ({self.limits.for_input(len(text)).time_ms}), or the "
-            "machine had no memory for it; its process was killed"
+            f"the script did not end within SCRIPT_TIME_MS_MAX ({self.limits.for_input(len(text)).time_ms}), or it "
+            "crashed; its process was killed"
         )
 
     def _order(
@@ -331,12 +354,17 @@ class ScriptWorkers:
         if size_bytes := self._memory_limits.get(program.realm):
             program = replace(program, memory_size_bytes_max=size_bytes)
         job = jobs.current()
-        with self._shares.turn(job.owner if job and job.owner else program.realm):
-            worker = self._take()
-            try:
-                return worker.order(program, calls, answers, fetch)
-            finally:
-                self._give_back(worker)
+        earlier_answers = len(answers)
+        for _ in range(1 + LOST_CHILD_RETRIES):
+            with self._shares.turn(job.owner if job and job.owner else program.realm):
+                worker = self._take()
+                try:
+                    return worker.order(program, calls[len(answers) - earlier_answers :], answers, fetch)
+                except WorkerLost as error:
+                    loss = error
+                finally:
+                    self._give_back(worker)
+        raise Overloaded(f"the process of a script was ended ({loss}), perhaps for lack of memory. Try again.")
 
     def _take(self) -> ScriptWorker:
         with self._lock:
@@ -504,8 +532,17 @@ def main() -> None:
         Path("/proc/self/oom_score_adj").write_text("1000")  # a kernel without memory ends a child, not the server
     time_ms, memory_size_bytes, stack_size_bytes = map(int, sys.argv[1:4])
     limits = ScriptLimits(time_ms, memory_size_bytes, stack_size_bytes)
-    with os.fdopen(0, "rb") as source, os.fdopen(1, "wb", buffering=0) as target, contextlib.suppress(BrokenPipeError):
-        serve(source, target, ScriptEngine(limits))  # ends when the parent has gone, at a read or at a write
+    engine = ScriptEngine(limits)
+    with os.fdopen(0, "rb") as source, os.fdopen(1, "wb", buffering=0) as target:
+        try:
+            serve(source, target, engine)
+        except BrokenPipeError:  # the parent has gone
+            return
+        except MemoryError:  # of the machine, since a script's own limit is a JavaScriptError
+            raise
+        except Exception:
+            traceback.print_exc()
+            sys.exit(EXIT_FAILED_CALL)
 
 
 if __name__ == "__main__":

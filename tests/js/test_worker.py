@@ -130,6 +130,39 @@ def test_a_child_that_was_killed_is_replaced(workers: ScriptWorkers) -> None:
     assert answers == [b'{"document":{"n":2}}', b'{"document":{"n":6}}']
 
 
+def kill_at_work(monkeypatch: pytest.MonkeyPatch, kills: int, number: int = signal.SIGKILL) -> None:
+    """Send a signal to each of the next children that get an order."""
+    write = worker_module.ScriptWorker._write
+    orders = itertools.count()
+
+    def kill_and_write(worker, frame):
+        if next(orders) < kills:
+            os.kill(worker._process.pid, number)
+        write(worker, frame)
+
+    monkeypatch.setattr(worker_module.ScriptWorker, "_write", kill_and_write)
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=lambda number: number.name)
+def test_a_call_is_not_blamed_for_a_kill_from_outside(workers, monkeypatch, number) -> None:
+    kill_at_work(monkeypatch, 2, number)
+    assert workers.run(Program("patch", ("this.n++",)), [call(1)]) == [b'{"document":{"n":2}}']
+
+
+def test_children_that_are_killed_again_and_again_fail_no_call(workers, monkeypatch) -> None:
+    program = Program("patch", ("this.n++",))
+    kill_at_work(monkeypatch, 3)
+    with pytest.raises(Overloaded, match=r"exit status -9.*Try again"):
+        workers.run(program, [call(1), call(2)])
+    assert workers.run(program, [call(1)]) == [b'{"document":{"n":2}}']
+
+
+def test_a_crash_is_the_fault_of_its_call(workers, monkeypatch) -> None:
+    kill_at_work(monkeypatch, 1, signal.SIGPROF)
+    (outcome,) = workers.run(Program("patch", ("this.n++",)), [call(1)])
+    assert isinstance(outcome, JavaScriptError) and "killed" in outcome.message
+
+
 def test_several_threads(workers: ScriptWorkers) -> None:
     """Threads share the children, each with its own answers."""
     failures: list[object] = []
