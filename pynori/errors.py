@@ -808,8 +808,8 @@ def from_engine(error: engine.EngineError) -> PynoriError:
 
 def engine_errors() -> tuple[type[engine.EngineError], ...]:
     """For an `except` clause of code that may run without the engine."""
-    base = sys.modules.get("pynori_core.base")
-    return () if base is None else (base.EngineError,)
+    error_class = getattr(sys.modules.get("pynori_core.base"), "EngineError", None)
+    return () if error_class is None else (error_class,)
 
 
 def _classes() -> list[type[PynoriError]]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import sys
 from collections.abc import Container, Iterator, Sequence
 from datetime import date, datetime
 from decimal import Decimal
@@ -26,6 +25,7 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.vector import as_vector
 from pynori.api.values import plain
 from pynori.errors import InvalidArgument
+from pynori.runtime.imports import loaded
 
 try:
     import pyarrow as pa
@@ -218,7 +218,7 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
     vectors: the columns whose cells may be NumPy arrays.
     """
     try:
-        if "pandas" in sys.modules and isinstance(table, sys.modules["pandas"].DataFrame):
+        if isinstance(table, loaded("pandas", "DataFrame") or ()):
             yield from _rows_of_pandas(table)
             return
         reader = pa.RecordBatchReader.from_stream(table.collect() if type(table).__name__ == "LazyFrame" else table)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Any, Protocol
 
 from pynori.api.columns import cell_text, shortened
+from pynori.runtime.imports import loaded
 
 
 class Browsable(Protocol):
@@ -16,8 +16,8 @@ class Browsable(Protocol):
 
 def announce(database: Browsable) -> None:
     """In the kernel of a notebook, print where the page of a database is."""
-    ipython = sys.modules.get("IPython")
-    if ipython is not None and hasattr(ipython.get_ipython(), "kernel"):
+    get_ipython = loaded("IPython", "get_ipython")
+    if get_ipython is not None and hasattr(get_ipython(), "kernel"):
         try:
             print(f"Browse this database at {database.studio()}")
         except OSError as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import warnings
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
@@ -19,6 +18,7 @@ from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument, RequestTimeout
+from pynori.runtime.imports import loaded
 
 if TYPE_CHECKING:
     import pandas
@@ -67,8 +67,8 @@ def prefix_of(kind: type[Any]) -> str:
 
 
 def _count_with_warning(count: Callable[[], int]) -> int:
-    asyncio = sys.modules.get("asyncio")
-    if asyncio is not None and asyncio._get_running_loop() is not None:
+    running_loop = loaded("asyncio", "_get_running_loop")
+    if running_loop is not None and running_loop() is not None:
         message = "`total` has to read every match, which blocks the event loop. Use `await selection.count()`."
         warnings.warn(message, RuntimeWarning, stacklevel=4)
     return count()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import select
 import socket
-import sys
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -26,6 +25,7 @@ from pynori.api.unanswered import result_of, shows
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
+from pynori.runtime.imports import loaded
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
 from pynori.security.keys import check_value
@@ -72,7 +72,8 @@ class Holder(Held):
 
     def release(self) -> None:
         """The program may still wait for those who need it. Then it serves to its last moment, as if it were killed."""
-        children = sys.modules["multiprocessing"].active_children() if "multiprocessing" in sys.modules else []
+        active_children = loaded("multiprocessing", "active_children")
+        children = active_children() if active_children else []
         if not children and not any(thread.is_alive() for thread in self._guests.copy().values()):
             super().release()
 

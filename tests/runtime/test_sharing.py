@@ -8,9 +8,11 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from types import ModuleType
 
 import pytest
 
+import pynori
 from pynori.js.engine import Program, ScriptEngine
 from pynori.runtime.cache import LruCache
 from pynori.runtime.locking import OwningThread, WrongThread
@@ -168,6 +170,17 @@ def test_the_child_of_a_fork_can_import_a_module_that_another_thread_was_importi
     importer.join()
     assert sys.modules.pop("slow_module").VALUE == 7
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
+
+
+def test_a_class_can_be_used_while_another_thread_imports_numpy(monkeypatch):
+    @dataclass
+    class Note:
+        count: int
+
+    monkeypatch.setitem(sys.modules, "numpy", ModuleType("numpy"))
+    with pynori.open("mem://") as db:
+        notes = db.collection(Note)
+        assert notes.get(notes.put(Note(1))) == Note(1)
 
 
 def test_only_the_owning_thread_passes_the_check():

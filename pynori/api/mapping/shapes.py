@@ -16,6 +16,7 @@ import msgspec
 
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
+from pynori.runtime.imports import loaded
 
 CLASSES_CACHED = 1_024
 SEQUENCES = (list, set, frozenset, tuple, deque, abc.Sequence, abc.MutableSequence, abc.Set, abc.Collection)
@@ -210,7 +211,7 @@ def is_mapping(kind: Any) -> bool:
 
 
 def is_array(kind: Any) -> bool:
-    return "numpy" in sys.modules and is_a(kind, sys.modules["numpy"].ndarray)
+    return is_a(kind, loaded("numpy", "ndarray") or ())
 
 
 def is_vector(kind: Any) -> bool:

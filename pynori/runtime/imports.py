@@ -1,18 +1,23 @@
-"""Lets the child of a fork import the modules that other threads of its parent were importing.
-
-Those threads do not exist in the child, but Python keeps their locks, so an import there would wait forever. Pynori
-imports much of itself on first use, which makes this likely. Python has no public interface to these locks.
-"""
+"""Copes with modules that other threads are importing. Pynori imports much on first use, which makes that likely."""
 
 from __future__ import annotations
 
 import importlib
 import sys
 from _thread import get_ident  # `threading` would slow down `import pynori`
+from typing import Any
+
+
+def loaded(module: str, name: str) -> Any:
+    """Return an attribute of a module that the program uses, without importing it; None unless it is defined by now."""
+    return getattr(sys.modules.get(module), name, None)
 
 
 def abandon_foreign_imports() -> None:
-    """In the child of a fork, forget each import that another thread had begun, as if it had failed."""
+    """In the child of a fork, forget each import that another thread had begun, as if it had failed.
+
+    Python keeps the locks of those imports, so the child would wait for them forever. They have no public interface.
+    """
     locks = getattr(importlib._bootstrap, "_module_locks", {})
     for name, reference in list(locks.items()):
         lock = reference()
