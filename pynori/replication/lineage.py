@@ -73,6 +73,12 @@ class Lineage:
             self.is_set_back = self.is_set_back or is_sibling or not self.is_renewed
             raise SetBack(_SET_BACK)
 
+    def note_fork(self, etag: int) -> None:
+        """A receiver has another history of the present id after this etag. Raises: SetBack."""
+        self.accepted = min(self.accepted, etag)
+        self.is_set_back = True
+        raise SetBack(_SET_BACK)
+
     def publish(self, etag: int) -> None:
         """Call before a position is sent. Raises: SetBack."""
         if self.is_set_back:

@@ -22,7 +22,7 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.documents import receipts
 from pynori.documents.database import Database, Outgoing
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
-from pynori.replication import messages
+from pynori.replication import forks, messages
 from pynori.replication.contents import send_contents
 from pynori.replication.delay import Delay
 from pynori.replication.lineage import Lineage
@@ -181,10 +181,13 @@ class OutgoingLink:
         # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
         self._connection = connection = _Connection(self._changed)
         hello = {**self._hello(), "knows_own": True, "knows_extensions": True}
+        if trusted := self._trusted_etags():
+            hello["trusted"] = trusted
         channel = await _connect(self._database, self.destination, url, hello, connection, self._tls)
         try:
             async with asyncio.timeout(limits.CHANNEL_OPEN_MS / 1_000):
                 start = await self._next_of(connection.replies)
+            await self._check_trust(start, trusted)
             self._lineage.check(start, self.destination.is_internal)
             await self._follow_back(start)
             sender = Sender(start, self._database.last_etag)
@@ -201,6 +204,18 @@ class OutgoingLink:
             raise ChannelClosed(f"{url} did not send its position in time") from None
         finally:
             channel.close()
+
+    def _trusted_etags(self) -> dict[str, int]:
+        if not self.destination.is_internal:
+            return {}
+        return forks.trusted_etags(self._database, self._lineage.ids, self.destination.name)
+
+    async def _check_trust(self, start: Accepted, trusted: Mapping[str, int]) -> None:
+        """Settle what was taken on trust while the receiver was missing. Raises: SetBack."""
+        etag = trusted.get(self._database.id)
+        if etag is not None and start.position > etag:
+            self._lineage.note_fork(etag)
+        await forks.forget_trust(self._database, trusted, self.destination.name)
 
     async def _follow_back(self, start: Accepted) -> None:
         """A receiver that was set back needs tombstones that it had accepted. The next hello says which are gone."""

@@ -9,10 +9,11 @@ import pytest
 from pynori import limits
 from pynori.cluster.state import folder_marks
 from pynori.cluster.state.high_water import HighWater
+from pynori.runtime.problems import Severity
 from pynori.server.databases import old_copies
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
-from tests.cluster.test_old_copies import roll_back, take_copy
+from tests.cluster.test_old_copies import are_equal, roll_back, take_copy, told
 from tests.kv_service import in_process
 from tests.recovery.test_identity import with_a_document
 from tests.recovery.test_slips import keys_of_problems
@@ -35,6 +36,10 @@ def id_at(node):
     return node.server.databases.find("db").database.id
 
 
+def links_of(node):
+    return [link for link in node.server.databases.find("db").replication.outgoing if link.is_connected]
+
+
 def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
     keys = {b"key-%d" % number: b"value" for number in range(20)}
 
@@ -55,6 +60,12 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
         await until(lambda: a.kv.is_ready() and b.kv.is_ready(), 60)
         assert await b.get(keys) == keys
         assert [id_at(a), id_at(b)] == ids and "old-copy" not in keys_of_problems(a) | keys_of_problems(b)
+        await a.server.databases.find("db").database.put("meanwhile", b"{}")
+        await until(lambda: stored(b, "meanwhile"))
+        await cluster.start(c)
+        await until(lambda: stored(c, "meanwhile"))
+        await until(lambda: all(len(links_of(node)) == 2 for node in (a, b)))
+        assert [id_at(a), id_at(b)] == ids and not c.state.driver.is_forked
 
     in_process.run(tmp_path, steps)
 
@@ -75,6 +86,46 @@ def test_a_rollback_is_noticed_in_a_power_cut_and_waits_for_space(tmp_path, monk
         await until(lambda: "needs a new id" in b.server.databases.failures().get("db", ""), 60)
         monkeypatch.setattr(old_copies, "disk_usage", shutil.disk_usage)
         await until(lambda: stored(b, "later"), 60)
+        assert id_at(b) != old_id
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("new_count", (1, 9))
+def test_a_rollback_that_only_a_dead_node_knows_of_is_found_when_that_returns(tmp_path, monkeypatch, new_count):
+    """Both histories are kept, whether or not the new one has outgrown the forgotten one, and across a restart."""
+    forgotten, new = [f"forgotten/{n}" for n in range(5)], [f"new/{n}" for n in range(new_count)]
+
+    async def write(node, ids, witness):
+        for id in ids:
+            await ask(node, "PUT", f"{DB}/docs?id={id}", {}, 201)
+        await until(lambda: stored(witness, ids[-1]))
+
+    async def steps(cluster):
+        a, b, c = nodes = await with_a_document(cluster)
+        await until(lambda: not any(node.state.tables["creating"] for node in nodes))
+        await a.stop()
+        copy, old_id = await take_copy(cluster, b), id_at(b)
+        await write(b, forgotten, c)
+        await until(lambda: b.state.driver.is_leader or c.state.driver.is_leader)
+        await c.state.compare_exchange.put("db", "key", 0, b"1")
+        await c.stop()
+        await roll_back(cluster, b, copy)
+        reboot_machines(monkeypatch)
+        cluster.nodes.append(b)
+        await asyncio.gather(a.start(), b.start())
+        await until(lambda: stored(a, "first") and stored(b, "first") and a.state.leader_tag)
+        await a.state.driver.read_barrier()
+        await write(b, new, a)
+        await b.stop()
+        await b.start()
+        await until(lambda: stored(b, "first"))
+        assert id_at(b) == old_id
+
+        await c.start()
+        await until(lambda: all(stored(node, id) for node in nodes for id in forgotten + new))
+        await until(lambda: told(b) == [Severity.HINT] and Severity.CRITICAL in told(c))
+        await until(lambda: are_equal(b))
         assert id_at(b) != old_id
 
     run(tmp_path, steps)

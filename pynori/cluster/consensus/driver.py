@@ -56,6 +56,10 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
 
+# Skipped by a node that votes although nobody has confirmed its files. New entries then differ by their terms from any
+# that it has forgotten, so that a node which has those can tell.
+UNCONFIRMED_TERMS = 1_000
+
 
 class Leaders:
     """The leaders that this node has known since its start. Times are seconds of the event loop."""
@@ -120,6 +124,7 @@ class Driver:
         self._log = RaftLog(loaded, self._want_snapshot)
         self.guard = VoteGuard(self._log, 4 * election_ms / 1_000)
         self.outgrown_at = -math.inf  # when a leader last spoke to this node, which takes itself to be alone
+        self.is_forked = False  # a leader has other entries than this node has applied
         self._events = deque[tuple[float, str]](maxlen=limits.RAFT_EVENTS_KEPT)
         self._loop = asyncio.get_running_loop()
         self._node = RaftNode(
@@ -581,6 +586,9 @@ class Driver:
             # What this node has committed alone is not in the log of the cluster that has grown out of it.
             self.outgrown_at = self._loop.time()
             return None
+        if message.kind == MessageKind.APPEND and message.term >= node.term and self._contradicts_applied(message):
+            self.is_forked = True
+            return None  # the core would acknowledge it, since it takes whatever is committed to agree
         if message.kind == MessageKind.HEARTBEAT and message.term >= node.term:
             message, has_lost = guard.checked(message, self.applied_index, self._loop.time())
             if has_lost:
@@ -590,6 +598,12 @@ class Driver:
         is_let_in = guard.lets_in(message)
         self._look_at_guard()
         return message if is_let_in else None
+
+    def _contradicts_applied(self, append: Message) -> bool:
+        """Return whether the leader was elected by a node that had forgotten entries which are applied here."""
+        overlap = append.entries[: max(0, self.applied_index - append.index)]
+        index, term = (overlap[-1].index, overlap[-1].term) if overlap else (append.index, append.log_term)
+        return index <= self.applied_index and self._log.term(index) not in (None, term)
 
     def _disown(self, heartbeat: Message) -> None:
         """The leader counts on entries that are lost. Only a new term makes it ask again what this node has."""
@@ -606,12 +620,18 @@ class Driver:
         if not guard.is_active:
             return
         has_ended = guard.look(self.node_id, node.membership.all_voters(), self._loop.time())
-        if guard.floor is not None and node.term < guard.floor.term and self.node_id in node.membership.members():
+        if guard.floor is not None:
             # As a candidate of an earlier term it would vote for itself where it may have voted for another.
-            node.step(Message(MessageKind.HEARTBEAT_RESPONSE, self.node_id, self.node_id, guard.floor.term))
-            self._pump()
+            self._skip_to_term(guard.floor.term)
+        elif has_ended and not node.leader:
+            self._skip_to_term(node.term + UNCONFIRMED_TERMS)
         if has_ended:
             self.on_doubt()
+
+    def _skip_to_term(self, term: int) -> None:
+        if self._node.term < term and self.node_id in self._node.membership.members():
+            self._node.step(Message(MessageKind.HEARTBEAT_RESPONSE, self.node_id, self.node_id, term))
+            self._pump()
 
     def resume_voting(self) -> bool:
         """Take this node's files as they are, whatever it may have forgotten; returns whether it was not voting."""
@@ -672,6 +692,7 @@ class Driver:
         changed = self._state_machine.replace(loaded)
         self._log.restart(replace(snapshot, data=b""))
         self._state_receiver.installed()
+        self.is_forked = False
         if order.entries:
             self._orders.append_next(replace(order, snapshot=None))
         self._moved_to(snapshot.index)

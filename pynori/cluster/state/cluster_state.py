@@ -45,7 +45,7 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls, only_nodes
-from pynori.runtime.problems import Problem
+from pynori.runtime.problems import Problem, Severity
 from pynori.runtime.rand import Rand, guid
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
@@ -374,6 +374,13 @@ class ClusterState(Replica):
             text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"
             advice = "Export what was written to it, remove it from the cluster, and add it with an empty directory."
             return [Problem("old-copy", text, advice)]
+        if driver.is_forked:
+            text = "the cluster has lost changes that this node has, because another node was rolled back to a copy"
+            advice = (
+                "Save the compare-exchange values and keys that you need. When `pynori database verify` finds its "
+                "documents on the other nodes, stop it and run: pynori cluster replace"
+            )
+            return [Problem("old-copy", text, advice, severity=Severity.CRITICAL)]
         if not driver.guard.is_active:
             return []
         cause = (

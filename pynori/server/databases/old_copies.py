@@ -4,7 +4,8 @@ The other instances are asked how far they have its id. It keeps the id if none 
 or the folder's mark and high-water mark show that these are the very files of the last run. In a new container, which
 has no high-water mark, one response is needed. Otherwise it gets a new id. After a reboot and in a new container the
 others are given time to come up, so that the restart of a whole cluster adds no ids to the change vectors. After a
-power cut (`cluster/state/power_cuts.py`) the responses of those that are up are enough.
+power cut (`cluster/state/power_cuts.py`) the responses of those that are up are enough, and the missing ones
+are checked when they return (`replication/forks.py`).
 `replication/PROTOCOL.md`, "Old copies", has what follows.
 """
 
@@ -20,7 +21,6 @@ from shutil import disk_usage
 from typing import Any, TypeVar
 
 from pynori_core.base import EngineError
-from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
@@ -30,7 +30,7 @@ from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DiskFull, PynoriError, Unavailable
 from pynori.indexes.folders import IndexFolders
-from pynori.replication import rows
+from pynori.replication import forks
 from pynori.replication.lineage import Lineage, counts_of, fill_from, tell_position
 from pynori.replication.outgoing import Destination, ask_position
 from pynori.runtime import log
@@ -151,7 +151,7 @@ class OldCopies:
         """Why the instance needs a new id; "": it does not."""
         group, mark = group_id(record), await _in_thread(read_mark, path)
         if group in self.shared:
-            return "was rolled back to an old copy while it was being served"
+            return "was served from an old copy of its files"
         if (is_new and mark.group != group) or (mark.origin is Origin.SAME and group in self._marked):
             return ""
         origin = Origin.COPIED if (HighWater(path, group).read() or 0) > database.last_etag else mark.origin
@@ -189,11 +189,16 @@ class OldCopies:
         ]
         while True:
             etags = await asyncio.gather(*(self._etag_at(each, database, record) for each in silent))
-            ahead = [_named(each) for each, etag in zip(silent, etags, strict=True) if (etag or 0) > database.last_etag]
+            ahead = [
+                _named(receiver)
+                for receiver, etag in zip(silent, etags, strict=True)
+                if (etag or 0) > database.last_etag and not _is_owed_a_link(database, receiver)
+            ]
             silent = [each for each, etag in zip(silent, etags, strict=True) if etag is None]
             if is_one_enough and len(silent) < len(etags):
                 return ahead, []
             if origin is Origin.REBOOTED and not is_one_enough and self._is_after_power_cut(silent):
+                await forks.note_trust(database, (receiver.name for receiver in silent))
                 return ahead, []
             if ahead or not silent or loop.time() >= deadline:
                 return ahead, [_named(each) for each in silent]
@@ -241,7 +246,8 @@ class OldCopies:
         try:
             new = await create(copy, old.name, old.options, fill=partial(fill_from, old, shared, self._check_running))
             try:
-                await _publish_again(new, old.id, shared)
+                # Others take the etags after `shared` for known.
+                await forks.publish_again(new, old.id, shared, from_etag=shared)
             finally:
                 await new.close()
             await old.close()
@@ -270,19 +276,6 @@ async def begin_recovery(database: Database) -> None:
     )
 
 
-async def _publish_again(database: Database, old_id: str, shared: int) -> None:
-    """Make new versions of what was written under the old id after `shared`: others take those etags for known."""
-    etag, last_etag = shared, database.last_etag
-    while etag < last_etag:
-        with closing(DocumentSnapshot(database.store)) as snapshot:
-            heads = snapshot.heads_since(etag, limits.REPLICATION_BATCH_ITEMS_MAX, True)
-        etag = heads[-1].etag if heads else last_etag
-        own = (each for each in heads if each.etag <= last_etag and rows.can_be_published(each))
-        await rows.repair(
-            database, [rows.Repair(each.etag) for each in own if counts_of(each.change_vector).get(old_id, 0) > shared]
-        )
-
-
 def _hand_over_indexes(directory: Path | None, old_id: str, new_id: str, options: DatabaseOptions) -> None:
     """The etags are the same, so the indexes hold. One that cannot be handed over is rebuilt."""
     folders = IndexFolders(directory, new_id, options.key)
@@ -292,6 +285,11 @@ def _hand_over_indexes(directory: Path | None, old_id: str, new_id: str, options
             with closing(store):
                 if owner.database_id == old_id:
                     folders.adopt(store, owner)
+
+
+def _is_owed_a_link(database: Database, receiver: Destination) -> bool:
+    """Return whether a receiver has been missing since a power cut. Only its link can tell where a fork begins."""
+    return receiver.is_internal and bool(forks.trusted_etags(database, [database.id], receiver.name))
 
 
 def _named(receiver: Destination) -> str:

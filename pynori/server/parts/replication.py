@@ -22,6 +22,7 @@ from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.parts.runner import TaskRunner
 from pynori.replication.conflicts import ConflictRules
+from pynori.replication.forks import forks_of, publish_again
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.lineage import last_purged, start_position, tell_position
 from pynori.replication.missed_deletions import apply_missed_deletions
@@ -60,6 +61,7 @@ class DatabaseReplication(Replication, Part):
             str, int
         ] = {}  # by id of a sender: its last dropped tombstone, when compared with it
         self._comparing: set[str] = set()  # ids of senders
+        self._saved_forks: set[str] = set()  # ids whose forgotten writes were published again from here
         self._comparisons = Tasks()
         if database.directory is not None:
             self.lineage.on_publish = HighWater(database.directory, self._group).note
@@ -122,6 +124,7 @@ class DatabaseReplication(Replication, Part):
             return tell_position(self._database, hello)
         if hello.get("kind") == INTERNAL:
             self._check_node(hello)
+            self._check_forks(hello)
             self._check_deletions(hello)
         return super().accept(hello)
 
@@ -174,6 +177,30 @@ class DatabaseReplication(Replication, Part):
             log.info("replication", "this instance has caught up", db=self._database.name)
         except PynoriError:
             self._has_recovered = False  # the next batch tries again
+
+    def _check_forks(self, hello: Mapping[str, Any]) -> None:
+        """Raises: Unavailable, until the writes that the sender has forgotten have new versions here."""
+        forks = {id: etag for id, etag in forks_of(self._database, hello).items() if id not in self._saved_forks}
+        if not forks:
+            return
+        source, name = str(hello.get("source")), self._database.name
+        if source not in self._comparing and not self._closed:
+            self._comparing.add(source)
+            self._comparisons.start(f"forks of {name}", self._save_forks(source, str(hello.get("node")), forks))
+        raise Unavailable(f"database '{name}' is saving writes that the sender has forgotten")
+
+    async def _save_forks(self, source: str, tag: str, forks: Mapping[str, int]) -> None:
+        database = self._database
+        try:
+            for id, etag in forks.items():
+                count = await publish_again(database, id, etag, database.replicated_position(id))
+                self._saved_forks.add(id)
+                text = f"node {tag} was rolled back to an old copy: {count} items that it forgot are sent again"
+                log.warn("replication", text, db=database.name)
+        except PynoriError as error:
+            log.warn("replication", f"what node {tag} forgot cannot be sent again: {error.message}", db=database.name)
+        finally:
+            self._comparing.discard(source)
 
     def _check_deletions(self, hello: dict[str, Any]) -> None:
         """Raises: Unavailable, while deletions may be missing here whose tombstones the sender does not have.

@@ -1,0 +1,81 @@
+"""Finds out afterwards whether an instance that has trusted its files was rolled back, and saves both its histories.
+
+After a power cut an instance keeps its id although a receiver is missing, and notes the etag at which it did so. That
+receiver has had no link from it since. So a higher position there belongs to writes that the instance has forgotten,
+and whose etags it has given again: a *fork*. Change vectors take the two histories for one, so each side publishes its
+own as new versions. PROTOCOL.md, "Forks", has the steps.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from contextlib import closing
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.errors import InvalidArgument
+from pynori.replication import rows
+from pynori.replication.lineage import counts_of
+
+
+def trusted_etags(database: Database, ids: Iterable[str], tag: str) -> dict[str, int]:
+    """Return, by id of the instance, the etag at which it trusted its files without the receiver on a node."""
+    positions = {id: database.position(_position_name(id, tag)) for id in ids}
+    return {id: position - 1 for id, position in positions.items() if position}
+
+
+async def note_trust(database: Database, tags: Iterable[str]) -> None:
+    """Note that the instance is served as it is without the receivers on these nodes. An earlier note stays."""
+    batch = database.batch()
+    for tag in tags:
+        if not trusted_etags(database, [database.id], tag):
+            batch.set_position(_position_name(database.id, tag), database.last_etag + 1)
+    if batch:
+        await database.submit_accepted(batch)
+
+
+async def forget_trust(database: Database, ids: Iterable[str], tag: str) -> None:
+    """Remove the notes of a receiver. Call it before anything is sent there."""
+    batch = database.batch()
+    for id in ids:
+        batch.set_position(_position_name(id, tag), 0)
+    if batch:
+        await database.submit_accepted(batch)
+
+
+def _position_name(id: str, tag: str) -> str:
+    return f"trusted id/{id}/{tag}"
+
+
+def forks_of(database: Database, hello: Mapping[str, Any]) -> dict[str, int]:
+    """Return, by id of a sender, the etag after which this receiver has writes that the sender has forgotten."""
+    trusted = hello.get("trusted") or {}
+    if not isinstance(trusted, dict) or not all(isinstance(etag, int) and etag >= 0 for etag in trusted.values()):
+        raise InvalidArgument("'trusted' must be an object of ids and etags")
+    return {id: etag for id, etag in trusted.items() if database.replicated_position(id) > etag}
+
+
+async def publish_again(database: Database, id: str, after: int, up_to: float = math.inf, from_etag: int = 0) -> int:
+    """Make new versions of what was written under an id between two of its etags, and return how many.
+
+    from_etag: of this database, up to which no item is among them.
+    """
+    etag, last_etag, count = from_etag, database.last_etag, 0
+    while etag < last_etag:
+        with closing(DocumentSnapshot(database.store)) as snapshot:
+            heads = snapshot.heads_since(etag, limits.REPLICATION_BATCH_ITEMS_MAX, True)
+        etag = heads[-1].etag if heads else last_etag
+        repairs = [
+            rows.Repair(head.etag)
+            for head in heads
+            if head.etag <= last_etag
+            and rows.can_be_published(head)
+            and after < counts_of(head.change_vector).get(id, 0) <= up_to
+        ]
+        await rows.repair(database, repairs)
+        count += len(repairs)
+    return count
