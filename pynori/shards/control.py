@@ -410,6 +410,7 @@ class Control(Callbacks):
                 self.routing.prune(group)
             if lost and len(group.membership.voters - lost) < group.quorum:
                 self.roles.resign(group)
+        self.roles.review_spared(led, now)
         self.moves.balance(led, now)
         self.deadlines.sweep(now)
         node.machine.sweep(False)

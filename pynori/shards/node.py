@@ -79,6 +79,8 @@ class Node:
         self.has_new_leaders = False
         self.name_of: Callable[[int], str] = str  # what operators call a node
         self.low_disk = ""  # why this node takes no puts
+        # By led shard, while a peer is short of space: an index that too few voters with space have, and since when.
+        self.awaited: dict[int, tuple[int, float]] = {}
         self.failure: PynoriError | None = None  # of the disk
         self.is_leaving = False
 
@@ -135,6 +137,10 @@ class Node:
         """Whether most of these nodes can store puts."""
         count = sum(not self.is_sick if node_id == self.id else is_healthy(self.peer(node_id)) for node_id in node_ids)
         return 2 * count > len(node_ids)
+
+    def awaited_s(self, shard: int) -> float:
+        """For how long the voters of a led shard that have disk space have been too few to store one of its entries."""
+        return self.loop.time() - self.awaited[shard][1] if shard in self.awaited else 0.0
 
     def awaits_clock(self) -> bool:
         """Whether the time of day is not known yet, but may soon be, since a node has only just started or returned."""

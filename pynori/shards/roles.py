@@ -146,12 +146,26 @@ class Roles:
 
     def spare_followers(self, group: Group) -> None:
         """Send no entries to the followers that are short of disk space, unless a majority needs them."""
-        has_majority = self._node.has_healthy_majority(group.membership.voters)
+        node = self._node
+        is_waiting = node.awaited_s(group.shard) > node.election_s
+        has_majority = node.has_healthy_majority(group.membership.voters) and not is_waiting
         for follower in group.followers:
             was_spared = follower.is_spared
             follower.is_spared = bool(follower.peer.flags & IS_LOW) and (has_majority or not follower.is_voter)
             if was_spared and not follower.is_spared:
                 self._engine.feed(follower)
+
+    def review_spared(self, led: list[Group], now: float) -> None:
+        """Notice the shards in which a healthy node takes no entries, as when its replica is halted."""
+        node = self._node
+        earlier, node.awaited = node.awaited, {}
+        for group in led if any(peer.flags & IS_LOW for peer in node.peers.values()) else ():
+            voters = [follower for follower in group.followers if follower.is_voter]
+            with_space = [voter for voter in voters if not voter.peer.flags & IS_LOW]
+            index, since = earlier.get(group.shard, (group.last, now))
+            if len(with_space) < len(voters) and 1 + sum(voter.match >= index for voter in with_space) < group.quorum:
+                node.awaited[group.shard] = (index, since)
+            self.spare_followers(group)
 
     def step_down(self, group: Group) -> None:
         if not group.is_leader:

@@ -178,7 +178,8 @@ class Routing:
             if self._is_repeated(group, call):
                 return False
         # With a healthy majority, a leader whose own disk is in trouble is about to hand over.
-        has_majority = node.has_healthy_majority(group.membership.voters)
+        is_overdue = node.awaited_s(group.shard) > limits.SHARD_SYNC_HANG_MS / 1_000
+        has_majority = node.has_healthy_majority(group.membership.voters) and not is_overdue
         if call.kind == GROW and not has_majority and (reason := self._low_disk(group)):
             self.fail(call, DiskFull(reason))
         elif node.failure is not None and not has_majority and not group.transferee:

@@ -1,6 +1,7 @@
 """A minority with nearly full or hanging disks is no worse than a dead one, and logs give way when space is short."""
 
 import pytest
+from pynori_core.base import InvariantError
 from pynori_core.shards import Result
 
 from pynori import limits
@@ -83,6 +84,23 @@ def test_without_a_majority_that_has_room_puts_stop_and_nothing_else(trouble: st
     cluster.hosts[2].refuse_writes("")
     cluster.run(0.1)
     assert cluster.call(keys.put, b"k0", b"w").found
+
+
+def test_a_low_disk_beside_a_halted_replica_stalls_nothing() -> None:
+    """It is called on for the majority, and puts are refused before they fill it."""
+    cluster = Simulation(1, shards=1)
+    put_all(cluster, 1, b"v", 2)
+    leader = cluster.hosts[cluster.leader(0)]
+    low, halted = (host for host in cluster.hosts.values() if host is not leader)
+    low.refuse_writes(LOW)
+    halted._control.roles.halt(halted.engine.group(0), InvariantError("planted"))
+    cluster.run(1)
+    assert cluster.call(leader.keys.delete, b"k1").found
+    cluster.run(HANG_S + 2)
+    assert isinstance(cluster.call(leader.keys.put, b"k0", b"w"), DiskFull)
+    low.refuse_writes("")
+    cluster.run(2)
+    assert cluster.call(leader.keys.put, b"k0", b"w").found
 
 
 def test_a_hanging_disk_costs_the_leads_until_it_returns() -> None:
