@@ -222,6 +222,30 @@ def test_a_node_with_a_hanging_disk_steps_aside(tmp_path: Path, monkeypatch: pyt
     run(tmp_path, steps)
 
 
+def test_a_hand_over_that_stands_still_does_not_hold_up_the_coordinator(tmp_path: Path) -> None:
+    """Its rounds go on, and end the removal when that is cancelled."""
+    seen = []
+
+    async def vacate_never(*arguments: object) -> None:
+        seen.append("begun")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            seen.append("ended")
+
+    async def steps(cluster: Cluster) -> None:
+        a, b = nodes = await cluster.of(2)
+        for node in nodes:
+            node.server.nodes.vacate = vacate_never
+        await b.state.driver.propose("shards.leave", {"id": b.state.driver.node_id, "leaving": True})
+        await until(lambda: seen)
+        await b.server.nodes.keep("B")
+        await until(lambda: "ended" in seen)
+        assert len(a.kv.table.nodes) == 2
+
+    run(tmp_path, steps)
+
+
 def test_damaged_shards_are_found_and_copied_again(tmp_path: Path) -> None:
     """`pynori check` names them, the node starts all the same, and the advice in `/health` repairs it."""
 

@@ -80,7 +80,7 @@ class OpenDatabase:
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = parts.add(ClusterTransactions(database, record, state))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
-        parts.add(ReplicationHealth(database, self.replication))
+        parts.add(ReplicationHealth(database, self.replication, clock))
         parts.add(ReplicationStandby(database, record, state, self.replication))
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
         self.operations = parts.add(Operations(clock, self.changes.operation_changed))

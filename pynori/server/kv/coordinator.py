@@ -18,6 +18,7 @@ from pynori.config import Settings
 from pynori.errors import PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.kv.placement import next_goal, place
 from pynori.server.kv.table import ShardTable
 
@@ -33,8 +34,16 @@ class Coordinator:
         self._table = ShardTable(state)
         self._failed_since_ms: dict[int, float] = {}  # as this node has seen it
         self._allowance = 0.0  # of moves to begin
+        self._tasks = Tasks()
+        self._removal: tuple[int, asyncio.Task[None]] | None = None  # the latest, with the raft id of its node
 
     async def run(self) -> None:
+        try:
+            await self._coordinate()
+        finally:
+            await self._tasks.cancel()
+
+    async def _coordinate(self) -> None:
         while True:
             await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
             now_ms, nodes = self._clock.monotonic_ms(), self._table.nodes
@@ -53,7 +62,7 @@ class Coordinator:
             await self._revive()
             if not self._state.decisions.are_suspended:
                 await self._move(term)
-        await self._remove_drained()
+        self._remove_drained()
 
     async def _tell_states(self, term: int) -> None:
         nodes = self._table.nodes
@@ -103,12 +112,24 @@ class Coordinator:
             self._allowance = max(0.0, self._allowance - len(moves))
             await self._state.driver.propose("shards.move", {"moves": moves, "term": term})
 
-    async def _remove_drained(self) -> None:
+    def _remove_drained(self) -> None:
+        """Remove one node at a time beside the rounds, since the hand-over of its databases may take long."""
         table = self._table
+        if self._removal is not None and not self._removal[1].done():
+            id, removal = self._removal
+            if id in table.nodes and not table.nodes[id]["leaving"]:
+                removal.cancel()
+            return
         for id, node in table.nodes.items():
             if node["leaving"] and not any(id in entry["holders"] for entry in table.started.values()):
-                await self._nodes.remove(node["tag"], drain=False)
+                self._removal = (id, self._tasks.start(f"removal of node {node['tag']}", self._remove(node["tag"])))
                 return
+
+    async def _remove(self, tag: str) -> None:
+        try:
+            await self._nodes.remove(tag, drain=False)
+        except PynoriError as error:
+            log.info("shards", f"node {tag} has no shards left, but cannot be removed now: {error.message}")
 
 
 def choose_moves(table: ShardTable, count: int) -> list[tuple[int, int, list[int]]]:

@@ -8,14 +8,19 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.parts.part import Part, Record
 from pynori.replication.replication import Replication
+from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
+
+HAND_OVER_EXPECTED_MS = 60_000  # by then, the command that began a removal has finished it or called it off
 
 
 class ReplicationHealth(Part):
-    def __init__(self, database: Database, replication: Replication) -> None:
+    def __init__(self, database: Database, replication: Replication, clock: Clock) -> None:
         self._database = database
         self._replication = replication
         self._rehabs: dict[str, str] = {}  # by tag, why the instance is not a member
+        self._clock = clock
+        self._leaving_since_ms: dict[str, float] = {}  # by tag, of the instances that an operator removes
         self._paused: list[str] = []
         self._copies = self._factor = 1
 
@@ -24,12 +29,15 @@ class ReplicationHealth(Part):
         reasons = topology.get("DemotionReasons") or {}
         fallen = [tag for tag in topology["Rehabs"] if not _is_planned(topology, tag)]
         self._rehabs = {tag: reasons.get(tag) or "it has to catch up" for tag in fallen}
+        now_ms = self._clock.monotonic_ms()
+        self._leaving_since_ms = {tag: self._leaving_since_ms.get(tag, now_ms) for tag in groups.leaving(topology)}
         self._paused = groups.paused(topology)
         self._copies = len(groups.instances(topology))
         self._factor = topology["ReplicationFactor"]
 
     def problems(self) -> list[Problem]:
-        return [*self._of_copies(), *self._of_instances(), *self._of_links(), *self._of_conflicts()]
+        of_group = [*self._of_copies(), *self._of_instances(), *self._of_removals()]
+        return [*of_group, *self._of_links(), *self._of_conflicts()]
 
     def _of_copies(self) -> list[Problem]:
         if self._copies >= self._factor:
@@ -45,6 +53,19 @@ class ReplicationHealth(Part):
         return [
             Problem(f"rehab/{tag}", f"its instance on node {tag} is in rehab: {reason}")
             for tag, reason in self._rehabs.items()
+        ]
+
+    def _of_removals(self) -> list[Problem]:
+        name, now_ms = self._database.name, self._clock.monotonic_ms()
+        return [
+            Problem(
+                f"hand-over/{tag}",
+                f"its instance on node {tag} refuses requests, but its removal has not finished",
+                f"Run `pynori database remove-node {name} {tag}`, which says what it waits for. "
+                f"To keep the instance, run: pynori database promote {name} {tag}",
+            )
+            for tag, since_ms in self._leaving_since_ms.items()
+            if now_ms - since_ms >= HAND_OVER_EXPECTED_MS
         ]
 
     def _of_links(self) -> list[Problem]:
