@@ -468,10 +468,10 @@ class ClusterState(Replica):
                     log.warn("cluster", f"the last state of the cluster cannot be kept: {error}")
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
+            self._change_listeners.call(before)  # at once: nobody may ask the empty tables for what they had
             await self._write_mark()
         finally:
             self._is_moving = False
-        self._change_listeners.call(before)
 
     def _continue_from(self, loaded: Loaded) -> Changed:
         """Take part with a new driver; returns the keys that the tables had."""
