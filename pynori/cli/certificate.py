@@ -105,7 +105,8 @@ def show_file(file: Path, password: str | None, as_json: bool) -> None:
 @click.option("--key", type=PATH, help="The PEM file with the private key, if FILE does not contain it.")
 @PASSWORD
 @URL
-def replace(url: str, file: Path, key: Path | None, password: str | None) -> None:
+@DRY_RUN
+def replace(url: str, file: Path, key: Path | None, password: str | None, dry_run: bool) -> None:
     """Replace the certificate of all running nodes with the one in FILE."""
     with _working_on_files():
         from pynori.security.credentials import load_credential
@@ -114,8 +115,12 @@ def replace(url: str, file: Path, key: Path | None, password: str | None) -> Non
     with server_at(url) as client:
         if not client.is_secure:
             end(exit_codes.WRONG_USAGE, f"{client.url} does not use TLS, so the private key was not sent")
-        path = with_query(f"{ROUTE}/replace-cluster-cert", replaceImmediately="true")
-        client.call("POST", path, {"Certificate": base64.b64encode(credential.pfx()).decode("ascii")})
+        body = {"Certificate": base64.b64encode(credential.pfx()).decode("ascii")}
+        if dry_run:
+            client.call("POST", f"{ROUTE}/replace-cluster-cert/preview", body)
+            show_dry_run(f"switch all nodes to {credential.certificate.thumbprint}")
+            return
+        client.call("POST", with_query(f"{ROUTE}/replace-cluster-cert", replaceImmediately="true"), body)
     say(f"The nodes switch to {credential.certificate.thumbprint}. A node that is down switches when it is back.")
 
 

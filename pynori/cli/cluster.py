@@ -84,11 +84,11 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
             losses = client.get_json(preview_path)["Losses"]
         if force and losses and is_at_terminal() and not yes:
             confirm("\n".join(f"This gives up {loss}." for loss in losses), tag)
-        path = with_query("/admin/cluster/node", nodeTag=tag, force="true" if force else None)
-        while moving := client.call("DELETE", path):
-            say(f"{moving['ShardsLeft']} shards have yet to move. To cancel the removal: pynori cluster keep {tag}")
+        path = with_query("/admin/cluster/node", nodeTag=tag, **({"force": "true", "losses": "true"} if force else {}))
+        while "ShardsLeft" in (result := client.call("DELETE", path) or {}):
+            say(f"{result['ShardsLeft']} shards have yet to move. To cancel the removal: pynori cluster keep {tag}")
             path = with_query("/admin/cluster/node", nodeTag=tag, wait="true")
-    say_losses(losses)
+    say_losses(result.get("Losses", losses))
     say(f"node {tag} was removed")
 
 

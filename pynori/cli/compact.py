@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.files import DIRECTORY, environments, using, whole_file
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say
@@ -15,8 +16,9 @@ from pynori.cli.terminal import say
 
 @click.command
 @DIRECTORY
+@DRY_RUN
 @with_keys
-def command(directory: Path) -> None:
+def command(directory: Path, dry_run: bool) -> None:
     """Rewrite the files of a closed database without free space.
 
     \b
@@ -32,9 +34,24 @@ def command(directory: Path) -> None:
             continue
         if database.name == "System" and (database.parent / "PYNORI").exists():
             continue
+        if dry_run:
+            _preview(database)
+            continue
         with using(database):
             before, after = compact_closed(database)
         say(f"{database}: {before:,} bytes before, {after:,} now")
+
+
+def _preview(directory: Path) -> None:
+    """Open a database as its compaction would, and say what that needs."""
+    from pynori_core.documents import DocumentStore
+
+    from pynori.server.databases.compaction import size_bytes
+
+    with using(directory):
+        DocumentStore.open(str(directory), "A", key=key_of(directory)).close()
+        size, free = size_bytes(directory), shutil.disk_usage(directory).free
+    show_dry_run(f"rewrite {directory}, which has {size:,} bytes. Its disk has {free:,} bytes free")
 
 
 def compact_closed(directory: Path) -> tuple[int, int]:

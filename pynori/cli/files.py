@@ -43,13 +43,13 @@ def environments_within(directory: Path) -> list[Path]:
 def require_owner(folder: Path) -> None:
     """End the program if root is about to open another user's database or data directory.
 
-    Opening one may create files, which its owner could not open afterwards.
+    Opening one may create files, which its owner could not open afterwards. On a read-only mount it cannot.
     """
     if os.geteuid() != 0:
         return
     for marker in (folder / "data.pynori", folder / "PYNORI"):
         with suppress(OSError):
-            if owner := marker.stat().st_uid:
+            if (owner := marker.stat().st_uid) and not os.statvfs(marker).f_flag & os.ST_RDONLY:
                 why = "because that user could not open the files that root writes"
                 end(exit_codes.FAILED, f"run this as the user who owns {folder}, {why}: sudo -u '#{owner}' pynori ...")
 

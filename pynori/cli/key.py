@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from pynori.cli import exit_codes
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.terminal import end, say
@@ -40,7 +41,8 @@ def new(file: Path) -> None:
 @DIRECTORY
 @key_option("--master-key-file", "The current master key.", required=True)
 @key_option("--new-key-file", "The new master key.", required=True)
-def change_master(directory: Path) -> None:
+@DRY_RUN
+def change_master(directory: Path, dry_run: bool) -> None:
     """Give the data directory of a stopped server another master key. The databases keep their keys."""
     present, following = given_key("--master-key-file"), given_key("--new-key-file")
     assert present is not None and following is not None
@@ -49,7 +51,11 @@ def change_master(directory: Path) -> None:
     with using(directory):
         held = DataDirectory.acquire(directory)
         try:
-            KeyRing.read(directory / KEYS, present).change_master(following)
+            ring = KeyRing.read(directory / KEYS, present)
+            if dry_run:
+                show_dry_run(f"seal the keys of {directory} with the new master key")
+                return
+            ring.change_master(following)
         finally:
             held.release()
     say(f"{directory}: the server needs the new master key from now on")

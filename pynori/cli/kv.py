@@ -15,6 +15,7 @@ import msgspec
 
 from pynori import errors, limits
 from pynori.cli import exit_codes
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.server import Verb, tls_keywords, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_bytes, show_cells
 from pynori.kv import Client, Version, connect
@@ -123,15 +124,28 @@ def put(
 @click.argument("key")
 @_IF_MATCH
 @AS_JSON
+@DRY_RUN
 @_with_server
-def delete(key: str, if_match: Version | None, as_json: bool, is_base64: bool, **server: Any) -> None:
+def delete(key: str, if_match: Version | None, as_json: bool, dry_run: bool, is_base64: bool, **server: Any) -> None:
     """Delete KEY. A missing key is not an error."""
+    deleted = _bytes(key, is_base64)
     with _connected(**server) as kv:
-        existed = kv.delete(_bytes(key, is_base64), if_match=if_match)
+        existed = _would_delete(kv, deleted, if_match) if dry_run else kv.delete(deleted, if_match=if_match)
     if as_json:
         print_json(tombstoned=existed)
+    elif dry_run:
+        show_dry_run(f"delete the key '{_shown(deleted)}'" if existed else "delete nothing: there is no such key")
     else:
         say("deleted" if existed else "there was no such key")
+
+
+def _would_delete(kv: Client, key: bytes, if_match: Version | None) -> bool:
+    """Return whether a key exists. Raises PreconditionFailed if its deletion would."""
+    entry = kv.get(key)
+    if if_match is not None and (entry is None or entry.version != if_match):
+        state = "does not exist" if entry is None else f"has the version {entry.version}"
+        raise errors.PreconditionFailed(f"the condition does not hold: the key {state}")
+    return entry is not None
 
 
 @command.command()

@@ -47,6 +47,8 @@ def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: 
         _show_moves(found["Moves"])
         if found["EmptyShards"]:
             show(f"shards that start empty: {' '.join(map(str, found['EmptyShards']))}")
+        if moving := found.get("MovingShards"):
+            show(f"of these, shards that were moving and may have arrived whole: {' '.join(map(str, moving))}")
         if dry_run:
             show_dry_run(f"replace node {tag} with the node at {address}", found["Losses"])
             return

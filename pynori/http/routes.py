@@ -84,6 +84,7 @@ ROUTES: tuple[Route, ...] = (
     Route("PUT", "/admin/certificates", certificates.put, OPERATOR, Body.WHOLE, CERTIFICATE_FILE_SIZE_BYTES_MAX),
     Route("POST", "/admin/certificates/edit", certificates.edit, OPERATOR, Body.WHOLE, CERTIFICATE_FILE_SIZE_BYTES_MAX),
     raw("POST", "/admin/certificates/replace-cluster-cert", certificates.replace_server_certificate, CLUSTER_ADMIN),
+    raw("POST", "/admin/certificates/replace-cluster-cert/preview", certificates.preview_replacement, CLUSTER_ADMIN),
     Route("POST", "/admin/cluster/bootstrap", topology.bootstrap, OPERATOR),
     Route("POST", "/admin/cluster/demote", topology.demote_node, CLUSTER_ADMIN),
     Route("GET", "/admin/cluster/demote/preview", topology.preview_demotion, OPERATOR),

@@ -45,7 +45,8 @@ UNUSUAL = {
         "POST /admin/certificates/replace-cluster-cert, POST /admin/cluster/demote, POST /admin/cluster/promote, "
         "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console, "
         "POST /admin/cluster/resume-voting, POST /admin/cluster/node/keep, POST /admin/cluster/node/replace, "
-        "GET /admin/cluster/node/replace/preview, POST /admin/cluster/node/locate"
+        "GET /admin/cluster/node/replace/preview, POST /admin/cluster/node/locate, "
+        "POST /admin/certificates/replace-cluster-cert/preview"
     ),
 }
 

@@ -5,6 +5,7 @@ from collections import Counter
 
 import pytest
 
+from pynori.cluster.model.shard_table import moving, shard_key
 from pynori.server.kv.placement import next_goal, place, zones_missing
 
 SHARDS = 256
@@ -30,6 +31,11 @@ def test_a_new_node_gets_its_share_and_nothing_else_moves() -> None:
         new = held.keys() - {node for replicas in before for node in replicas}
         assert spread(held) <= 1 and spread(Counter(replicas[0] for replicas in plan)) <= 2
         assert moved(before, plan) == sum(held[node] for node in new)
+
+
+def test_a_shard_is_moving_while_a_holder_is_not_a_replica_yet() -> None:
+    table = {shard_key(0): {"replicas": [1], "holders": [1]}, shard_key(1): {"replicas": [1], "holders": [1, 2]}}
+    assert moving(table, [0, 1]) == [1]
 
 
 def test_only_the_replicas_of_a_node_that_leaves_move() -> None:

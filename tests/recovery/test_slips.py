@@ -6,6 +6,7 @@ import itertools
 import json
 import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -14,12 +15,14 @@ import pynori
 from pynori import limits
 from pynori.cli import cluster as cluster_commands
 from pynori.cli import database as database_commands
-from pynori.cli import maintenance
+from pynori.cli import files, maintenance
 from pynori.cli.main import cli
 from pynori.cluster.commands import levels
-from pynori.cluster.model import topology
+from pynori.cluster.model import database_topology, topology
 from pynori.cluster.state import cluster_state
 from pynori.errors import OperationFailed, Unavailable
+from pynori.server.databases.removal import Removal
+from pynori.server.parts import replication_health
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import roles, run
 from tests.recovery.test_together import DB, command, create, stored
@@ -255,6 +258,8 @@ def test_root_does_not_open_the_folder_of_another_user(tmp_path, monkeypatch, wo
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     result = CliRunner().invoke(cli, [words[0], str(folder), *words[1:]])
     assert result.exit_code == 1 and "sudo -u" in result.output, result.output
+    monkeypatch.setattr(os, "statvfs", lambda path: SimpleNamespace(f_flag=os.ST_RDONLY))
+    files.require_owner(folder)
 
 
 def test_the_last_node_leads_when_its_leader_has_left(tmp_path):
@@ -264,5 +269,37 @@ def test_the_last_node_leads_when_its_leader_has_left(tmp_path):
         await command(b, "cluster", "remove", "A")
         await until(lambda: b.state.driver.is_leader)
         await create(b, "B", "later")
+
+    run(tmp_path, steps)
+
+
+def test_a_removal_that_stands_still_is_a_problem_and_its_losses_are_named(tmp_path, monkeypatch):
+    """Also those that the preview has not foreseen. The removed node can report its health at every moment."""
+
+    async def foresee_nothing(*arguments):
+        return ""
+
+    async def steps(cluster):
+        a, b = nodes = await cluster.of(2)
+        await create(a, "AB")
+        task = {"Name": "nightly", "FullBackupFrequency": "0 3 1 1 *", "LocalSettings": {"FolderPath": str(tmp_path)}}
+        await ask(b, "POST", f"{DB}/admin/periodic-backup", task)
+        await write_apart(b, nodes, "own")
+        await a.state.records.change_topology("db", lambda known: database_topology.leave(known, "B", True, False))
+        assert "hand-over/B" not in keys_of_problems(a)
+        monkeypatch.setattr(replication_health, "HAND_OVER_EXPECTED_MS", 0)
+        assert "hand-over/B" in keys_of_problems(a)
+
+        write_mark, looks = b.state._write_mark, []
+
+        async def look_and_write_mark():
+            looks.append(b.server.problems())
+            await write_mark()
+
+        monkeypatch.setattr(b.state, "_write_mark", look_and_write_mark)
+        monkeypatch.setattr(Removal, "preview", foresee_nothing)
+        said = await command(a, "cluster", "remove", "B", "--force")
+        assert "given up: the writes to db that only node B has" in said
+        await until(lambda: looks and "hand-over/B" not in keys_of_problems(a))
 
     run(tmp_path, steps)

@@ -14,6 +14,7 @@ from pynori.cli.main import cli
 from pynori.http.handlers import maintenance as handlers
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import Node, roles, run
+from tests.secured import HOSTS
 from tests.security.test_encrypted_server import KEY, MASTER
 from tests.waiting import until
 
@@ -59,6 +60,10 @@ def test_a_node_without_the_key_repairs_replaces_and_spreads_an_encrypted_databa
 
     async def steps(cluster):
         a, b, c = await cluster.of(3)
+        (renewed := tmp_path / "renewed.pem").write_bytes(certificates.client("node", hosts=HOSTS).pem())
+        serving = a.server.tls.credential
+        assert "would switch" in await command(a, "certificate", "replace", str(renewed), "--dry-run", env=env)
+        assert a.server.tls.credential is serving
         await b.server.databases.keys.put("db", KEY)
         await create(b, "BC", Encrypted=True, LockMode="PreventDeletesError")
         await b.server.databases.find("db").database.put("a", b"{}")

@@ -189,6 +189,7 @@ def test_the_command_line(node: Node, prefix: bytes, dead_url: str) -> None:
     assert run("get", key) == value
     assert run("scan", prefix) == prefix + rb"\xff\t" + b"\t" + rb"\u0000\u001b\\\n\xfe\r\n" + b"\n"
     run("put", key, "other", "--if-absent", code=6)
+    assert run("delete", key, b"--if-match=" + version, "--dry-run").startswith(b"would delete the key")
     run("delete", key, b"--if-match=" + version)
     run("get", key, code=5)
     event = json.loads(run("watch", key, b"--after=" + version, "--count=1", "--json"))

@@ -63,10 +63,14 @@ def test_verbs_on_the_golden_files() -> None:
     assert "2 documents" in run("salvage data --out saved --master-key-file key")
     run("key new next")
     run("key new next", 6)
+    assert "would seal" in run("key change-master data --master-key-file key --new-key-file next --dry-run")
     run("key change-master data --master-key-file key --new-key-file next")
     assert "another master key" in run("check data --master-key-file key", 1)
     assert "another key" in run(f"compact {VAULT} --key-file next", 1)
     assert "notes/2" in run(f"query {VAULT} \"from Notes where Text = '{MARKER}'\" --key-file key")
+    inode = Path(VAULT, "data.pynori").stat().st_ino
+    assert f"{VAULT}, which has" in run("compact data --master-key-file next --dry-run")
+    assert Path(VAULT, "data.pynori").stat().st_ino == inode
     run("compact data --master-key-file next")
     assert run("check data --master-key-file next").count(": ok") == 3
     run(f"backup {VAULT} backups --snapshot --master-key-file next")

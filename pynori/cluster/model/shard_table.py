@@ -77,6 +77,12 @@ def is_stranded(entry: Value, nodes: Mapping[int, Value]) -> bool:
     return any(sum(each in nodes for each in group) < min(2, len(group)) for group in groups)
 
 
+def moving(table: Mapping[str, Any], shards: list[int]) -> list[int]:
+    """Those of some started shards that are being copied to a further node."""
+    entries = {shard: table[shard_key(shard)] for shard in shards}
+    return [shard for shard, entry in entries.items() if not set(entry["holders"]) <= set(entry["replicas"])]
+
+
 def held_by(table: Mapping[str, Any], node_id: int) -> int:
     """The number of started shards of which a node has or gets a replica."""
     return sum(key.startswith(SHARD) and node_id in value["holders"] for key, value in table.items())

@@ -119,11 +119,20 @@ class Nodes:
                 f"the node at {url} runs a version without the key-value service of this cluster. Upgrade it first."
             ) from None
 
-    async def remove(self, tag: str, drain: bool = True, *, force: bool = False, is_lost: bool = False) -> int:
+    async def remove(
+        self,
+        tag: str,
+        drain: bool = True,
+        *,
+        force: bool = False,
+        is_lost: bool = False,
+        on_loss: Callable[[str], None] = lambda loss: None,
+    ) -> int:
         """Take a node out of the cluster and of all groups of databases. It is passive then, and keeps its files.
 
         drain: its shards move to other nodes first, and the cluster's leader removes it then. Returns how many it
         still holds after SHARD_DRAIN_WAIT_MS; 0: it was removed. force, is_lost: see `Terms`.
+        on_loss: is told each database or writes that were given up.
         Raises: OperationFailed when the live majority, or without `force` a write or a database, would be lost.
         """
         state = self._state
@@ -150,6 +159,7 @@ class Nodes:
         log.info("cluster", f"node {tag} was removed")
         for name, loss in losses.items():
             log.warn("cluster", f"the removal of node {tag} has given up {loss}", db=name)
+            on_loss(loss)
         return 0
 
     async def preview_removal(self, tag: str, *, force: bool = False, is_lost: bool = False) -> dict[str, str]:

@@ -99,6 +99,17 @@ class _Replacement(msgspec.Struct, rename="pascal"):
 
 async def replace_server_certificate(request: Request) -> Response:
     """Replace the certificate of all nodes while they run."""
+    await _replace(request, is_dry_run=False)
+    return Response(201)
+
+
+async def preview_replacement(request: Request) -> Response:
+    """Return 204 if a certificate can replace that of all nodes, or why it is refused."""
+    await _replace(request, is_dry_run=True)
+    return Response(204)
+
+
+async def _replace(request: Request, is_dry_run: bool) -> None:
     renewal = request.server.renewal
     if renewal is None:
         raise BadRequest("this server has no certificate to replace: it runs without Security.Certificate.Path")
@@ -110,5 +121,7 @@ async def replace_server_certificate(request: Request) -> Response:
     except InvalidArgument as error:
         raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
     request.note(thumbprint=credential.certificate.thumbprint)
-    await asyncio.shield(renewal.replace_everywhere(credential, at_once))  # a client that leaves does not stop it
-    return Response(201)
+    if is_dry_run:
+        await renewal.check_replacement(credential)
+    else:
+        await asyncio.shield(renewal.replace_everywhere(credential, at_once))  # a client that leaves does not stop it

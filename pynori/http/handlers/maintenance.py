@@ -41,7 +41,7 @@ async def _replace_node(request: Request, is_dry_run: bool) -> Response:
         server.state, server.nodes, server.databases, tag, url, request.flag("force"), is_dry_run
     )
     request.note(losses=plan.losses)
-    losses = {"EmptyShards": plan.empty_shards, "Losses": plan.losses}
+    losses = {"EmptyShards": plan.empty_shards, "MovingShards": plan.moving_shards, "Losses": plan.losses}
     return json_response({"NodeTag": new, **losses, **_shape(request, plan)})
 
 

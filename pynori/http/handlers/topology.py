@@ -76,8 +76,14 @@ async def add_node(request: Request) -> Response:
 async def remove_node(request: Request) -> Response:
     """Remove a node from the cluster, after its data unless `force` is set. After 202, repeat with `wait`."""
     nodes, tag, force = request.server.nodes, request.required("nodetag"), request.flag("force")
-    left = await (nodes.wait_for_removal(tag) if request.flag("wait") else nodes.remove(tag, not force, force=force))
-    return json_response({"ShardsLeft": left}, 202) if left else Response(204)
+    losses: list[str] = []
+    if request.flag("wait"):
+        left = await nodes.wait_for_removal(tag)
+    else:
+        left = await nodes.remove(tag, not force, force=force, on_loss=losses.append)
+    if left:
+        return json_response({"ShardsLeft": left}, 202)
+    return json_response({"Losses": losses}) if request.flag("losses") else Response(204)
 
 
 async def preview_removal(request: Request) -> Response:

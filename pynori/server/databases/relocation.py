@@ -36,6 +36,7 @@ class Plan(NamedTuple):
     blocked: dict[str, str]  # by database, why its copies make no progress
     empty_shards: Sequence[int] = ()  # no replica of them is left
     losses: Sequence[str] = ()  # of databases, in words
+    moving_shards: Sequence[int] = ()  # among the empty ones: the copy on another node may have been complete
 
 
 def plan_spread(
@@ -115,6 +116,7 @@ async def replace_node(
     if old is not None and is_up and old["url"] != url:
         raise OperationFailed(f"node {tag} responds, so it is not lost. Stop it, or move its databases and remove it.")
     empty_shards: list[int] = []
+    moving_shards: list[int] = []
     losses: list[str] = []
     if not is_up:
         other = _tag_at(state, url)
@@ -128,12 +130,14 @@ async def replace_node(
         await databases.keys.admit(url)
         if old is not None:
             empty_shards = _check_lost(state, tag, force)
+            moving_shards = shard_table.moving(state.tables["cluster"], empty_shards)
             losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
         if is_dry_run:
             held = [name for name, known in _topologies(state).items() if tag in groups.instances(known)]
-            return tag, Plan([Move(name, "", tag) for name in held], {}, empty_shards, losses)
+            return tag, Plan([Move(name, "", tag) for name in held], {}, empty_shards, losses, moving_shards)
         if old is not None:
-            await nodes.remove(tag, drain=False, force=force, is_lost=True)
+            losses.clear()  # the removal may give up more than its preview
+            await nodes.remove(tag, drain=False, force=force, is_lost=True, on_loss=losses.append)
         for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS if is_seeking else 0):
             if not _tag_at(state, url):
                 await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
@@ -147,7 +151,7 @@ async def replace_node(
     ]
     for move in () if is_dry_run else moves:
         await databases.add_instance(move.database, new, _mentor(state, move.database))
-    return new, Plan(moves, _blocked(state, moves), empty_shards, losses)
+    return new, Plan(moves, _blocked(state, moves), empty_shards, losses, moving_shards)
 
 
 def _check_lost(state: ClusterState, tag: str, force: bool) -> list[int]:

@@ -185,14 +185,18 @@ class Renewal:
 
     # ---------------------------------------------------------------- new credentials
 
+    async def check_replacement(self, credential: Credential) -> None:
+        """Raise what `replace_everywhere` would refuse a credential with."""
+        self._require_fit(credential.certificate, [self._own, *self._others().values()])
+        new_context(credential.pem())  # a weak one is refused now, and not when it has waited
+        await self._state.driver.read_barrier()
+
     async def replace_everywhere(self, credential: Credential, at_once: bool) -> None:
         """Serve a credential, and have all nodes follow. Unless `at_once`, that begins only when all nodes are up.
 
         Raises: InvalidArgument; NoLeader and the like.
         """
-        self._require_fit(credential.certificate, [self._own, *self._others().values()])
-        new_context(credential.pem())  # a weak one is refused now, and not when it has waited
-        await self._state.driver.read_barrier()
+        await self.check_replacement(credential)
         async with self._lock:
             if not at_once and self._should_wait():
                 await self._hold(replace(self._tls.held, waiting=credential))
