@@ -13,6 +13,8 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.database import Database, Version
+from pynori.documents.export.versions import with_metadata
+from pynori.documents.revisions import members_of
 from pynori.errors import Conflict, JavaScriptError, PynoriError
 from pynori.js.bridge import Input, ScriptOutcome, load_nothing
 from pynori.js.engine import Program
@@ -119,8 +121,12 @@ class Resolver:
         return None if won is None else Merged(won.json)
 
     async def _merge_by_script(self, script: str, versions: Sequence[Version]) -> Merged | None:
-        documents = [script_input(version) for version in versions if version.json is not None]
-        return merged_by(await self.run_script(script, documents, len(documents) < len(versions)))
+        undeleted = [version for version in versions if version.json is not None]
+        documents = [script_input(version) for version in undeleted]
+        merged = merged_by(await self.run_script(script, documents, len(documents) < len(versions)))
+        if merged is None or merged.body is None:
+            return merged
+        return Merged(_with_default_collection(merged.body, undeleted[0].collection))
 
     async def run_script(self, script: str, documents: Sequence[bytes], has_tombstone: bool) -> ScriptOutcome:
         """Call a merge script, and store nothing. documents: JSON. Raises: JavaScriptError."""
@@ -140,6 +146,17 @@ class Merged(msgspec.Struct, frozen=True):
     """The document that ends a conflict."""
 
     body: bytes | None  # JSON; None: the document is deleted
+
+
+def _with_default_collection(document: bytes, collection: str) -> bytes:
+    """Return a script's result in the collection of its versions, unless it names one. Raises JavaScriptError."""
+    try:
+        metadata = members_of(members_of(document).get("@metadata", b"{}"))
+    except msgspec.DecodeError:
+        raise JavaScriptError("@metadata of the merged document must be an object") from None
+    if bytes(metadata.get("@collection", b"null")) != b"null" or collection in ("", "@empty"):
+        return document
+    return with_metadata(document, {"@collection": collection})
 
 
 def merged_by(outcome: ScriptOutcome) -> Merged | None:

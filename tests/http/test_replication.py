@@ -250,7 +250,7 @@ def test_rules_end_conflicts_that_are_there_already(run, open_api) -> None:
             assert b"JavaScriptParseException" in bad.body and b"line 1" in bad.body
             nothing = await api.call("POST", solver, {"ResolveByCollection": {"Users": {}}})
             assert nothing.status == 400 and b"'Script'" in nothing.body
-            script = "docs[0].Name = docs.map(d => d.Name).sort().join(' and '); return docs[0];"
+            script = "return { Name: docs.map(d => d.Name).sort().join(' and ') };"  # it names no collection
             await done(api, "POST", solver, {"ResolveByCollection": {"Users": {"Script": script}}})
 
             async def merged() -> bool:
