@@ -11,6 +11,7 @@ a process that can be killed: scripts.py decides. The time of a call is the proc
 
 from __future__ import annotations
 
+import mmap
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -272,6 +273,7 @@ class ScriptContext:
             if self._limits.is_guarded:
                 return ScriptTooSlow("the script needs too much memory for the event loop")
             size_bytes = self._limits.memory_size_bytes
+            _require_memory(min(size_bytes, self._memory_max))
             if self._memory_max < size_bytes:
                 return JavaScriptError(
                     f"the script needs more memory than Limits.MaxScriptMemoryInMb ({self._memory_max // MIB}). "
@@ -279,6 +281,14 @@ class ScriptContext:
                 )
             return JavaScriptError(f"the script needs more memory than SCRIPT_MEMORY_SIZE_BYTES_MAX ({size_bytes})")
         return JavaScriptError(message.partition("\n")[0])
+
+
+def _require_memory(size_bytes: int) -> None:
+    """Raise MemoryError if the system refuses so much. The engine reports that just as it reports its own limit."""
+    try:
+        mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE).close()
+    except OSError:
+        raise MemoryError("the system has refused memory to a script") from None
 
 
 def definition_error(error: JavaScriptError) -> JavaScriptError:

@@ -68,8 +68,8 @@ FLUSH_MS = 5  # answers wait no longer for company
 PIPE_SIZE_BYTES = 64 * 1024
 LOST_CHILD_RETRIES = 2
 EXIT_FAILED_CALL = os.EX_SOFTWARE
-# The exit statuses that a script can cause. 0 is an unknown status, in a program that ignores SIGCHLD.
-STATUSES_OF_SCRIPTS = {0, EXIT_FAILED_CALL} | {
+EXIT_UNKNOWN = 0  # in a program that ignores SIGCHLD
+STATUSES_OF_SCRIPTS = {EXIT_FAILED_CALL} | {
     -number for number in (signal.SIGPROF, signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGILL, signal.SIGFPE)
 }
 
@@ -143,6 +143,8 @@ class ScriptWorker:
         self._check = check
         self._unread = b""  # what has come behind the last frame
         self._charged_ms: float | None = None  # the CPU time that jobs have paid for; None: it is still starting
+        self._silent_cpu_ms = 0.0  # what it was seen to use in the latest wait for it
+        self._time_ms = limits.time_ms
         self.used_ms = clock.monotonic_ms()
         self.is_grown = False  # it had large documents, and may keep their memory
         words = [limits.time_ms, limits.memory_size_bytes, limits.stack_size_bytes]
@@ -193,7 +195,9 @@ class ScriptWorker:
                     break
         except (BrokenPipeError, EOFError) as error:
             status = self._exit_status()
-            raise (WorkerDied if status in STATUSES_OF_SCRIPTS else WorkerLost)(f"exit status {status}") from error
+            if status in STATUSES_OF_SCRIPTS or (status == EXIT_UNKNOWN and self._silent_cpu_ms >= self._time_ms):
+                raise WorkerDied from error
+            raise WorkerLost(f"exit status {status}") from error
         except BaseException:
             self.kill()
             raise
@@ -247,11 +251,13 @@ class ScriptWorker:
         poll.register(pipe, event)
         began_cpu_ms = last_cpu_ms = self._charge()
         alive_at_ms = clock.monotonic_ms()
+        self._silent_cpu_ms = 0.0
         self._check()
         while not poll.poll(SCRIPT_POLL_MS):
             cpu_ms = self._charge()
             self._check()
-            if cpu_ms - began_cpu_ms > wait_ms:
+            self._silent_cpu_ms = cpu_ms - began_cpu_ms
+            if self._silent_cpu_ms > wait_ms:
                 raise WorkerDied
             now_ms = clock.monotonic_ms()
             is_overdue = now_ms - alive_at_ms > wait_ms

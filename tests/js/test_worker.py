@@ -5,10 +5,12 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import resource
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -161,6 +163,26 @@ def test_a_crash_is_the_fault_of_its_call(workers, monkeypatch) -> None:
     kill_at_work(monkeypatch, 1, signal.SIGPROF)
     (outcome,) = workers.run(Program("patch", ("this.n++",)), [call(1)])
     assert isinstance(outcome, JavaScriptError) and "killed" in outcome.message
+
+
+def test_without_exit_statuses_the_cpu_time_tells_who_is_at_fault(workers, monkeypatch) -> None:
+    """A program that ignores SIGCHLD learns nothing about the end of its children."""
+    monkeypatch.setattr(worker_module.ScriptWorker, "_exit_status", lambda worker: worker.kill() or 0)
+    kill_at_work(monkeypatch, 1)
+    assert workers.run(Program("patch", ("this.n++",)), [call(1)]) == [b'{"document":{"n":2}}']
+    one_long_step = Program("patch", ("Array.prototype.reverse.call({ length: 2 ** 50 })",))
+    (outcome,) = workers.run(one_long_step, [call(1)])
+    assert isinstance(outcome, JavaScriptError) and "killed" in outcome.message
+
+
+@pytest.mark.skipif("PYNORI_VARIANT" in os.environ, reason="a sanitizer has an allocator of its own")
+def test_a_call_is_not_blamed_for_memory_that_the_system_refuses(workers) -> None:
+    program = Program("patch", ("this.n = 'x'.repeat(30000000).length",))
+    workers.define(program)
+    child = workers._idle[0]._process.pid
+    size_bytes = int(Path(f"/proc/{child}/statm").read_text().split()[0]) * resource.getpagesize()
+    resource.prlimit(child, resource.RLIMIT_AS, (size_bytes + 2**21, size_bytes + 2**21))
+    assert workers.run(program, [call(1)]) == [b'{"document":{"n":30000000}}']
 
 
 def test_several_threads(workers: ScriptWorkers) -> None:
