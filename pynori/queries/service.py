@@ -143,13 +143,17 @@ class Prepared:
             raise
 
     def _view(self) -> IndexView | None:
-        """Open the index. If it was deleted while the query waited for a thread, the query looks for it again."""
+        """Open the index. If it was deleted or reset while the query waited for a thread, wait for it again."""
         while self._index is not None:
             try:
-                return self._index.view()
+                view = self._index.view()
             except IndexDoesNotExist:
                 if not self._index.is_deleted:
                     raise
+            else:
+                if self.request.wait_ms is None or view.is_stale == self._index.was_stale:
+                    return view
+                view.snapshot.close()
             if asyncio._get_running_loop() is self._loop:
                 from pynori.queries.threads import TooLongForTheLoop
 

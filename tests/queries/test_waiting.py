@@ -49,7 +49,7 @@ def test_indexes_that_are_made_while_indexing_is_stopped(desk: Run) -> None:
 
 
 @pytest.mark.parametrize("is_rebuilt", [False, True])
-def test_an_index_that_is_reset_before_the_query_runs_does_not_pass_for_current(desk: Run, is_rebuilt: bool) -> None:
+def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run, is_rebuilt: bool) -> None:
     async def test(desk: Desk) -> None:
         server = desk.api.server
         opened = server.databases.find("db")
@@ -65,8 +65,12 @@ def test_an_index_that_is_reset_before_the_query_runs_does_not_pass_for_current(
         await desk.ask("from index ByName", WaitForNonStaleResults=is_rebuilt)
         await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
         await desk.put("users/2", "Users", name="Bob")  # the query need not see it
-        with closing(prepared.begin()) as execution:
-            assert execution.facts.is_stale is not is_rebuilt
+        beginning = asyncio.ensure_future(server.query_threads.run(prepared.begin, prepared.job))
+        if not is_rebuilt:
+            await until(lambda: opened.indexes.find("ByName").hurry)
+            await desk.api.json("POST", "/databases/db/admin/indexes/start", None, 204)
+        with closing(await beginning) as execution:
+            assert not execution.facts.is_stale and b"users/1" in b"".join(execution.pieces())
 
     desk(test)
 

@@ -43,6 +43,11 @@ class OpenIndex:
         return self._index.name, self._index.created, self._is_stale
 
     @property
+    def was_stale(self) -> bool:
+        """Whether it was stale when the query had found it and waited for it."""
+        return self._is_stale
+
+    @property
     def txn_id(self) -> int:
         """Of its last commit."""
         with self._index.read() as snapshot:
