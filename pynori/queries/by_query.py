@@ -17,7 +17,15 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from pynori.documents.mass_patch import MassPatch, PatchedPart
 from pynori.documents.patch import PatchCommand, PatchResult, PatchScript
-from pynori.errors import Conflict, InvalidQuery, JavaScriptParseError, LimitExceeded, OperationFailed, QuerySyntaxError
+from pynori.errors import (
+    Conflict,
+    InvalidQuery,
+    JavaScriptParseError,
+    LimitExceeded,
+    OperationFailed,
+    PynoriError,
+    QuerySyntaxError,
+)
 from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
 from pynori.queries.json_text import decode, encode
 from pynori.queries.service import Prepared
@@ -214,7 +222,8 @@ class _Patching:
             writing = self._database.submit(part.batch)
             try:
                 if following and self._mass.is_independent:
-                    self._ahead = await self._prepare(following, job)
+                    with suppress(PynoriError):  # it is prepared again, and fails once this part is counted
+                        self._ahead = await self._prepare(following, job)
             finally:
                 await asyncio.gather(writing, return_exceptions=True)  # an operation that has ended writes nothing more
             with suppress(Conflict):  # another write came between
