@@ -51,10 +51,13 @@ class BulkPut:
 
     def _store(self, values: list[Any]) -> None:
         documents, first = self._documents, len(self.ids)
-        model, keys = documents.model, []
+        model = documents.model
+        keys: list[Key | None] = []
         members: list[Members | bytes | None] = []
         texts = model.usual_texts(values) if self._column is None else None
-        for self._row, value in enumerate(values, first + 1):
+        if texts and not model.has_id:
+            members, keys = list(texts), [None] * len(texts)
+        for self._row, value in enumerate(values[len(keys) :], first + 1):
             if self._column is None:
                 members.append(texts[len(members)] if texts else model.usual_text(value) or model.members(value))
                 keys.append(self._spelt_once(documents.own_key(value)))

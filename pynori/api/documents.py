@@ -115,7 +115,7 @@ class Documents(Generic[T]):
         return not self.has_expired(stored)
 
     def has_expired(self, stored: Stored) -> bool:
-        return b'"@expires"' in (text := stored.json) and is_due(text) and self.database.expires()
+        return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.database.expires()
 
     def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
         id = key if type(key) is str else self.id_of(key)

@@ -45,6 +45,7 @@ class Model(Generic[T]):
     collection: str | None = None  # where its objects go unless the caller says otherwise
     is_passive = True  # as of a Shape
     id_attribute: str | None = None  # that receives the id of the document
+    has_id = True  # a value may carry its id
 
     def read(self, stored: Stored) -> T:
         """Raises: DocumentDoesNotFit."""
@@ -157,6 +158,7 @@ class ClassModel(Model[T]):
         self.is_passive = all(each.is_passive for each in self.shapes)
         first = self.shapes[0].by_attribute
         self._id = next((first[each] for each in ID_FIELDS if each in first), None)
+        self.has_id = self._id is not None
         id_kinds = shapes.options_of(self._id.kind) if self._id else []
         self._id_is_text = any(shapes.bare(each) in (str, Any) for each in id_kinds)
         self.id_attribute = self._id.attribute if self._id and self._id_is_text else None

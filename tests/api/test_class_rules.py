@@ -219,3 +219,15 @@ def test_a_write_refuses_a_list_that_has_the_item_it_should_spare(db: pynori.Dat
     assert rows.where(P.tags != "keep", ~P.tags.contains("keep")).delete() == 3
     assert sorted(rows.query().ids) == [ids[0], ids[2]]
     assert rows.where((P.tags != "keep") | P.tags.contains("keep")).delete() == 1
+
+
+def test_an_update_of_many_treats_each_as_the_first(memory: pynori.Database) -> None:
+    jobs = memory.collection(Job)
+    for name, more in (("a", {}), ("b", {"tries": 2}), ("c", {"extra": 0.5}), ("d", {"tags": 5})):
+        memory.put(f"jobs/{name}", {"priority": 1, **more})
+    J, version = jobs.fields, memory.get("jobs/b").change_vector
+    with pytest.raises(errors.DocumentDoesNotFit, match="jobs/d"):
+        jobs.where(J.priority == 1).update(tries=2)
+    jobs.delete("d")
+    assert jobs.where(J.priority == 1).update(tries=2) == 3 and memory.get("jobs/b").change_vector == version
+    assert memory.get("jobs/c") == {"priority": 1, "extra": 0.5, "tries": 2}

@@ -92,7 +92,7 @@ def _rows_of(vectors: list[Any], dimensions: int | None) -> list[memoryview]:
         raise ValueError("not a matrix of these vectors")
     with numpy.errstate(over="ignore"):
         matrix = numpy.ascontiguousarray(matrix, "<f4")
-    if not numpy.isfinite(matrix).all():
+    if not (numpy.isfinite(matrix.min()) and numpy.isfinite(matrix.max())):  # NaN shows in both
         raise ValueError("not finite")
     data, size_bytes = matrix.data.cast("B"), matrix[0].nbytes
     return [data[start : start + size_bytes] for start in range(0, len(data), size_bytes)]

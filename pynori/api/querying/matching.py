@@ -25,7 +25,7 @@ from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, negated
 from pynori.api.records import ReceivedDocument, metadata_of
-from pynori.api.results import Answer, fresh_answer, read_answer, received
+from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.errors import DocumentDoesNotFit
 from pynori.runtime.clock import SystemClock, wire_time
 
@@ -62,6 +62,10 @@ class Row(Generic[T]):
             except DocumentDoesNotFit:
                 self._record = self._documents.model.salvage(self.stored)
         return self._record
+
+    def is_valid(self) -> bool:
+        """Whether it fits the class. Unlike `fits`, this reads the object if nothing has yet."""
+        return self.record is not None and self.fits
 
 
 class Matching(Generic[T]):
@@ -113,7 +117,7 @@ class Matching(Generic[T]):
         request = Load(tuple(ids), tuple(path.replace("'", "") for path in self._includes))
         answer = read_answer(self.documents.database.backend.ask([request])[0])
         self.included |= answer.includes
-        rows = [Row(self.documents, text) for text in answer.results if received(text) is not None]
+        rows = [Row(self.documents, text) for text in answer.results if len(text) > len(b"null")]
         return self.matches_among(rows, self._rql_parts)
 
     # ---- the rule
@@ -123,7 +127,8 @@ class Matching(Generic[T]):
         if self._rql_parts or (isinstance(self.condition, AllOf) and not self.condition.operands):
             matches = self._confirmed_among(rows, unconfirmed)
         else:
-            matches = [row for row in rows if self.condition._holds(row.record, ())]
+            holds = self.condition._holds
+            matches = [row for row in rows if holds(row.record, ())]
         matches = list(filter(self._is_member, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches

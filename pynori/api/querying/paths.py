@@ -156,12 +156,21 @@ class FieldPath:
             if shapes.is_a(kind, Enum) or (shapes.stands_for(kind) is str and kind is not str)
         )
 
+    @cached_property
+    def _attribute(self) -> str | None:
+        """That of a top-level field."""
+        is_top_level = len(self.steps) == 1 and not self.start
+        return self.steps[0].attribute if is_top_level and not shapes.is_a(self.root, (dict, *LISTS)) else None
+
     # ---- values
 
     def values_of(self, record: Any) -> list[Any]:
         """The value in an object, or one for each item of the lists on the way. What is missing is None."""
         if self.is_id and isinstance(record, Document):
             return [record.get("id", record.id)]
+        if self._attribute is not None and type(record) is self.root:
+            value = getattr(record, self._attribute, None)
+            return [None if value is msgspec.UNSET else value]
         values = [record]
         for step in self.steps[self.start :]:
             values = _members(values, step)

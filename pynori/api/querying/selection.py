@@ -7,7 +7,6 @@ import copy
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from functools import partial
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -351,7 +350,7 @@ class Selection(Generic[T]):
         if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
-        return builtins.sum(1 for _ in self._write(matching, lambda stored: None, self._query.limit))
+        return builtins.sum(1 for _ in self._write(matching, lambda row: None, self._query.limit))
 
     def update(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> int:
         """Set fields in the matching documents, and return their number. The guarantees are those of `delete`.
@@ -387,7 +386,7 @@ class Selection(Generic[T]):
         documents.model.check_fields(plain)
         if self._scope is None:
             documents.database.refuse_in_transaction()
-            return self._write(self._matching(writes=True), partial(_changed, documents, assignments, plain), limit)
+            return self._write(self._matching(writes=True), writing.Update(documents, assignments, plain), limit)
         records, assign = self._tracked(limit), Assignments(documents.root, fields)
         for record in records:  # on copies first, so that a failure changes none of them
             changed, before = copy.copy(record), documents.model.dump(record)
@@ -412,10 +411,6 @@ class Selection(Generic[T]):
             if count is None or limit is None or len(records) >= limit or len(rows) < count:
                 return records[:limit]
             count *= 2
-
-
-def _changed(documents: Documents[Any], change: Assignments | None, fields: Mapping[str, Any], stored: Stored) -> bytes:
-    return documents.changed(stored, change, fields)
 
 
 def _tallied(path: FieldPath, records: Iterable[Any]) -> Tally:

@@ -7,26 +7,69 @@ the document is read and tested again.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pynori import limits
 from pynori.api.backend import Command, Transaction, pause_ms
+from pynori.api.document import METADATA, Members, body_of, members_of, stored_members
+from pynori.api.documents import Documents
+from pynori.api.mapping.codec import CLASS
 from pynori.api.querying import ordering
+from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.matching import LOAD_DOCUMENTS_MIN, Matching, Row, next_count
 from pynori.api.querying.ordering import SortKey
-from pynori.api.records import ReceivedDocument, Stored
+from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.errors import ConcurrencyError
 from pynori.runtime.scheduling.threads import sleep
 
 SPARE_CANDIDATES = 7  # beyond a limit, to take the place of those that a rival is writing
 TRIES_WITHOUT_PAUSE = 8
-NewBody = Callable[[Stored], bytes | None]  # None deletes the document
+NewBody = Callable[[Row[Any]], bytes | None]  # None deletes the document, and its stored text itself keeps it
 
 
 class Change(NamedTuple):
     id: str
-    version: Stored | None  # the new one; None after a delete
+    written: Stored | Written
+    body: bytes | None  # None after a delete
+
+    @property
+    def version(self) -> Stored:
+        """The document after an update."""
+        assert self.body is not None
+        return ReceivedDocument.written(self.written, self.body)
+
+
+class Update:
+    """The `NewBody` of an update.
+
+    If the class has no say in some fields, their new values are stored alike in every valid document. Then only the
+    first document goes through the class.
+    """
+
+    def __init__(self, documents: Documents[Any], change: Assignments | None, fields: Mapping[str, Any]) -> None:
+        self._documents = documents
+        self._change = change
+        self._fields = fields
+        is_uniform = change is None and METADATA not in fields and all(map(documents.model.is_plain, fields))
+        self._names = [documents.model.field(name).name for name in fields] if is_uniform else []
+        self._texts: Members = {}  # of the new values, once they are known
+
+    def __call__(self, row: Row[Any]) -> bytes:
+        stored = row.stored
+        if self._texts and row.is_valid() and stored.json.find(CLASS.encode()) < 0:
+            members, metadata = stored_members(stored.json)
+            if self._texts.items() <= members.items():
+                return stored.json
+            return body_of({**members, **self._texts, METADATA: metadata}, stored.collection)
+        body = self._documents.changed(stored, self._change, self._fields)
+        if self._names and not self._texts and body.find(CLASS.encode()) < 0:
+            self._learn(members_of(body))
+        return stored.json if body == self._documents.changed(stored, None, {}) else body
+
+    def _learn(self, members: Members) -> None:
+        if all(name in members for name in self._names):
+            self._texts = {name: members[name] for name in self._names}
 
 
 def write_matches(
@@ -81,19 +124,16 @@ def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]
     commands: list[Command] = []
     kept: list[Stored] = []
     for row in rows:
-        body = new_body(row.stored)
-        if body is not None and body == documents.changed(row.stored, None, {}):
+        body = new_body(row)
+        if body is row.stored.json:
             kept.append(row.stored)
         else:
             commands.append(Command(row.stored.id, body, row.stored.change_vector))
     if not rows:
         return []
     results = documents.database.write(Transaction(commands, {stored.id: stored.change_vector for stored in kept}))
-    changes = [Change(stored.id, stored) for stored in kept]
-    for command, result in zip(commands, results, strict=True):
-        changes.append(
-            Change(command.id, None if command.body is None else ReceivedDocument.written(result, command.body))
-        )
+    changes = [Change(stored.id, stored, stored.json) for stored in kept]
+    changes += [Change(command.id, result, command.body) for command, result in zip(commands, results, strict=True)]
     return changes
 
 
