@@ -203,10 +203,13 @@ class _Calls:
 
     def _run_fetching(self, runner: FetchingRunner, input: Input) -> bytes | JavaScriptError:
         def fetch(part: str, name: str) -> bytes:
+            found = input.loaded if part == "loaded" else input.values
+            if name in found:  # the call is repeated, because its process was lost
+                return found[name]
             if part == "loaded":
-                failure, found = supply(input, [name], self._fetched, self._load), input.loaded
+                failure = supply(input, [name], self._fetched, self._load)
             else:
-                failure, found = supply_values(input, [name], self._value_of), input.values
+                failure = supply_values(input, [name], self._value_of)
             if failure is not None:
                 raise failure
             return found[name]

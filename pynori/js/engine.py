@@ -273,7 +273,8 @@ class ScriptContext:
             if self._limits.is_guarded:
                 return ScriptTooSlow("the script needs too much memory for the event loop")
             size_bytes = self._limits.memory_size_bytes
-            _require_memory(min(size_bytes, self._memory_max))
+            unused_bytes = min(size_bytes, self._memory_max) - self._context.memory()["malloc_size"]
+            _require_memory(max(unused_bytes, mmap.PAGESIZE))
             if self._memory_max < size_bytes:
                 return JavaScriptError(
                     f"the script needs more memory than Limits.MaxScriptMemoryInMb ({self._memory_max // MIB}). "
