@@ -26,4 +26,12 @@ def abandon_foreign_imports() -> None:
         locks.pop(name, None)
         specification = getattr(sys.modules.get(name), "__spec__", None)
         if getattr(specification, "_initializing", False):
+            _forget(name)
+
+
+def _forget(module: str) -> None:
+    """Its finished submodules go too, or a new package would lack their names. Compiled ones cannot be run again."""
+    del sys.modules[module]
+    for name, submodule in list(sys.modules.items()):
+        if name.startswith(f"{module}.") and str(getattr(submodule, "__file__", "")).endswith(".py"):
             del sys.modules[name]

@@ -145,17 +145,20 @@ def test_the_child_of_a_fork_can_use_a_cache_that_another_thread_had_locked():
 
 SLOW_MODULE = """
 import threading
+from .part import *
 importer = threading.current_thread()
 if importer.name == "importer":
     importer.is_inside.set()
     importer.may_leave.wait()
-VALUE = 7
+VALUE = part.VALUE
 """
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_the_child_of_a_fork_can_import_a_module_that_another_thread_was_importing(tmp_path, monkeypatch):
-    (tmp_path / "slow_module.py").write_text(SLOW_MODULE)
+    (tmp_path / "slow_module").mkdir()
+    (tmp_path / "slow_module/__init__.py").write_text(SLOW_MODULE)
+    (tmp_path / "slow_module/part.py").write_text("VALUE = 7")
     monkeypatch.syspath_prepend(tmp_path)
     importer = threading.Thread(target=importlib.import_module, args=["slow_module"], name="importer")
     importer.is_inside, importer.may_leave = threading.Event(), threading.Event()
@@ -165,10 +168,13 @@ def test_the_child_of_a_fork_can_import_a_module_that_another_thread_was_importi
     if child == 0:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.alarm(60)
-        os._exit(getattr(importlib.import_module("slow_module"), "VALUE", 1))
+        try:
+            os._exit(importlib.import_module("slow_module").VALUE)
+        finally:
+            os._exit(1)
     importer.may_leave.set()
     importer.join()
-    assert sys.modules.pop("slow_module").VALUE == 7
+    assert sys.modules.pop("slow_module").VALUE == sys.modules.pop("slow_module.part").VALUE
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
 
 
