@@ -103,6 +103,8 @@ async def run(
             await keep_pace(len(batch), options.operations_max, clock.monotonic_ms() - began_ms)
     finally:
         execution.close()
+        if isinstance(work, _Patching) and work.processed > done:  # a large batch has failed after its first part
+            operation.progress = {"Processed": work.processed, "Total": execution.facts.total}
     return {"Total": done, "Query": prepared.request.text, "Details": details if options.details else []}
 
 
@@ -192,6 +194,7 @@ class _Patching:
         self._mass = MassPatch(database, script)
         self._ahead: PatchedPart | None = None
         self.following: list[str] = []
+        self.processed = 0
 
     def __call__(self, ids: list[str]) -> Awaitable[list[dict[str, Any]]]:
         return self._work(ids, jobs.current())
@@ -203,6 +206,7 @@ class _Patching:
                 part, self._ahead = self._ahead or await self._prepare(ids, job), None
                 ids = ids[len(part.ids) :]
                 results += await self._write(part, ids or self.following, job)
+                self.processed += len(part.ids)
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the update clause contains an invalid script: {error}") from error
         kind = DETAILS_CLASS.format("Patch")
