@@ -71,15 +71,12 @@ async def run(
 
     Raises OperationCanceled, OperationFailed.
     """
-    if prepared.finds_groups:
-        raise OperationFailed(
-            "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
-            "their results are not documents"
-        )
+    _require_documents(prepared)
     execution = await threads.run(prepared.begin, prepared.job)
     details: list[dict[str, Any]] = []
     done = 0
     try:
+        _require_documents(prepared)  # its index may have been replaced meanwhile
         if execution.facts.is_stale and not options.allow_stale:
             raise OperationFailed(
                 f"Cannot perform bulk operation. Index '{execution.facts.index_name}' is stale; "
@@ -106,6 +103,14 @@ async def run(
         if isinstance(work, _Patching) and work.processed > done:  # a large batch has failed after its first part
             operation.progress = {"Processed": work.processed, "Total": execution.facts.total}
     return {"Total": done, "Query": prepared.request.text, "Details": details if options.details else []}
+
+
+def _require_documents(prepared: Prepared) -> None:
+    if prepared.finds_groups:
+        raise OperationFailed(
+            "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
+            "their results are not documents"
+        )
 
 
 async def batches_of(execution: Execution, size: int, threads: QueryThreads, job: jobs.Job) -> AsyncIterator[list[str]]:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from pynori.errors import PynoriError
 from pynori.queries.request import QueryRequest
 from pynori.queries.service import prepare
 from pynori.runtime.scheduling.query_threads import Pace
@@ -157,3 +158,31 @@ async def deleted(desk: Desk, text: str, timeout: str) -> Any:
         if state["Status"] != "InProgress":
             return state
         await asyncio.sleep(0.01)
+
+
+def test_a_query_is_checked_against_the_index_that_has_replaced_its_own(desk: Run) -> None:
+    """With the fields of the old index, this condition would match every entry of the new one."""
+
+    async def test(desk: Desk) -> None:
+        server = desk.api.server
+        opened = server.databases.find("db")
+        await desk.put("users/1", "Users", name="Ada")
+        await desk.define("ByName", "from u in docs.Users select new { u.name }")
+        request = QueryRequest("from index ByName where true and not name = 'Ada'", wait_ms=30_000)
+        prepared = await prepare(
+            opened.database,
+            opened.indexes,
+            request,
+            server.scripts,
+            server.clock,
+            lambda key: None,
+            0,
+            opened.running_queries,
+        )
+        replaced = opened.indexes.find("ByName")
+        await desk.define("ByName", "from u in docs.Users select new { title = u.name }")
+        await until(lambda: replaced.successor is not None)
+        with pytest.raises(PynoriError, match="not indexed"):
+            await server.query_threads.run(prepared.begin, prepared.job)
+
+    desk(test)

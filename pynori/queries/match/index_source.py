@@ -29,11 +29,12 @@ if TYPE_CHECKING:
 class OpenIndex:
     """An index that a query may read now. is_stale: it lacks writes that the query should see."""
 
-    __slots__ = ("_cutoffs", "_index", "_is_stale")
+    __slots__ = ("_cutoffs", "_first", "_index", "_is_stale")
 
     def __init__(self, index: Index, is_stale: bool, cutoffs: tuple[int, ...] = ()) -> None:
         """cutoffs: what a successor of the index must have, as `Index.is_stale` takes it."""
-        self._index = index
+        self._first = index
+        self._index = index  # whose definition counts: the successor of a static index, once that is read
         self._is_stale = is_stale
         self._cutoffs = cutoffs
 
@@ -83,8 +84,8 @@ class OpenIndex:
 
     def view(self, snapshot: IndexSnapshot | None = None) -> IndexView:
         """Of a snapshot of it, which is opened unless it is given. From any thread."""
-        index = self._index
         snapshot, is_stale = self._read() if snapshot is None else (snapshot, self._is_stale)
+        index = self._index
         return IndexView(
             index.name,
             snapshot,
@@ -99,12 +100,14 @@ class OpenIndex:
         )
 
     def _read(self) -> tuple[IndexSnapshot, bool]:
-        """A snapshot, and whether it is stale. The index may have been reset while the query waited for a thread."""
+        """A snapshot, and whether it is stale. The index may have been reset or replaced while the query waited."""
         while True:
             latest = self._index.latest
-            is_stale = self._is_stale or (latest is not self._index and latest.is_stale(*self._cutoffs))
+            is_stale = self._is_stale or (latest is not self._first and latest.is_stale(*self._cutoffs))
             snapshot = latest.read()
             if latest.successor is None:
+                if not latest.is_auto:
+                    self._index = latest
                 return snapshot, is_stale
             snapshot.close()
 
