@@ -39,6 +39,7 @@ from pynori.embed.operations import HeldOperations
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
 from pynori.lazy import many_imports
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import threads
 
 if TYPE_CHECKING:
@@ -303,7 +304,16 @@ class Held(Backend):
 
     @with_our_errors
     def checkpoint(self) -> None:
-        self.store.checkpoint()
+        """Wait for older reads for as long as the option `timeout` says. The engine itself gives up sooner."""
+        clock = SystemClock()
+        end_ms = clock.monotonic_ms() + self._options.timeout_ms
+        while True:
+            try:
+                self.store.checkpoint()
+                return
+            except Busy:
+                if clock.monotonic_ms() >= end_ms:
+                    raise
 
     # ---- indexes
 
