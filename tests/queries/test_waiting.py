@@ -66,12 +66,18 @@ def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run
         await desk.ask("from index ByName", WaitForNonStaleResults=is_rebuilt)
         await desk.api.json("POST", "/databases/db/admin/indexes/stop", None, 204)
         await desk.put("users/2", "Users", name="Bob")  # the query need not see it
-        beginning = asyncio.ensure_future(server.query_threads.run(prepared.begin, prepared.job))
+
+        def answer() -> tuple[bool, bytes]:
+            """In one step of the job, since its snapshot may be read only during a step."""
+            with closing(prepared.begin()) as execution:
+                return execution.facts.is_stale, b"".join(execution.pieces())
+
+        answering = asyncio.ensure_future(server.query_threads.run(answer, prepared.job))
         if not is_rebuilt:
             await until(lambda: opened.indexes.find("ByName").hurry)
             await desk.api.json("POST", "/databases/db/admin/indexes/start", None, 204)
-        with closing(await beginning) as execution:
-            assert not execution.facts.is_stale and b"users/1" in b"".join(execution.pieces())
+        is_stale, body = await answering
+        assert not is_stale and b"users/1" in body
 
     desk(test)
 
@@ -101,9 +107,12 @@ def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again
         (index,) = opened.indexes.all()
         await opened.indexes.delete(index.name)
         await until(lambda: not opened.indexes._doomed)
-        answering = server.query_threads.answer(request.text, server.clock, prepared.begin, prepared.job)
-        with closing(await answering) as execution:
-            assert b"users/1" in b"".join(execution.pieces())
+
+        def answer() -> bytes:
+            with closing(prepared.begin()) as execution:
+                return b"".join(execution.pieces())
+
+        assert b"users/1" in await server.query_threads.answer(request.text, server.clock, answer, prepared.job)
         assert [rebuilt.name for rebuilt in opened.indexes.all()] == [index.name]
 
     desk(test)
