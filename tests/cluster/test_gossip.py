@@ -12,7 +12,8 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.consensus import channels
-from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.membership import gossip
+from pynori.cluster.membership.swim_types import Liveness, SwimKind, SwimMessage
 from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.server.parts import replication
 from tests.cluster import cluster_of_nodes
@@ -108,6 +109,34 @@ def test_a_cut_between_leader_and_one_node_sets_nobody_aside(tmp_path: Path, lin
         await until(lambda: shape(leader) == "BDC//", 15)
 
     run(tmp_path, steps, **PERIODS)
+
+
+def test_a_witness_counts_only_while_it_is_reached_and_for_the_present_outage(tmp_path: Path) -> None:
+    """Otherwise `pynori cluster status` would count a dead node as live. The test speaks for the witness."""
+
+    async def steps(cluster: Cluster) -> None:
+        a, b, c = await cluster.of(3)
+        own_id, witness_id, subject_id = (node.state.driver.node_id for node in (a, b, c))
+        testimony = gossip.encode(SwimMessage(SwimKind.ACK, own_id, witness_id, 0, subject_id))
+
+        def witnesses() -> list[str]:
+            return list(seen(a, "C")["Gossip"]["ReachedBy"])
+
+        await until(lambda: not a.state.away())
+        a.state.driver.transport.on_gossip(testimony)
+        assert witnesses() == ["B"]
+        await asyncio.sleep(0.01)  # the loop's clock counts whole milliseconds
+        await cluster.stop(c)
+        await until(lambda: seen(a, "C")["SilentForMs"])
+        assert witnesses() == []
+        await until(lambda: seen(a, "C")["SilentForMs"] > 10)
+        a.state.driver.transport.on_gossip(testimony)
+        assert witnesses() == ["B"]
+        await cluster.stop(b)
+        await until(lambda: a.state.away() == ["B", "C"])
+        assert witnesses() == []
+
+    run(tmp_path, steps, probe_period_ms=60_000)
 
 
 @pytest.mark.serial

@@ -148,13 +148,27 @@ class Gossip:
         if member is None:
             return None
         from_ms = self._clock.monotonic_ms() - self._fresh_ms()
-        reached_by = (self._tags.get(each) for each, at_ms in member.reached_by.items() if at_ms >= from_ms)
+        reached_by = (self._tags.get(witness) for witness in self._witnesses(member, from_ms))
         missed_by = (self._tags.get(each) for each in member.accusers)
         return Sight(
             member.state, member.since_ms, member.incarnation, member.answered_ms,
             member.answered_ms is not None and member.answered_ms >= from_ms,
             tuple(sorted(filter(None, reached_by))), tuple(sorted(filter(None, missed_by))), member.round_trip_ms,
         )  # fmt: skip
+
+    def _witnesses(self, member: Member, from_ms: float) -> list[int]:
+        """Return the raft ids of the nodes that have reached a member since `from_ms`, and whose word still counts.
+
+        It does not if the witness is out of reach itself, or if it spoke before the channel to the member was lost.
+        """
+        if not member.reached_by or self._transport is None:
+            return []
+        peers = self._transport.peers()
+        _, lost_for_s = peers.get(member.id, (False, None))
+        if lost_for_s is not None:
+            from_ms = max(from_ms, self._clock.monotonic_ms() - lost_for_s * 1_000)
+        connected = self._transport.connected()
+        return [witness for witness, at_ms in member.reached_by.items() if at_ms >= from_ms and connected.get(witness)]
 
     def _fresh_ms(self) -> float:
         """How long a sign of life says something about now.

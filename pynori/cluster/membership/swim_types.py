@@ -81,7 +81,7 @@ class Sight:
     incarnation: int
     answered_ms: float | None  # when it was last seen to live, by this node or through another one
     is_fresh: bool  # whether that is so lately that it says something about now
-    reached_by: tuple[str, ...]  # others that have reached it lately when this node did not
+    reached_by: tuple[str, ...]  # others, in reach themselves, that have reached it lately when this node did not
     missed_by: tuple[str, ...]  # others that have not reached it, of the SUSPECT and FAILED
     round_trip_ms: float | None
 
