@@ -12,7 +12,6 @@ import copy
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Mapping
-from concurrent.futures import CancelledError, Future
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -24,6 +23,7 @@ from pynori.api.cancellation import on_cancel
 from pynori.api.options import Options
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.embed.definitions import data_directory_of, read_configuration, save_configuration
+from pynori.embed.loop_call import LoopCall
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
 from pynori.parts.assembly import CONFIGURATIONS, Parts
 from pynori.parts.runner import Host
@@ -101,39 +101,45 @@ class EmbeddedParts:
 
     def on_loop(self, work: Callable[[], Awaitable[T]]) -> T:
         """Wait for work on the loop. Raises: DatabaseClosed, and what the work raises."""
-        future, ended = self._submit(work), threading.Event()
-        future.add_done_callback(lambda _: ended.set())
-        with on_cancel(ended.set):  # the work goes on, for it may be making an index
-            ended.wait()
+        call = self._submit(work)
+        with on_cancel(call.wake):  # the work goes on, for it may be making an index
+            call.wait()
         try:
-            return future.result()
-        except CancelledError:
+            return call.result()
+        except asyncio.CancelledError:
             raise DatabaseClosed(CLOSED) from None
 
     def open_on_loop(self, open: Callable[[], Awaitable[None]], close: Callable[[], Awaitable[None]]) -> None:
         """As `on_loop`. If the wait is interrupted, what has opened is closed again."""
         opening = self._submit(open)
         try:
+            opening.wait()
             opening.result()
+        except asyncio.CancelledError:
+            raise DatabaseClosed(CLOSED) from None
         except BaseException:
-            if opening.exception() is None:
+            opening.wait()
+            if opening.has_succeeded:
                 self.on_loop(close)
             raise
 
-    def _submit(self, work: Callable[[], Awaitable[T]]) -> Future[T]:
-        async def call() -> T:
-            task = asyncio.current_task()
-            assert task is not None
+    def _submit(self, work: Callable[[], Awaitable[T]]) -> LoopCall[T]:
+        call: LoopCall[T] = LoopCall()
+
+        async def run() -> T:
+            return await work()
+
+        def start() -> None:
+            task = asyncio.create_task(run())
             self._calls.add(task)
-            try:
-                return await work()
-            finally:
-                self._calls.discard(task)
+            task.add_done_callback(self._calls.discard)
+            task.add_done_callback(call.end)
 
         with self._entering:
             if self.is_closed:
                 raise DatabaseClosed(CLOSED)
-            return asyncio.run_coroutine_threadsafe(call(), self.thread.loop)
+            self.thread.loop.call_soon_threadsafe(start)
+        return call
 
     def cancel_calls(self) -> Awaitable[object]:
         """Returns what waits for their end."""
