@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import itertools
 import tempfile
 from collections.abc import Iterator
@@ -21,6 +22,9 @@ from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.server.server import Server
+
+# The tests share this process with the server, and may keep it from running for seconds.
+OPERATION_TIMEOUT_SECONDS = 120
 
 
 class LocalServer(Closing):
@@ -42,6 +46,7 @@ class LocalServer(Closing):
             if secured:
                 folder = started.enter_context(tempfile.TemporaryDirectory(prefix="pynori-"))
                 settings, address = self._make_certificates(Path(folder)), address.secure()
+            settings = dataclasses.replace(settings, operation_timeout_seconds=OPERATION_TIMEOUT_SECONDS)
             thread = started.enter_context(contextlib.closing(LoopThread("server", uvloop.new_event_loop())))
             server = thread.run(Server.start(settings))
             started.callback(lambda: thread.run(server.stop()))
