@@ -12,7 +12,7 @@ from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.extension_feeder import for_source
 from pynori.indexes.feeding import Feeder
-from pynori.indexes.output import OutputWriter
+from pynori.indexes.output import OutputPermit, OutputWriter
 from pynori.indexes.reference_pattern import ReferencePattern
 
 if TYPE_CHECKING:
@@ -22,7 +22,9 @@ if TYPE_CHECKING:
 IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode")
 
 
-def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Database) -> Feeder:
+def make_feeder(
+    definition: IndexDefinition | AutoIndexDefinition, database: Database, output_permit: OutputPermit | None = None
+) -> Feeder:
     """Raises: CompilationError when the definition cannot be used."""
     embedder = database.options.embedder
     if isinstance(definition, AutoIndexDefinition):
@@ -45,10 +47,14 @@ def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Dat
     if definition.output_collection is not None:
         pattern = None if definition.output_pattern is None else ReferencePattern(definition.output_pattern)
         output = OutputWriter(
-            database, definition.output_collection, pattern, definition.output_pattern_collection
-        )  # fmt: skip
+            database, definition.output_collection, pattern, definition.output_pattern_collection, output_permit
+        )
     reducer = make_reducer(definition, maps, runner, database.id)
     return for_source(maps, StaticReduceFeeder(definition, maps, reducer, output, embedder))
+
+
+def has_output(definition: IndexDefinition | AutoIndexDefinition) -> bool:
+    return isinstance(definition, IndexDefinition) and definition.output_collection is not None
 
 
 def check_new(definition: IndexDefinition) -> None:

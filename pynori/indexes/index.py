@@ -24,8 +24,10 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.batch import BatchOutcome
 from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
 from pynori.indexes.extension_feeder import ExtensionFeeder
+from pynori.indexes.feeders import has_output
 from pynori.indexes.feeding import HILO, Feeder
 from pynori.indexes.fields import FieldOptions
+from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, write_errors
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
@@ -77,6 +79,7 @@ class Index:
         references: References | None = None,
         broken: str | None = None,
         replaces: bool = False,
+        output_permit: OutputPermit | None = None,
     ) -> None:
         self.definition = definition
         self._named = definition, definition.name  # one value, so that no thread sees half of a change
@@ -86,6 +89,7 @@ class Index:
         self.store = store  # None: Faulty
         self.feeder = feeder
         self.references = references
+        self.output_permit = output_permit or OutputPermit()
         self.settings = WorkSettings()
         self.broken = broken  # why it is Faulty: it does not compile, or its files cannot be opened
         self.is_damaged = False  # its files are what is broken
@@ -99,6 +103,7 @@ class Index:
         self.has_replaced = False  # it took the place of an earlier definition without being built beside it
         self.successor: Index | None = None
         self.is_deleted = False  # without a successor
+        self.is_closed = False  # with its database
         self.last_query: datetime | None = None
         self.queried_ms = clock.monotonic_ms()  # when it was last asked, or made
         self.mapped_per_second = 0.0
@@ -145,6 +150,11 @@ class Index:
     def stores_results(self) -> bool:
         """Whether its entries stand for no documents: they are groups, or come from counters or time series."""
         return self.is_map_reduce or isinstance(self.feeder, ExtensionFeeder)
+
+    @property
+    def has_lost_output(self) -> bool:
+        """Whether a later index has taken over its output collection. It cannot go on where that one has left off."""
+        return self.output_permit.is_revoked and has_output(self.definition)
 
     @property
     def collections(self) -> tuple[str, ...] | None:
@@ -349,7 +359,7 @@ class Index:
     async def wait_non_stale(self, cutoff_etag: int | None = None, timeout_s: float = 15.0) -> bool:
         """Wait until documents up to an etag (None: all there are now) are in the index.
 
-        False when the time has run out, or when the index has failed or was deleted, and will never have them.
+        False when the time has run out, or when the index has failed, was deleted or is closed.
         """
         cutoff = self._database.last_etag if cutoff_etag is None else cutoff_etag
         value_changes = self._database.value_changes
@@ -357,6 +367,8 @@ class Index:
             async with asyncio.timeout(min(timeout_s, limits.INDEX_WAIT_MS_MAX / 1_000)):
                 while True:
                     index = self.latest
+                    if index.is_closed:
+                        return False
                     if not index.is_stale(cutoff, value_changes):
                         return True
                     if index.state == "Error" or index.is_deleted:

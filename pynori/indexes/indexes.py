@@ -19,6 +19,7 @@ from pynori.errors import (
     Corrupt,
     DatabaseClosed,
     IndexDoesNotExist,
+    IndexNotDeleted,
     InvalidArgument,
     InvalidQuery,
     PynoriError,
@@ -31,7 +32,7 @@ from pynori.indexes.feeding import Feeder
 from pynori.indexes.fields import choice
 from pynori.indexes.folders import Owner
 from pynori.indexes.index import Index
-from pynori.indexes.opening import Environment, IndexOpener
+from pynori.indexes.opening import Environment, IndexOpener, choose_environments
 from pynori.indexes.outdated import is_outdated
 from pynori.indexes.output import check_no_others, check_output
 from pynori.indexes.record import Definitions, IndexRecord
@@ -212,16 +213,29 @@ class Indexes:
     async def delete(self, name: str) -> bool:
         """Delete an index; returns whether one was deleted. Raises IndexNotDeleted when it is locked.
 
-        Deleting an index that is being built leaves the one that it was to replace.
+        Deleting an index that is being built brings back the definition that it was to replace.
         """
         replacement = self.get(name)
         if replacement is not None and replacement.is_replacement:
-            async with self._turn:
-                await self._drop_replacement(replacement.definition.name.lower())
-            return True
+            return await self._cancel(replacement)
         found = await self._record.delete(name)
         await self.reconcile()
         return found
+
+    async def _cancel(self, replacement: Index) -> bool:
+        key = replacement.definition.name.lower()
+        serving = self._indexes[key]
+        if isinstance(serving.definition, IndexDefinition) and not _same_content(
+            serving.definition, replacement.definition
+        ):
+            await self._record.put([serving.definition], "client")
+            await self.reconcile()
+            return replacement not in self.all()
+        if serving.has_lost_output:
+            raise IndexNotDeleted(f"Can not delete {replacement.name}: it rebuilds the output collection of its index")
+        async with self._turn:
+            self._drop_replacement(key)
+        return True
 
     async def set_lock(self, names: list[str], mode: object) -> int:
         return await self._set(names, "LockMode", _choice(mode, LOCK_MODES, "Mode"))
@@ -271,8 +285,8 @@ class Indexes:
             if index.is_replacement:
                 return
             key = index.definition.name.lower()
-            await self._drop_replacement(key)
             fresh = await self._opener.make(self._record.wanted().get(key, index.definition))
+            await self._give_way(key)
             self._exchange(key, fresh)
 
     # ------------------------------------------------------------ waiting
@@ -335,6 +349,7 @@ class Indexes:
             await asyncio.gather(*(worker.stop() for worker in self._workers.values()))
             self._workers.clear()
             for index in self.all():
+                index.is_closed = True
                 index.move()
                 index.end_reading()
                 await self._opener.close(index)
@@ -358,33 +373,29 @@ class Indexes:
         for key, definition in wanted.items():
             if key not in self._indexes:
                 await self._begin(key, definition, [each for each in found if each.owner.name.lower() == key])
-            elif not self._indexes[key].is_outdated and _same_content(self._indexes[key].definition, definition):
-                await self._drop_replacement(key)
+            elif _can_continue_as(self._indexes[key], definition):
+                self._drop_replacement(key)
                 self._update(self._indexes[key], definition)
             else:
                 await self._replace(key, definition)
         for key in [each for each in self._indexes if each not in wanted]:
-            await self._drop_replacement(key)
+            await self._give_way(key)
             self._exchange(key, None, self._covering_successor(self._indexes[key], wanted))
 
     async def _begin(self, key: str, definition: Definition, found: list[Environment]) -> None:
         """Open or make an index that is not open yet. found: the environments of its name."""
-        content = content_of(definition)
-        # The newest first: an earlier one of the same content was on its way out.
-        found = sorted(found, key=lambda each: each.owner.created, reverse=True)
-        own = next((each for each in found if each.owner.definition == content and not is_outdated(each.owner)), None)
-        others = [each for each in found if each is not own and not isinstance(each.store, str)]
-        old = next((each for each in others if each.owner.definition != content or is_outdated(each.owner)), None)
-        for each in others:
-            if each is not old:
-                await self._opener.discard(each)
+        own, old = choose_environments(definition, found)
         fresh = await (self._opener.make(definition) if own is None else self._opener.open(definition, own))
+        for each in found:
+            if each is not own and each is not old and not isinstance(each.store, str):
+                await self._opener.discard(each)
         if old is None:
             self._add(key, fresh)
             return
-        is_same = old.owner.definition == content
+        is_same = old.owner.definition == content_of(definition)
         before = await self._opener.open(definition if is_same else _definition_of(old.owner), old)
         before.is_outdated = is_outdated(old.owner)
+        await before.output_permit.revoke()
         self._add(key, before)
         self._add_replacement(key, fresh)
 
@@ -434,9 +445,9 @@ class Indexes:
         if replacement is not None and _same_content(replacement.definition, definition):
             self._update(replacement, definition)
             return
-        await self._drop_replacement(key)
-        current = self._indexes[key]
         fresh = await self._opener.make(definition)
+        await self._give_way(key)
+        current = self._indexes[key]
         is_empty = not current.progress.map_attempts and not self.is_paused
         if current.store is None or current.progress.failure is not None or is_empty:
             fresh.has_replaced = True
@@ -444,7 +455,17 @@ class Indexes:
         else:
             self._add_replacement(key, fresh)
 
-    async def _drop_replacement(self, key: str) -> None:
+    async def _give_way(self, key: str) -> None:
+        """End the output of the indexes of a name, and drop the one that is being built.
+
+        The files of the next index must exist by now: they tell the next start that these have lost their output.
+        """
+        earlier = [self._indexes.get(key), self._replacements.get(key)]
+        for index in filter(None, earlier):
+            await index.output_permit.revoke()
+        self._drop_replacement(key)
+
+    def _drop_replacement(self, key: str) -> None:
         replacement = self._replacements.pop(key, None)
         if replacement is not None:
             replacement.retire(self._indexes.get(key))
@@ -626,6 +647,8 @@ class Indexes:
                 return False
             fresh.is_replacement, fresh.is_paused = index.is_replacement, index.is_paused
             fresh.is_outdated = index.is_outdated
+            if index.output_permit.is_revoked:
+                await fresh.output_permit.revoke()
             fresh.last_query, fresh.queried_ms = index.last_query, index.queried_ms
             owners[0][key] = fresh
             self._start(fresh)
@@ -685,6 +708,10 @@ def _same_content(first: Definition, second: Definition) -> bool:
     if isinstance(first, IndexDefinition):
         return isinstance(second, IndexDefinition) and first.same_content(second)
     return isinstance(second, AutoIndexDefinition) and first.same_content(second)
+
+
+def _can_continue_as(index: Index, definition: Definition) -> bool:
+    return not index.is_outdated and not index.has_lost_output and _same_content(index.definition, definition)
 
 
 def _definition_of(owner: Owner) -> Definition:

@@ -17,9 +17,11 @@ from pynori_core.base import Busy, CorruptError, EngineError
 
 from pynori import limits
 from pynori.errors import PynoriError, from_engine
-from pynori.indexes.feeders import content_of, make_feeder
+from pynori.indexes.feeders import content_of, has_output, make_feeder
 from pynori.indexes.folders import REFERENCES, IndexFolders, Owner, folder_name
 from pynori.indexes.index import Index
+from pynori.indexes.outdated import is_outdated
+from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexingError, write_errors
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
@@ -38,6 +40,24 @@ class Environment(NamedTuple):
     owner: Owner
     store: IndexStore | str
     path: Path | None
+
+
+def choose_environments(
+    definition: Definition, environments: list[Environment]
+) -> tuple[Environment | None, Environment | None]:
+    """Of the environments of one name: the one to go on with, and the one that serves until that has caught up."""
+    content = content_of(definition)
+
+    def fits(environment: Environment) -> bool:
+        return environment.owner.definition == content and not is_outdated(environment.owner)
+
+    # An earlier one of the same content was on its way out.
+    newest_first = sorted(environments, key=lambda environment: environment.owner.created, reverse=True)
+    own = next(filter(fits, newest_first), None)
+    readable = [environment for environment in newest_first if not isinstance(environment.store, str)]
+    if has_output(definition) and own in readable[1:]:
+        return None, own  # a later one has taken over its output collection
+    return own, next((environment for environment in readable if not fits(environment)), None)
 
 
 class IndexOpener:
@@ -127,14 +147,15 @@ class IndexOpener:
 
     def _assemble(self, definition: Definition, store: IndexStore, path: Path | None, created: str) -> Index:
         references = None
+        output_permit = OutputPermit()
         try:
-            feeder = make_feeder(definition, self._database)
+            feeder = make_feeder(definition, self._database, output_permit)
             if feeder.loaded_collections or feeder.reads_values:
                 references = References(self._folders.make_beside(path, REFERENCES))
                 feeder.references = references
             return Index(
                 definition, self._database, self._clock, created, store=store, path=path, feeder=feeder,
-                references=references,
+                references=references, output_permit=output_permit,
             )  # fmt: skip
         except Exception as error:  # whatever one definition does to the compiler, the other indexes open
             if references is not None:

@@ -4,13 +4,18 @@ Each group is one document, `<collection>/<id of the group>`, which is deleted w
 before the index commits. So a crash between the two repeats a write, and loses none. An index that is built anew first
 removes the documents of the earlier one. Each instance of a database writes its own; they are not replicated.
 
+Indexes of one name write the same ids, so only the newest may write. An earlier one loses its `OutputPermit` for good
+before the next one starts, also while it still serves queries.
+
 With a pattern (reference_pattern.py) there are reference documents, too. Results whose fields give the same id are
 listed in the document of that id, in `ReduceOutputs`. It is written together with them, and deleted with the last one.
 """
 
 from __future__ import annotations
 
+import asyncio
 import re
+import threading
 from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING
@@ -31,14 +36,44 @@ if TYPE_CHECKING:
 LOOKED_AT_MAX = 1_024  # documents of a collection that are looked at before an index may write to it
 
 
+class OutputPermit:
+    """The right of one index to write its output documents."""
+
+    def __init__(self) -> None:
+        self.is_revoked = False
+        self._writing = threading.Lock()
+
+    def write(self, database: Database, batch: Batch) -> None:
+        """Commit a batch, or drop it if the permit is revoked. Blocks."""
+        with self._writing:
+            if not self.is_revoked:
+                database.execute(batch)
+
+    async def revoke(self) -> None:
+        """When this returns, the index has made its last write."""
+        self.is_revoked = True
+        if self._writing.locked():
+            await asyncio.to_thread(self._wait_for_write)
+
+    def _wait_for_write(self) -> None:
+        with self._writing:
+            pass
+
+
 class OutputWriter:
     """Writes the results of one index. Used by the thread of its batch."""
 
     def __init__(
-        self, database: Database, collection: str, pattern: ReferencePattern | None = None, referring: str | None = None
+        self,
+        database: Database,
+        collection: str,
+        pattern: ReferencePattern | None = None,
+        referring: str | None = None,
+        permit: OutputPermit | None = None,
     ) -> None:
         """pattern: gives the ids of reference documents. referring: their collection, when it has a name of its own."""
         self._database = database
+        self._permit = permit or OutputPermit()
         self._collection = collection
         self._pattern = pattern
         self._referring = referring or f"{collection}/References"
@@ -61,7 +96,7 @@ class OutputWriter:
                     batch.put(id, in_collection(json, self._collection))
             if self._pattern is not None:
                 self._refer(batch, part, self._pattern)
-            self._database.execute(batch)
+            self._permit.write(self._database, batch)
 
     def _batch(self) -> Batch:
         batch = self._database.batch()
@@ -106,7 +141,7 @@ class OutputWriter:
             batch = self._batch()
             for id in ids[start : start + INDEX_WRITE_BACK_BATCH]:
                 batch.delete(id)
-            self._database.execute(batch)
+            self._permit.write(self._database, batch)
 
 
 def in_collection(json: bytes, collection: str) -> bytes:

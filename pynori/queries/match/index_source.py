@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pynori.errors import OperationFailed
+from pynori.errors import DatabaseClosed, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.limits import QUERY_WAIT_MS_DEFAULT
@@ -143,6 +143,8 @@ async def _find_and_wait(indexes: Indexes, plan: Plan, wait_ms: int | None) -> O
             return OpenIndex(index, index.is_stale(), cutoffs)
         wait_ms = QUERY_WAIT_MS_DEFAULT
     is_current = await index.wait_non_stale(None, wait_ms / 1_000)
+    if index.latest.is_closed:
+        raise DatabaseClosed(f"The database was closed while the query waited for the index '{index.name}'.")
     if not is_current and index.batch_failure and index.definition.may_embed:
         raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}")
     if index.is_auto and is_current:

@@ -1,0 +1,184 @@
+"""Indexes of one name follow each other: the output collection is that of the last, and a cancelled one stays away."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+
+import pytest
+
+from pynori.errors import IndexNotDeleted
+from tests.indexes.shop import Shop
+from tests.waiting import until
+
+REDUCE = "from r in results group r by r.Day into g select new { Day = g.Key, Total = g.Sum(x => x.Total) }"
+
+
+def totals(factor: int) -> dict[str, object]:
+    return {
+        "Name": "Totals",
+        "Maps": [f"from o in docs.Orders select new {{ o.Day, Total = o.Total * {factor} }}"],
+        "Reduce": REDUCE,
+        "OutputReduceToCollection": "Days",
+        "PatternForOutputReduceToCollectionReferences": "listings/{Day}",
+    }
+
+
+async def settle(shop: Shop) -> None:
+    shop.indexes.is_paused = False
+    for index in shop.indexes.all():
+        shop.indexes.resume(index)
+    await until(lambda: [index.name for index in shop.indexes.all()] == ["Totals"])
+    await shop.settle(shop.indexes.find("Totals"))
+
+
+def stop_indexing(shop: Shop) -> None:
+    shop.indexes.is_paused = True
+    for index in shop.indexes.all():
+        shop.indexes.pause(index)
+
+
+def written(shop: Shop) -> dict[str, int]:
+    """The totals in the output collection. Each has its reference document, and there is no other."""
+    days = [json.loads(body) for body in shop.database.stream(collection="Days")]
+    listings = [json.loads(body) for body in shop.database.stream(collection="Days/References")]
+    listed = sorted(id for listing in listings for id in listing["ReduceOutputs"])
+    assert listed == sorted(day["@metadata"]["@id"] for day in days)
+    return {day["Day"]: day["Total"] for day in days}
+
+
+async def build_two_days(shop: Shop) -> None:
+    await shop.put_all("Orders", {"orders/1": {"Day": "mon", "Total": 1}, "orders/2": {"Day": "tue", "Total": 2}})
+    await shop.indexes.put(totals(1))
+    await settle(shop)
+
+
+async def let_replacement_write(shop: Shop) -> None:
+    """Have the replacement fill the collection, and keep it from taking the place of the old index."""
+    stop_indexing(shop)
+    await shop.indexes.put(totals(10))
+    replacement = shop.indexes.find("ReplacementOf/Totals")
+    on_move = replacement.on_move
+
+    def pause_after_a_batch() -> None:
+        if replacement.progress.map_attempts:
+            replacement.is_paused = True
+            replacement.on_move = on_move
+
+    replacement.on_move = pause_after_a_batch
+    shop.indexes.resume(replacement)
+    await until(lambda: replacement.is_paused)
+    assert written(shop) == {"mon": 10, "tue": 20}
+
+
+def test_an_old_index_does_not_overwrite_the_output_of_its_replacement(run):
+    async def steps(shop):
+        await build_two_days(shop)
+        await shop.put("orders/1", "Orders", Day="mon", Total=1)
+        stop_indexing(shop)
+        await shop.indexes.reset("Totals")
+        await let_replacement_write(shop)
+        old = shop.indexes.find("Totals")
+        shop.indexes.resume(old)
+        assert [entry["Total"] for entry in await shop.stored(old)] == [1, 2]
+        await settle(shop)
+        assert written(shop) == {"mon": 10, "tue": 20}
+
+    run(steps)
+
+
+@pytest.mark.parametrize("way", ["put", "delete"])
+def test_the_old_definition_gets_its_output_back(run, way):
+    async def steps(shop):
+        await build_two_days(shop)
+        await let_replacement_write(shop)
+        await (shop.indexes.put(totals(1)) if way == "put" else shop.indexes.delete("ReplacementOf/Totals"))
+        with pytest.raises(IndexNotDeleted, match="rebuilds the output"):
+            await shop.indexes.delete("ReplacementOf/Totals")
+        await settle(shop)
+        assert written(shop) == {"mon": 1, "tue": 2}
+
+    run(steps)
+
+
+def test_a_definition_that_came_back_while_the_node_was_down_gets_its_output_back(run):
+    async def before(shop):
+        await build_two_days(shop)
+        await let_replacement_write(shop)
+        await shop.indexes.close()
+        await shop.indexes._record.put([shop.indexes.read(totals(1))], "client")
+
+    async def after(shop):
+        await settle(shop)
+        assert written(shop) == {"mon": 1, "tue": 2}
+
+    run(before, after)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_output_is_that_of_the_last_definition_after_any_changes(run, seed):
+    chance = random.Random(seed)
+    orders = {}
+    factor = 1
+
+    async def steps(shop):
+        nonlocal factor
+        await shop.indexes.put(totals(factor))
+        for _ in range(25):
+            step = chance.choice(["write", "write", "define", "define", "reset", "stop", "recreate", "check"])
+            if step == "write":
+                order = {"Day": chance.choice("abc"), "Total": chance.randrange(1, 9)}
+                orders[id := f"orders/{chance.randrange(5)}"] = order
+                await shop.put(id, "Orders", **order)
+            elif step == "define":
+                factor = chance.randrange(1, 4)
+                await shop.indexes.put(totals(factor))
+            elif step == "reset":
+                await shop.indexes.reset("Totals")
+            elif step == "stop":
+                stop_indexing(shop)
+            elif step == "recreate":
+                await shop.indexes.delete("Totals")
+                await shop.indexes.put(totals(factor))
+            else:
+                await check(shop)
+
+    async def check(shop):
+        await settle(shop)
+        days = {order["Day"] for order in orders.values()}
+        sums = {day: sum(order["Total"] for order in orders.values() if order["Day"] == day) for day in days}
+        assert written(shop) == {day: total * factor for day, total in sums.items()}
+
+    run(steps, steps, check)
+
+
+def test_a_cancelled_replacement_does_not_come_back(run):
+    async def cancel(shop):
+        await shop.put("users/1", "Users", A=1, B=2)
+        await shop.settle(await shop.define("I", "from u in docs.Users select new { u.A }"))
+        stop_indexing(shop)
+        await shop.define("I", "from u in docs.Users select new { u.B }")
+        assert await shop.indexes.delete("ReplacementOf/I")
+        await shop.indexes.reconcile()
+        await check(shop)
+
+    async def check(shop):
+        assert [index.declared_fields for index in shop.indexes.all()] == [{"A"}]
+
+    run(cancel, check)
+
+
+def test_waiting_for_an_index_ends_with_its_database(run):
+    async def steps(shop):
+        await build_two_days(shop)
+        stop_indexing(shop)
+        await shop.put("orders/3", "Orders", Day="wed", Total=3)
+        index = shop.indexes.find("Totals")
+        waiting = asyncio.create_task(index.wait_non_stale(timeout_s=3_600))
+        await until(lambda: index.hurry)
+        await shop.indexes.close()
+        await until(waiting.done)
+        assert waiting.result() is False
+
+    run(steps)
