@@ -21,6 +21,7 @@ from pynori.cluster.commands import levels
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.state import cluster_state
 from pynori.errors import OperationFailed, Unavailable
+from pynori.http.handlers import maintenance as handlers
 from pynori.server.databases.removal import Removal
 from pynori.server.parts import replication_health
 from tests.backup.test_tasks import ask
@@ -62,6 +63,8 @@ def test_an_instance_under_writes_hands_over_all_of_them(tmp_path, monkeypatch, 
     async def steps(cluster):
         a, b = await cluster.of(2)
         await create(a, "BA")
+        if level == 4:  # otherwise the supervisor may finish the removal first, with its own command
+            await a.state.decisions.suspend(True)
         writers = asyncio.gather(*(write(b, writer) for writer in range(4)))
         await until(lambda: len(written) > 20)
         await command(a, "database", "remove-node", "db", "B")
@@ -229,6 +232,29 @@ def test_a_replacement_that_cannot_join_leaves_the_lost_node_in_the_cluster(tmp_
         assert roles(a, "Members")["C"] == c.server.url
 
     run(tmp_path, steps)
+
+
+def test_a_repair_that_is_passed_on_responds_when_the_asked_node_knows_of_the_new_instance(tmp_path, monkeypatch):
+    """A node that is behind would otherwise tell the command that no copy is under way."""
+
+    async def steps(cluster):
+        a, _, c = await cluster.of(3)
+        await create(a, "AB")
+        await c.state.wait_for_index(a.state.raft_index)
+        transport, relay, relayed_index = c.state.driver.transport, handlers.relay, []
+
+        async def relay_unheard(*arguments):
+            with monkeypatch.context() as deaf:
+                deaf.setattr(transport, "_receive", lambda message: None)
+                body = await relay(*arguments)
+            relayed_index.append(a.state.raft_index)
+            return body
+
+        monkeypatch.setattr(handlers, "relay", relay_unheard)
+        await ask(c, "POST", "/admin/databases/on-node?name=db&node=A&action=repair")
+        assert c.state.raft_index >= relayed_index[0]
+
+    run(tmp_path, steps, election_timeout_ms=1_500)
 
 
 def test_one_forwarded_port_reaches_every_instance(tmp_path, monkeypatch):

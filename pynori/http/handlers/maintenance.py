@@ -106,6 +106,8 @@ async def on_node(request: Request) -> Response:
     body = await relay(state.node_urls(state.url)[tag], state.tls, path, query, method, PASSED_ON_WAIT_MS)
     if body is None:
         raise NodesNotReachable(f"node {tag} does not respond")
+    if action == "repair":  # the caller asks this node next whether the new copy is complete
+        await request.server.databases.catch_up("")
     return Response(200, body)
 
 
