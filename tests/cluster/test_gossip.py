@@ -59,7 +59,7 @@ CONNECT = channels.connect
 def links(monkeypatch: pytest.MonkeyPatch) -> Iterator[Links]:
     """Reports come often, and no documents travel."""
     monkeypatch.setattr(limits, "REPORT_MS", 50)
-    monkeypatch.setattr(limits, "REPORT_FRESH_MS", 300)
+    monkeypatch.setattr(limits, "REPORT_FRESH_MS", 1_000)
     monkeypatch.setattr(replication, "destinations", lambda topology, tag: [])
     made = Links()
     monkeypatch.setattr(channels, "connect", made.connect)
@@ -108,7 +108,8 @@ def test_a_cut_between_leader_and_one_node_sets_nobody_aside(tmp_path: Path, lin
         links.heal()
         await until(lambda: shape(leader) == "BDC//", 15)
 
-    run(tmp_path, steps, **PERIODS)
+    # A helper has 0.3 periods to reach the node, and its word counts for four. Both must outlast a pause of the loop.
+    run(tmp_path, steps, **PERIODS | {"probe_period_ms": 500})
 
 
 def test_a_witness_counts_only_while_it_is_reached_and_for_the_present_outage(tmp_path: Path) -> None:

@@ -121,6 +121,7 @@ def test_instances_come_and_go(tmp_path: Path) -> None:
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(3)
         await nodes[0].server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await nodes[1].state.decisions.suspend(True)  # so nobody is promoted yet, and B knows of the database
         assert await nodes[1].server.databases.add_instance("db", "C", None) == "C"
         assert is_open(nodes[2]) and nodes[1].topology()["Promotables"] == ["C"]
         with pytest.raises(InvalidArgument, match="already"):
@@ -131,6 +132,7 @@ def test_instances_come_and_go(tmp_path: Path) -> None:
         await nodes[0].server.databases.delete(["db"], hard=True, nodes=["C"])
         await until(lambda: not has_files(nodes[2]) and not is_open(nodes[2]))
         assert nodes[0].topology()["Promotables"] == ["B"] and nodes[0].topology()["ReplicationFactor"] == 2
+        await nodes[0].state.decisions.suspend(False)
         await nodes[0].server.databases.delete(["db"], hard=False, nodes=["A"])
         assert nodes[0].topology()["Members"] == ["B"] and has_files(nodes[0]) and not is_open(nodes[0])
         await nodes[0].server.databases.delete(["db"], hard=True, nodes=["B", "C"])

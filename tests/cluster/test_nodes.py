@@ -74,7 +74,8 @@ def test_the_cluster_outlives_its_leader(tmp_path: Path) -> None:
         await asyncio.sleep(0.1)
         await nodes[0].stop()
         await asyncio.gather(*writers)
-        assert len(done) == 480 and {node.state.leader_tag for node in nodes[1:]} <= {"B", "C"}
+        assert len(done) == 480
+        await until(lambda: {node.state.leader_tag for node in nodes[1:]} <= {"B", "C"})
         await nodes[0].start()
         index = nodes[1].state.raft_index
         await nodes[0].state.wait_for_index(index, 10)
@@ -187,7 +188,7 @@ def test_watchers_and_removed_nodes(tmp_path: Path) -> None:
         nodes = await cluster.of(2)
         watcher = await cluster.add()
         await nodes[1].server.nodes.add(watcher.server.url, is_watcher=True)
-        await until(lambda: watcher.state.raft_index >= nodes[0].state.raft_index)
+        await until(lambda: watcher.state.raft_index >= nodes[0].state.raft_index >= nodes[1].state.raft_index)
         assert roles(nodes[0], "Watchers").keys() == {"C"} and len(nodes[0].state.driver.membership.voters) == 2
         await watcher.server.nodes.set_role("C", "Promotable")
         await until(lambda: roles(watcher, "Members").keys() == {"A", "B", "C"})
@@ -256,6 +257,7 @@ def test_databases_live_on_the_nodes_of_their_topology(tmp_path: Path) -> None:
         await database.put("users/1", b"{}")
         with pytest.raises(DatabaseNotRelevant, match="not on node A"):
             nodes[0].server.databases.find("far")
+        await nodes[1].state.wait_for_index(nodes[0].state.raft_index)
         topology = nodes[1].state.shapes.database_topology("far", nodes[1].server.url)
         assert [(each["ClusterTag"], each["Url"]) for each in topology["Nodes"]] == [("C", nodes[2].server.url)]
         with pytest.raises(InvalidArgument, match="node 'X' is not in the cluster"):
@@ -370,7 +372,9 @@ def test_the_leader_removes_itself(tmp_path: Path) -> None:
         await nodes[0].server.nodes.remove("A")
         await until(lambda: nodes[0].state.is_passive)
         await until(lambda: nodes[1].state.leader_tag in ("B", "C"))
-        assert (await put(nodes[1], "k")).successful and set(roles(nodes[2], "Members")) == {"B", "C"}
+        assert (await put(nodes[1], "k")).successful
+        await nodes[2].state.wait_for_index(nodes[1].state.raft_index)
+        assert set(roles(nodes[2], "Members")) == {"B", "C"}
 
     run(tmp_path, steps)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -29,7 +30,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, str]]:
     """What the instances say that they have, by node tag: here no documents travel. Reports come often."""
     vectors: dict[str, str] = {}
     monkeypatch.setattr(limits, "REPORT_MS", 50)
-    monkeypatch.setattr(limits, "REPORT_FRESH_MS", 300)
+    monkeypatch.setattr(limits, "REPORT_FRESH_MS", 1_000)
     monkeypatch.setattr(replication, "destinations", lambda topology, tag: [])
     monkeypatch.setattr(Database, "change_vector", property(lambda self: vectors.get(self.options.node_tag, "")))
     yield vectors
@@ -89,6 +90,9 @@ def test_a_silent_member_is_set_aside_and_taken_back(tmp_path: Path, told: dict[
         await group_of(nodes, "ABC")
         await nodes[0].stop()
         await until(lambda: shape(nodes[1]) == "BCA//")
+        for node in nodes[1:]:  # only now, so that no late round makes both decisions at once
+            supervision = node.server.supervision
+            supervision._periods = replace(supervision._periods, rehab_ms=2_000)
         await until(lambda: shape(nodes[1]) == "BC//A" == shape(nodes[2]))
         reason = nodes[1].topology()["DemotionReasons"]["A"]
         assert re.fullmatch(r"its node has not responded for \d+\.\d s; [BC] cannot reach it either", reason)
@@ -97,7 +101,7 @@ def test_a_silent_member_is_set_aside_and_taken_back(tmp_path: Path, told: dict[
         await until(lambda: nodes[1].topology()["PromotablesStatus"].get("A") == "ChangeVectorNotMerged")
         assert shape(nodes[1]) == "BC//A"
         told["A"] = "A:5-a"
-        await until(lambda: shape(nodes[0]) == "BCA//")
+        await until(lambda: shape(nodes[0]) == "BCA//" == shape(nodes[1]))
         assert story(nodes[0]) == ["Rotate A", "Demote A", "Promote A"] == story(nodes[1])
         health = leader(cluster).server.supervision.health()
         assert {tag: each["Status"] for tag, each in health.items()} == dict.fromkeys("ABC", "OK")
@@ -105,7 +109,7 @@ def test_a_silent_member_is_set_aside_and_taken_back(tmp_path: Path, told: dict[
         with pytest.raises(InvalidArgument, match="must go to the leader: node"):
             follower.server.supervision.health()
 
-    run(tmp_path, steps, **PERIODS)
+    run(tmp_path, steps, **PERIODS | {"rehab_after_seconds": 600})
 
 
 def test_a_suspended_supervisor_decides_nothing(tmp_path: Path) -> None:

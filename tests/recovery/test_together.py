@@ -24,8 +24,6 @@ DB = "/databases/db"
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
     monkeypatch.setattr(limits, "REPORT_MS", 100)
-    monkeypatch.setattr(limits, "REPAIR_HAND_OVER_MS", 1_000)
-    monkeypatch.setattr(maintenance, "STALL_MS", 2_000)
 
 
 async def command(node, *words, code=0, env=None):
@@ -159,7 +157,9 @@ def test_a_new_node_with_seeds_replaces_a_lost_one(tmp_path):
     run(tmp_path, steps)
 
 
-def test_a_spread_names_what_cannot_move_and_its_node_stays(tmp_path):
+def test_a_spread_names_what_cannot_move_and_its_node_stays(tmp_path, monkeypatch):
+    monkeypatch.setattr(maintenance, "STALL_MS", 2_000)
+
     async def steps(cluster):
         a, b = await cluster.of(2)
         for name in ("db", "off", "broken"):

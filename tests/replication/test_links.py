@@ -36,6 +36,12 @@ def is_linked(node: Node, count: int) -> bool:
     return bool(opened) and sum(link.is_connected for link in opened[0].replication.outgoing) == count
 
 
+def is_accepted(node: Node) -> bool:
+    """Return whether every receiver has confirmed the last etag of this node."""
+    opened = node.server.databases.find("db")
+    return all(link.accepted == opened.database.last_etag for link in opened.replication.outgoing)
+
+
 def database(node: Node) -> Any:
     return node.server.databases.find("db").database
 
@@ -153,6 +159,7 @@ def test_vectors_name_everybody_though_one_writes(tmp_path: Path) -> None:
         vector = await put(nodes[0], "users/1", n=1)
         assert "A:" in vector and "B:" in vector
         await until(lambda: has(nodes[1], "users/1", n=1))
+        await until(lambda: all(is_accepted(node) for node in nodes))
         commits = [database(node).statistics().commits for node in nodes]
         await asyncio.sleep(1.2)
         assert [database(node).statistics().commits for node in nodes] == commits  # nothing goes on by itself
