@@ -8,7 +8,6 @@ import functools
 import json
 import os
 import shutil
-import socket
 import subprocess
 import tempfile
 import time
@@ -20,6 +19,7 @@ import pytest
 
 from pynori.backup.destinations_s3 import Bucket
 from pynori.errors import StorageFailed
+from tests.ports import free_port
 
 INSTALLED = Path(__file__).resolve().parents[2] / "build/seaweedfs/bin/weed"  # by ci/all
 KEY, SECRET = "test-access-key", "test-secret-key"
@@ -47,8 +47,7 @@ def _started(program: str) -> dict[str, Any]:
     identity = {"name": "tests", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
     flags = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
-    with contextlib.ExitStack() as held:
-        ports = {flag: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for flag in flags}
+    ports = {flag: free_port() for flag in flags}
     command = [
         program, f"-logdir={folder}", "server", f"-dir={folder}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
         "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=256", "-volume.max=32",

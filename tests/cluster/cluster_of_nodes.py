@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import socket
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -15,16 +13,8 @@ from pynori.config import Settings
 from pynori.http.connection.listener import Listener, listen
 from pynori.runtime.net.address import Address
 from pynori.server.server import Server
+from tests.ports import reserve
 from tests.waiting import until
-
-
-def reserve(port: int) -> int:
-    """Keep the system from giving a free port to another test for a minute. A server that names it still gets it."""
-    with socket.socket() as holder, contextlib.suppress(OSError):  # it is in use, or reserved already
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", port))
-        holder.connect(holder.getsockname())  # a connection to itself, which its close leaves in TIME_WAIT
-    return port
 
 
 class Node:

@@ -17,8 +17,8 @@ import pytest
 import yaml
 from websockets.sync.client import connect
 
+from tests.ports import free_port
 from tests.waiting import wait_until
-from tests.walk.stage import free_port
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 PYNORI = [sys.executable, "-m", "pynori"]

@@ -2,12 +2,13 @@
 
 import os
 import re
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.ports import free_port
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 DEFAULT_URL = "http://127.0.0.1:8080"
@@ -23,7 +24,7 @@ PRELUDE = """
 set -eu
 trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
 curl() { command curl --silent --show-error --fail-with-body "$@"; echo; }
-ready() { command curl -k --silent -o /dev/null --retry 100 --retry-connrefused --retry-delay 1 "$1/health/quick"; }
+ready() { until command curl -k --silent -o /dev/null "$1/health/quick"; do sleep 0.2; done; }
 """
 
 
@@ -83,8 +84,7 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
 )
 def test_the_examples_of_a_page_work(tmp_path: Path, name: str) -> None:
     """Its commands, which start their own servers, all end with 0."""
-    with socket.create_server(("127.0.0.1", 0)) as free, socket.create_server(("127.0.0.1", 0)) as other:
-        port, rpc_port = free.getsockname()[1], other.getsockname()[1]
+    port, rpc_port = free_port(), free_port()
     blocks = []
     for _, block, _ in EXAMPLE.findall(page(name)):
         blocks += [block, *(f"ready {url}" for url in SERVE.findall(block))]

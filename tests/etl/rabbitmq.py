@@ -7,12 +7,13 @@ import signal
 import socket
 import subprocess
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import pika
 import pytest
 
+from tests.ports import free_port
 from tests.waiting import wait_until
 
 INSTALLED = Path(__file__).resolve().parents[2] / "build/rabbitmq/bin/rabbitmq-server"  # by ci/all
@@ -25,9 +26,7 @@ class RabbitMq:
         if program is None or not (Path(program).parent / "epmd").exists():
             pytest.skip("needs RabbitMQ: micromamba create -p build/rabbitmq -c conda-forge rabbitmq-server")
         self.folder = folder = Path(tempfile.mkdtemp(prefix="pynori-rabbitmq-"))
-        with ExitStack() as held:
-            sockets = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
-            self.port, names_port, nodes_port = (each.getsockname()[1] for each in sockets)
+        self.port, names_port, nodes_port = free_port(), free_port(), free_port()
         self.url = f"amqp://guest:guest@127.0.0.1:{self.port}/%2F"
         (folder / "plugins").write_text("[].")
         (folder / "rabbitmq.conf").write_text(

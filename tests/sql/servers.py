@@ -9,7 +9,6 @@ import os
 import pwd
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import uuid
@@ -20,6 +19,7 @@ import pytest
 from pynori.errors import SqlFailed
 from pynori.sql.addresses import parse_address
 from pynori.sql.connections import connect
+from tests.ports import free_port, reserve
 from tests.waiting import wait_until
 
 PASSWORD = "s3cret;pa'ss/wörd"  # of the user `app`; it needs quoting in every form of connection string
@@ -69,8 +69,7 @@ class SqlServer:
             nobody = pwd.getpwnam("nobody")
             os.chown(self.folder, nobody.pw_uid, nobody.pw_gid)
             self.user = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-        with socket.create_server(("127.0.0.1", 0)) as held:
-            self.port = held.getsockname()[1]
+        self.port = free_port()
         self.process, self.command = None, []
         self.admin = SqlDatabase(self, self.system_database)
         atexit.register(self.remove)
@@ -96,6 +95,7 @@ class SqlServer:
         if self.process is not None and self.process.poll() is None:
             self.process.send_signal(self.crash_signal if crash else self.stop_signal)
             self.process.wait()
+            reserve(self.port)
 
     def remove(self):
         self.admin.close()

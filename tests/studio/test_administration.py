@@ -14,10 +14,11 @@ from playwright.sync_api import Page, expect
 
 from pynori.backup.destinations import Bucket
 from tests.etl.test_queues import kafka  # noqa: F401  (a fixture)
+from tests.ports import free_port
 from tests.studio.administering import fill, main, new_connection, new_task, row
 from tests.studio.conftest import check_accessibility, click, confirm, press, visit, write
 from tests.waiting import wait_until
-from tests.walk.stage import Stage, free_port
+from tests.walk.stage import Stage
 
 MARKUP = "<b>Tom & Jerry</b>"
 

@@ -11,7 +11,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -23,6 +22,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from tests.ports import free_port, reserve
 from tests.walk.network import Network
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -94,11 +94,13 @@ class Stage:
             self._processes[node].kill()
         for node in nodes:
             self._processes.pop(node).wait(10)
+        reserve(self._port)
 
     def stop(self, node: int) -> None:
         process = self._processes.pop(node)
         process.terminate()
         self.see(f"node {node} stops on SIGTERM", 0, process.wait(60))
+        reserve(self._port)
 
     def freeze(self, node: int) -> None:
         self._processes[node].send_signal(signal.SIGSTOP)
@@ -279,13 +281,3 @@ class Stage:
 def _short(value: Any) -> str:
     text = str(value)
     return text if len(text) <= 160 else text[:157] + "..."
-
-
-def free_port() -> int:
-    """A port that is free on every address of the loopback range."""
-    while True:
-        with socket.socket() as probe:
-            probe.bind(("0.0.0.0", 0))
-            port = int(probe.getsockname()[1])
-        if port < 60_000:
-            return port
