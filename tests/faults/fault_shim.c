@@ -2,6 +2,7 @@
  *
  * Calls on files: the file named by PYNORI_SHIM holds "ERRNO MILLISECONDS NAME" as text; while it is there, writes and
  * syncs of files whose path contains NAME wait so long and then fail with that errno, or succeed when it is 0.
+ * With MILLISECONDS -1 only the first of them fails; the later ones wait until the file is gone, and then succeed.
  * Memory: after shim_memory_fail(k) the k-th allocation from now that code of pynori_core asks for gets none.
  */
 #define _GNU_SOURCE
@@ -15,6 +16,14 @@
 #include <sys/types.h>
 #include <sys/uio.h>
 #include <unistd.h>
+
+static int has_failed;
+
+static int fail_once_then_hang(const char *plan, int error) {
+    if (!__atomic_exchange_n(&has_failed, 1, __ATOMIC_RELAXED)) return error;
+    while (access(plan, F_OK) == 0) usleep(1000);
+    return 0;
+}
 
 static int planned(int descriptor) {
     const char *plan = getenv("PYNORI_SHIM");
@@ -33,6 +42,7 @@ static int planned(int descriptor) {
     if (size <= 0) return 0;
     path[size] = 0;
     if (strstr(path, name) == NULL) return 0;
+    if (milliseconds < 0) return fail_once_then_hang(plan, error);
     if (milliseconds > 0) usleep((useconds_t)milliseconds * 1000);
     return error;
 }

@@ -2,6 +2,8 @@
 
 import contextlib
 import errno
+import itertools
+import os
 import random
 from pathlib import Path
 
@@ -11,8 +13,8 @@ import pynori.kv
 from pynori.errors import PynoriError
 from tests.faults.test_server import NO_WATERMARK
 from tests.faults.tools import served, volume
+from tests.ports import free_port
 from tests.waiting import wait_until
-from tests.walk.stage import free_port
 
 
 def test_writes_resume_after_a_failed_sync(tmp_path: Path, shim: Path) -> None:
@@ -27,7 +29,7 @@ def test_writes_resume_after_a_failed_sync(tmp_path: Path, shim: Path) -> None:
             kv.put("kept", "value")
         server.heal()
         wait_until(lambda: kv.put("after", "value"), ignore=(PynoriError,))
-        assert kv.get("kept").value == b"value"
+        wait_until(lambda: kv.get("kept").value == b"value", ignore=(PynoriError,))  # it is in another shard
 
 
 def test_reads_go_on_while_the_volume_is_full(tmp_path: Path) -> None:
@@ -40,8 +42,8 @@ def test_reads_go_on_while_the_volume_is_full(tmp_path: Path) -> None:
     ):
         wait_until(lambda: kv.put("first", "value"), ignore=(PynoriError,))
         with contextlib.suppress(OSError), (disk.path / "ballast").open("wb", buffering=0) as ballast:
-            while ballast.write(value):
-                pass
+            for offset in itertools.count(0, len(value)):  # written bytes would hold up the server's next sync
+                os.posix_fallocate(ballast.fileno(), offset, len(value))
         with pytest.raises(PynoriError):
             for number in range(400):
                 written.append(kv.put(f"key {number}", value))

@@ -22,7 +22,7 @@ def test_a_failed_sync_is_an_unknown_outcome_and_one_reopening(tmp_path: Path, s
     with served(tmp_path / "data", *NO_WATERMARK, shim=shim) as server:
         for number in range(20):
             assert put(server, f"safe/{number}")[0] == 201
-        server.disk(errno.EIO, name="Databases/db/journal.")
+        server.fail_once_then_hang(errno.EIO, "Databases/db/journal.")  # so the reopening neither fails nor ends early
         status, body, fields = put(server, "lost/1")
         assert status == 500 and body["Type"] == "Pynori.UnknownOutcomeException", body
         assert "may or may not be durable" in body["Message"] and "retry-after" not in fields
@@ -38,6 +38,7 @@ def test_a_failed_sync_is_an_unknown_outcome_and_one_reopening(tmp_path: Path, s
         assert put(server, "lost/3")[0] == 500
         server.heal()
         wait_until(lambda: "database db" in str(server.call("GET", "/health")[1]["problems"]))
+        wait_until(lambda: server.call("GET", "/databases/db/docs?id=safe/1")[0] != 200)
         status, body, _ = server.call("GET", "/databases/db/docs?id=safe/1")
         assert status == 503 and body["Type"].endswith("DatabaseLoadFailureException") and "failure" in body["Message"]
         # Somebody who looked at the disk brings it back.

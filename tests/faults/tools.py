@@ -113,6 +113,10 @@ class ServerProcess:
         temporary.write_text(f"{error} {milliseconds} {name}")
         temporary.rename(self.plan)
 
+    def fail_once_then_hang(self, error: int, name: str) -> None:
+        """Fail the next write or sync of files with this name, and hold the later ones until `heal`. It works once."""
+        self.disk(error, -1, name)
+
     def heal(self) -> None:
         self.plan.unlink(missing_ok=True)
 
