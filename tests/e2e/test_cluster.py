@@ -10,6 +10,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from ravendb import DocumentStore
 from ravendb.serverwide.database_record import DatabaseRecord
 from ravendb.serverwide.operations.common import CreateDatabaseOperation
 
+from tests.ports import reserve
 from tests.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -47,6 +49,7 @@ class Process:
     def kill(self) -> None:
         self.process.kill()
         self.process.wait(10)
+        reserve(int(self.url.rpartition(":")[2]))
 
     def ask(self, method: str, target: str, body: Any = None, timeout: float = 10) -> Any:
         data = None if body is None else json.dumps(body).encode()
@@ -64,7 +67,8 @@ def nodes(tmp_path: Path) -> Iterator[list[Process]]:
         for each in started[1:]:
             started[0].ask("PUT", f"/admin/cluster/node?url={each.url}")
         wait_until(
-            lambda: len(started[2].ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,)
+            lambda: all(len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3 for node in started),
+            ignore=(OSError,),
         )
         yield started
     finally:
@@ -92,7 +96,7 @@ def test_leaders_are_killed_under_load(nodes: list[Process]) -> None:
             node = nodes[(worker + number) % 3]
             try:
                 outcome = node.ask("PUT", f"/databases/db/cmpxchg?key={key}&index=0", {"Object": number})
-            except OSError:
+            except (OSError, HTTPException):
                 continue  # nobody has promised anything
             if outcome["Successful"]:
                 confirmed.add(key)
@@ -101,17 +105,27 @@ def test_leaders_are_killed_under_load(nodes: list[Process]) -> None:
     writers = [threading.Thread(target=write, args=(worker,)) for worker in range(4)]
     for writer in writers:
         writer.start()
-    for _ in range(2):
-        time.sleep(0.5)
-        leader = nodes[0].ask("GET", "/cluster/topology")["Leader"]
-        victim = nodes["ABC".index(leader)] if leader else nodes[1]
-        victim.kill()
-        time.sleep(0.5)
-        victim.start()
-        wait_until(lambda: nodes[0].ask("GET", "/cluster/topology")["Leader"], ignore=(OSError,))
-    stop.set()
-    for writer in writers:
-        writer.join()
+
+    def leader() -> str | None:
+        return nodes[0].ask("GET", "/cluster/topology")["Leader"]
+
+    def wait_for_writes() -> None:
+        earlier = len(confirmed)
+        wait_until(lambda: len(confirmed) > earlier + 10)
+
+    try:
+        for _ in range(2):
+            wait_for_writes()
+            victim = nodes["ABC".index(leader() or "B")]
+            victim.kill()
+            time.sleep(0.5)
+            victim.start()
+            wait_until(leader, ignore=(OSError,))
+        wait_for_writes()
+    finally:
+        stop.set()
+        for writer in writers:
+            writer.join()
     assert len(confirmed) > 20
     wait_until(
         lambda: len({each.ask("GET", "/health")["shards"][0]["applied_index"] for each in nodes}) == 1,
@@ -128,8 +142,15 @@ def test_nodes_by_the_command_line(nodes: list[Process]) -> None:
         command = [sys.executable, "-m", "pynori", "cluster", *arguments, "--url", nodes[1].url]
         return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=30)
 
-    shown = cluster("status").stdout
-    assert shown.startswith("node B, Follower of term") and "leader A" in shown
+    def shows_the_leader() -> bool:
+        nonlocal shown
+        shown = cluster("status").stdout
+        leader = nodes[1].ask("GET", "/cluster/topology")["Leader"]
+        state = "Leader" if leader == "B" else "Follower"
+        return shown.startswith(f"node B, {state} of term") and f"leader {leader}" in shown
+
+    shown = ""
+    wait_until(shows_the_leader)
     assert [line.split()[:2] for line in shown.splitlines()[2:]] == [[tag, "Member"] for tag in "ABC"]
     assert cluster("remove", "C").returncode == 0
     assert "no node 'C' in the cluster" in cluster("remove", "C").stderr

@@ -83,9 +83,7 @@ def test_from_one_node_to_a_group(nodes: list[Process]) -> None:
         ("A", "Member"), ("C", "Member"), ("B", "Rehab"),
     ]  # fmt: skip
     second.process.send_signal(signal.SIGCONT)
-    wait_until(
-        lambda: second.ask("GET", "/admin/databases?name=Spade")["Topology"]["Rehabs"] == ["B"], ignore=(OSError,)
-    )
+    wait_until(lambda: group(second, "Spade") == "ACB//", ignore=(OSError,))
 
 
 def test_a_database_outlives_its_nodes(nodes: list[Process]) -> None:
@@ -97,8 +95,7 @@ def test_a_database_outlives_its_nodes(nodes: list[Process]) -> None:
     first.ask("PUT", "/admin/databases?name=db", {"DatabaseName": "db", "Topology": {"Members": ["A", "B", "C"]}})
     first.kill()
     wait_until(lambda: group(second, "db") == "BC//A", 20, ignore=(OSError,))
-    shown = command(second.url, "cluster", "status").stdout
-    assert "not reached for" in shown
+    wait_until(lambda: "not reached for" in command(second.url, "cluster", "status").stdout)
     old = first.url
     first.url = "http://127.0.0.1:0"
     first.start()

@@ -13,6 +13,7 @@ from pynori.documents.database import Database
 from pynori.errors import Unavailable
 from pynori.http.handlers.bulk_insert import same_content
 from pynori.limits import BULK_INSERT_SHARED_COMMIT_BYTES
+from tests.waiting import until
 
 
 def command(id: str, value: object) -> bytes:
@@ -163,13 +164,11 @@ def test_what_was_committed_stays(run, open_api) -> None:
             _, writer = await api.door.connect()
             writer.write(head("/databases/db/bulk_insert?id=3") + chunk(body[: len(body) // 2]))
             await writer.drain()
-            await asyncio.sleep(0.3)
+            await until(lambda: count_of(api))
             writer.transport.abort()
-            for _ in range(300):
-                state = await api.json("GET", "/databases/db/operations/state?id=3")
-                if state["Status"] != "InProgress":
-                    break
-                await asyncio.sleep(0.01)
+            operations = api.server.databases.find("db").operations
+            await until(lambda: operations.state(3)["Status"] != "InProgress")
+            state = await api.json("GET", "/databases/db/operations/state?id=3")
             assert state["Status"] == "Faulted"
             assert state["Result"]["Type"].endswith("BulkInsertAbortedException")
             count = await count_of(api)
@@ -188,7 +187,7 @@ def test_killing(run, open_api) -> None:
         async with open_api() as api:
             reader, writer = await api.door.connect()
             writer.write(head("/databases/db/bulk_insert?id=5") + chunk(b"[" + command("a", 1) + b","))
-            await asyncio.sleep(0.05)
+            await until(lambda: count_of(api))
             assert (await api.call("POST", "/databases/db/operations/kill?id=5")).status == 204
             (answer,) = api.door.parse(await asyncio.wait_for(reader.read(), 3))
             assert answer.status >= 400

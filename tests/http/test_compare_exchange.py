@@ -339,8 +339,10 @@ def test_many_values_expire_in_steps(run, open_api, monkeypatch) -> None:
     async def main() -> None:
         async with open_api(compare_exchange_expiry_seconds=1) as api:
             metadata = {"@metadata": {"@expires": moment(-1)}}
-            for number in range(10):
-                await api.json("PUT", f"{VALUES}?key=k{number}&index=0", {"Object": number, **metadata})
+            with monkeypatch.context() as patch:  # no sweep may come between the writes
+                patch.setattr(type(api.server.state.compare_exchange), "expire", lambda *_: asyncio.sleep(0, 0))
+                for number in range(10):
+                    await api.json("PUT", f"{VALUES}?key=k{number}&index=0", {"Object": number, **metadata})
             before = api.server.state.raft_index
             async with asyncio.timeout(10):
                 while api.server.state.compare_exchange.count("db"):

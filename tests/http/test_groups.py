@@ -35,6 +35,7 @@ def test_a_group_over_http(tmp_path: Path) -> None:
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(3)
         a, b, c = nodes
+        await a.state.decisions.suspend(True)  # the supervisor would promote between two requests
         status, made, _ = await call(b, "PUT", "/admin/databases?name=db&replicationFactor=2", {"DatabaseName": "db"})
         assert status == 201 and len(made["Topology"]["Members"]) == 2 == len(made["NodesAddedTo"])
         status, other, _ = await call(a, "PUT", "/admin/databases?name=x&replicationFactor=4", {"DatabaseName": "x"})
@@ -93,6 +94,7 @@ def test_a_stale_client_is_told(tmp_path: Path) -> None:
 
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(2)
+        await nodes[0].state.decisions.suspend(True)  # a promotion would change the etag
         await call(nodes[0], "PUT", "/admin/databases?name=db", {"DatabaseName": "db", "Topology": {"Members": ["A"]}})
         _, before, _ = await call(nodes[0], "GET", "/topology?name=db")
 

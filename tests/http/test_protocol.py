@@ -17,6 +17,7 @@ from pynori.http.core.request import Body, Request, Route
 from pynori.http.core.response import Deferred, Response, StreamResponse, json_response
 from pynori.limits import ZSTD_FRAMES_MAX
 from pynori.runtime.zstd import zstd
+from tests.waiting import until
 
 KIB = 1024
 HOST = b"Host: a\r\n"
@@ -492,8 +493,8 @@ def test_stream_that_nobody_reads(run, open_door) -> None:
             raw.connect(("127.0.0.1", door.listener.address.port))
             raw.sendall(get("/numbers?count=5000&size=100000"))
             await asyncio.sleep(0.2)
+            await until(lambda: any(connection.write_paused for connection in door.listener.connections))
             (connection,) = door.listener.connections
-            assert connection.write_paused
             assert connection.transport.get_write_buffer_size() < 4 * KIB * KIB
             assert closed_streams == []
             raw.close()
@@ -611,7 +612,7 @@ def test_more_connections_than_allowed(run, open_door) -> None:
     async def main() -> None:
         async with open_door(ROUTES, ListenerLimits(connections_max=2)) as door:
             first, second = await door.connect(), await door.connect()
-            await asyncio.sleep(0.02)
+            await until(lambda: len(door.listener.connections) == 2)
             (answer,) = door.parse(await door.send(b"", end=False))
             assert (answer.status, answer.fields["retry-after"]) == (503, "1")
             first[1].write(get("/echo?text=1"))
@@ -626,12 +627,20 @@ def test_draining(run, open_door) -> None:
     """Idle connections end at once, what runs is answered with Connection: close, nothing new is accepted."""
 
     async def main() -> None:
-        async with open_door(ROUTES) as door:
+        has_begun, may_end = asyncio.Event(), asyncio.Event()
+
+        async def held(request: Request) -> Response:
+            has_begun.set()
+            await may_end.wait()
+            return Response(200, b"slow")
+
+        async with open_door((Route("GET", "/held", held, NONE),)) as door:
             idle, busy = await door.connect(), await door.connect()
-            busy[1].write(get("/slow?ms=100"))
-            await asyncio.sleep(0.03)
+            busy[1].write(get("/held"))
+            await has_begun.wait()
             draining = asyncio.ensure_future(door.listener.drain(grace_seconds=2))
             assert await idle[0].read() == b""
+            may_end.set()
             (answer,) = door.parse(await busy[0].read())
             busy[1].close()
             await draining
@@ -650,7 +659,7 @@ def test_draining_has_an_end(run, open_door) -> None:
         async with open_door(ROUTES) as door:
             reader, writer = await door.connect()
             writer.write(get("/slow?ms=10000"))
-            await asyncio.sleep(0.02)
+            await until(lambda: any(connection.current for connection in door.listener.connections))
             await door.listener.drain(grace_seconds=0.05)
             door.listener.close()
             with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):

@@ -4,7 +4,7 @@ import re
 from datetime import UTC, datetime
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from pynori.errors import InvalidQuery
@@ -130,7 +130,7 @@ def test_highlightings() -> None:
     assert found.found == {"title": {"x/1": ["*a* b"]}, "body": {"s1": ["[b] a", "[b]"]}}
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
 @given(st.lists(st.sampled_from(["red", "blue", "a", "x-y", "longerword", " ", ",", "\n", "ü"]), max_size=60),
        st.integers(18, 60))  # fmt: skip
 def test_fragments_are_pieces_of_the_text(pieces: list[str], length: int) -> None:

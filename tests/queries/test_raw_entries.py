@@ -6,6 +6,7 @@ import asyncio
 
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
+from tests.waiting import until
 
 
 def test_an_entry_names_its_document_or_its_group(desk: Run) -> None:
@@ -40,6 +41,7 @@ def test_the_duration_includes_the_wait_for_the_index(desk: Run) -> None:
         await desk.api.call("POST", "/databases/db/admin/indexes/stop", None)
         await desk.put("u/1", "U", n=1)
         waiting = asyncio.create_task(desk.ask("from index I include timings()", WaitForNonStaleResults=True))
+        await until(lambda: desk.api.server.databases.find("db").indexes.find("I").hurry)
         await asyncio.sleep(0.2)
         await desk.api.call("POST", "/databases/db/admin/indexes/start", None)
         answer = await waiting

@@ -200,6 +200,17 @@ def test_a_slow_reader_holds_the_sender() -> None:
     run(main)
 
 
+class SteadyLoop(asyncio.SelectorEventLoop):
+    """Its time advances by at most 20 ms between two readings, so a stall of the process is no silence."""
+
+    _now = _read_at = 0.0
+
+    def time(self) -> float:
+        earlier, self._read_at = self._read_at, super().time()
+        self._now += min(self._read_at - earlier, 0.02)
+        return self._now
+
+
 def test_silence_ends_a_channel(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two ends that are alive stay connected without traffic; one that falls silent is given up."""
     monkeypatch.setattr(limits, "CHANNEL_SILENCE_MS", 200)
@@ -212,7 +223,8 @@ def test_silence_ends_a_channel(monkeypatch: pytest.MonkeyPatch) -> None:
             monkeypatch.setattr(theirs.channel, "send", lambda *_: None)
             assert "nothing was received" in await asyncio.wait_for(ours.ended, 5)
 
-    run(main)
+    with asyncio.Runner(loop_factory=SteadyLoop) as runner:
+        runner.run(main())
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from hypothesis import given, settings, strategies
+from hypothesis import HealthCheck, given, settings, strategies
 
 from pynori.api.options import Options
 from pynori.client.tls import client_tls
@@ -101,7 +101,7 @@ def test_only_a_client_with_pem_works_without_the_extra(certificates: Certificat
 
 
 @pytest.mark.filterwarnings("error")
-@settings(max_examples=3, deadline=None, database=None)
+@settings(max_examples=3, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
 @given(seed=strategies.integers())
 def test_malformed_certificates_are_refused(certificates: Certificates, seed: int) -> None:
     """Damage raises InvalidArgument and nothing else, and no changed certificate bears its issuer's signature."""

@@ -252,7 +252,7 @@ def test_many_handshakes_at_once_do_not_hold_up_the_loop(certificates: Certifica
     assert max(begun_by_turn) <= limits.HANDSHAKE_STEPS_PER_TURN
 
 
-@settings(max_examples=2, deadline=None, suppress_health_check=list(HealthCheck), database=None)
+@settings(max_examples=2, deadline=None, suppress_health_check=list(HealthCheck), database=None, derandomize=True)
 @given(seed=strategies.integers())
 def test_malformed_handshakes_harm_nobody(certificates: Certificates, seed: int) -> None:
     """Damaged flights end their own connection. The protocol gets no changed byte, and no other certificate."""

@@ -157,7 +157,7 @@ def test_a_report_that_fails_does_not_fail_what_was_applied(tmp_path: Path, monk
             index, results = await found.transactions.run(proposal)
             assert [each.id for each in results] == [f"users/{number}"]
             indexes.append(index)
-            await asyncio.sleep(0.05)
+            await until(lambda: not found.transactions.is_busy())
         assert told == indexes
         await server.stop()
 

@@ -172,7 +172,7 @@ def test_a_member_without_a_majority_expires_nothing(tmp_path: Path) -> None:
         shutil.rmtree(third.directory)
         await asyncio.gather(second.start(), third.start())
         await until(lambda: not database(first).get("due") and "lost-state" in told(third))
-        assert [health.ready(node.server)[0] for node in (first, third)] == [200, 503]
+        await until(lambda: [health.ready(node.server)[0] for node in (first, third)] == [200, 503])
         assert health.quick(third.server)[0] == 200
 
     run(tmp_path, steps, **QUICK)

@@ -12,6 +12,7 @@ from pynori.runtime.clock import SystemClock
 from pynori.server import health
 from pynori.server.server import Server
 from pynori.server.services.scrubber import Scrubber
+from tests.waiting import until
 
 RATE = 1 << 40
 PAGE_SIZE = 8192
@@ -65,6 +66,9 @@ def test_a_pass_begins_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     """A started server scrubs all its databases; one that is told not to does not; stopping ends a pass."""
     monkeypatch.setattr(limits, "SCRUB_START_MS", 1)
 
+    def progress(server: Server) -> float:
+        return sum(sample.value for family in server.scrubber.families() for sample in family.samples)
+
     async def main(rate: int) -> int:
         settings = Settings(data_dir=tmp_path / "data", scrub_megabytes_per_second=rate)
         server = await Server.start(settings)
@@ -72,8 +76,11 @@ def test_a_pass_begins_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
             await filled(server)
             await server.stop()
             server = await Server.start(settings)
-        await asyncio.sleep(0.3)
-        read = sum(sample.value for family in server.scrubber.families() for sample in family.samples)
+        if rate:
+            await until(lambda: progress(server))
+        else:
+            await asyncio.sleep(0.3)
+        read = progress(server)
         await server.stop()
         return int(read)
 

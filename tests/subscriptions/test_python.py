@@ -112,9 +112,11 @@ def test_strategies(db: pynori.Database) -> None:
     with pytest.raises(errors.SubscriptionInUse):
         next(first)
     with ThreadPoolExecutor(1) as pool:
-        standby = pool.submit(drained, db, "s", strategy="wait")
+        standby = iter(db.subscribe("s", strategy="wait"))
+        waiting = pool.submit(next, standby)
         taker.close()
-        assert standby.result() == ["orders/1"]
+        assert [item.id for item in waiting.result().items] == ["orders/1"]
+        standby.close()
 
 
 @pytest.mark.parametrize(
@@ -165,9 +167,9 @@ def test_deletions_also_of_an_id_that_moves_to_another_collection(db: pynori.Dat
 def test_queries(db: pynori.Database, query: str, expected: list) -> None:
     fill(db, [1, 2])
     db.backend.operations.change_subscription("create", {"Name": "s", "Query": query})
-    (batch,) = db.subscribe("s", timeout=0)
-    assert [{name: each[name] for name in each if name != "id"} for each in batch] == expected
-    assert "load" not in query or batch.items[0].id == "orders/2"
+    batches = list(db.subscribe("s", timeout=0))  # a batch ends early when its scripts have taken a second
+    assert [{name: each[name] for name in each if name != "id"} for batch in batches for each in batch] == expected
+    assert "load" not in query or batches[0].items[0].id == "orders/2"
 
 
 def test_a_failing_script_names_its_document(db: pynori.Database) -> None:
