@@ -52,7 +52,8 @@ with open(sys.argv[1], "rb") as file:
 extras = settings["project"]["optional-dependencies"]
 print(*settings["build-system"]["requires"], *(each for name in sys.argv[2:] for each in extras[name]), sep="\n")
 EOF
-    "$venv/bin/python" -m pip install --quiet --requirement "$venv/requirements.txt"
+    # Few modules of these packages are ever imported.
+    "$venv/bin/python" -m pip install --quiet --no-compile --requirement "$venv/requirements.txt"
 }
 
 # Makes $venv/bin/pynori run this checkout. Returns at once when nothing has changed.

@@ -3,11 +3,12 @@
 import pytest
 
 from tests.cluster.simulation.world import ELECTION_TICKS, LEADER_TIME_MAX, TICK, Result, World, report, run
+from tests.samples import sampled
 
 SEEDS_PER_PART = 25
 
 
-@pytest.mark.parametrize("part", range(8))
+@pytest.mark.parametrize("part", sampled(range(8), in_suite=3))
 def test_histories_keep_what_raft_promises(part: int) -> None:
     """Seeds with faults of all kinds: no invariant breaks at any step, and after the heal everybody gets on."""
     committed = answered = 0

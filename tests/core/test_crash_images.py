@@ -11,8 +11,18 @@ from pynori_core.storage import MODES, limit_journals
 from tests.core.crash_explorer import Cut, Finding, Totals, explore_seed, root
 from tests.core.crash_jobs import run_jobs
 
-IMAGES_MIN = 200000
-JOBS = [
+SAMPLE_JOBS = [
+    ["sequences", "trees", "2", "0", "16"],
+    ["sequences", "documents", "2", "0", "16"],
+    ["seeds", "trees", "1000", "10", "700"],
+    ["seeds", "documents", "2000", "8", "500"],
+    ["seeds", "extensions", "3000", "4", "300"],
+    ["seeds", "encrypted", "4000", "4", "400"],
+    ["seeds", "loads", "5000", "4", "200"],
+    ["seeds", "stores", "6000", "5", "200"],
+    ["seeds", "encrypted_stores", "7000", "3", "150"],
+]
+ALL_JOBS = [
     *(["sequences", "trees", "2", str(part), "4"] for part in range(4)),
     *(["sequences", "documents", "2", str(part), "4"] for part in range(4)),
     *(["seeds", "trees", str(first), "30", "700"] for first in (1000, 1030)),
@@ -32,14 +42,19 @@ def _ordinary_journals_again() -> Iterator[None]:
     limit_journals()
 
 
-def test_no_crash_loses_or_changes_anything() -> None:
-    """Of more than 200,000 crash images each opens with exactly one of the transactions that may be there."""
-    totals = run_jobs(JOBS)
+@pytest.mark.parametrize(
+    ("jobs", "images_min"),
+    [pytest.param(SAMPLE_JOBS, 25_000, id="sample"), pytest.param(ALL_JOBS, 200_000, id="all", marks=pytest.mark.long)],
+)
+def test_no_crash_loses_or_changes_anything(jobs: list[list[str]], images_min: int) -> None:
+    """Each crash image opens with exactly one of the transactions that may be there."""
+    totals = run_jobs(jobs)
     print(totals)
     assert not totals.findings, "\n".join(totals.findings)
-    assert totals.images >= IMAGES_MIN
+    assert totals.images >= images_min
     assert set(totals.modes) == set(MODES), "a mode was never used"
-    assert totals.lives > 2000 and totals.inside_recovery > 10000 and totals.checked > 10000
+    assert totals.lives > images_min // 100
+    assert totals.inside_recovery > images_min // 20 and totals.checked > images_min // 20
 
 
 def test_a_wrong_model_is_a_finding() -> None:

@@ -15,18 +15,21 @@ from tests.core.crash_history import NEVER
 from tests.core.crash_jobs import run_jobs
 from tests.indexes.crash_world import IndexWorld
 
-IMAGES_MIN = 10_000
-LIVES_MIN = 1_000
-JOBS = [["seeds", "indexes", str(first), "14", "300"] for first in (3000, 3014)]
-JOBS += [["sequences", "indexes", "2", str(part), "42"] for part in (5, 20)]
+SAMPLE_JOBS = [["seeds", "indexes", "3000", "8", "300"], ["sequences", "indexes", "2", "5", "42"]]
+ALL_JOBS = [["seeds", "indexes", str(first), "14", "300"] for first in (3000, 3014)]
+ALL_JOBS += [["sequences", "indexes", "2", str(part), "42"] for part in (5, 20)]
 
 
-def test_no_crash_loses_a_document_of_an_index() -> None:
-    """Of more than 10,000 images each is some commit's, and more than 1,000 catch up with what the database became."""
-    totals = run_jobs(JOBS)
+@pytest.mark.parametrize(
+    ("jobs", "images_min"),
+    [pytest.param(SAMPLE_JOBS, 2_500, id="sample"), pytest.param(ALL_JOBS, 10_000, id="all", marks=pytest.mark.long)],
+)
+def test_no_crash_loses_a_document_of_an_index(jobs: list[list[str]], images_min: int) -> None:
+    """Each image is some commit's, and a tenth of them go on to catch up with what the database became."""
+    totals = run_jobs(jobs)
     print(totals)
     assert not totals.findings, "\n".join(totals.findings)
-    assert totals.images >= IMAGES_MIN and totals.lives >= LIVES_MIN and totals.checked > 1_000
+    assert totals.images >= images_min and totals.lives >= images_min // 10 and totals.checked > images_min // 10
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests.replication.world import World, wrong_in
+from tests.samples import sampled
 
 SEEDS = 240
 SEEDS_PER_TEST = 60
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_PER_TEST))
+@pytest.mark.parametrize("first", sampled(range(0, SEEDS, SEEDS_PER_TEST), in_suite=1))
 def test_instances_converge_and_lose_nothing(first: int) -> None:
     """After quiet all instances have equal versions, and each acknowledged write is covered by one."""
     conflicts = 0

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.samples import sampled
 from tests.simulation.world import run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -14,7 +15,7 @@ PARTS = 8
 SEEDS_PER_PART = 12
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize("part", sampled(range(PARTS), in_suite=2))
 def test_histories_are_right(part: int) -> None:
     """Under faults of all kinds everything holds that clients were told; after them every node is in order again."""
     acts = 0
