@@ -1,12 +1,12 @@
 // Scenarios of a first application through the official Node client, each against a database of its own.
-// node node_client.cjs NODE_MODULES URL DATABASE SCENARIO; exits with 0 when everything was as expected.
+// node node_client.cjs NODE_MODULES URL; each line of standard input names a scenario.
 const assert = require("node:assert/strict");
 const fs = require("node:fs");
 const os = require("node:os");
 const path = require("node:path");
 const { Readable } = require("node:stream");
 const { buffer } = require("node:stream/consumers");
-const [modules, url, database, scenario] = process.argv.slice(2);
+const [modules, url] = process.argv.slice(2);
 const raven = require(path.join(modules, "ravendb"));
 
 const BULK_COUNT = 2000;
@@ -227,7 +227,7 @@ const scenarios = {
     },
 
     async databases(store) {
-        const name = `${database}-second`;
+        const name = `${store.database}-second`;
         await store.maintenance.server.send(new raven.CreateDatabaseOperation({ databaseName: name }));
         const names = await store.maintenance.server.send(new raven.GetDatabaseNamesOperation(0, 100));
         assert.ok(names.includes(name));
@@ -310,11 +310,11 @@ const scenarios = {
             const { status } = await send(new raven.GetPeriodicBackupStatusOperation(taskId));
             assert.ok(status.isEncrypted && status.localBackup.lastFullBackup.getTime() > 0);
             const restore = await store.maintenance.server.send(new raven.RestoreBackupOperation({
-                type: "Local", databaseName: `${database}-again`, backupLocation: status.localBackup.backupDirectory,
+                type: "Local", databaseName: `${store.database}-again`, backupLocation: status.localBackup.backupDirectory,
                 disableOngoingTasks: true, backupEncryptionSettings: { key: Buffer.alloc(32, 7).toString("base64") },
             }));
             await restore.waitForCompletion();
-            const restored = await store.maintenance.server.send(new raven.GetDatabaseRecordOperation(`${database}-again`));
+            const restored = await store.maintenance.server.send(new raven.GetDatabaseRecordOperation(`${store.database}-again`));
             assert.deepEqual(restored.periodicBackups.map((each) => [each.name, each.disabled]), [["leap", true]]);
             assert.deepEqual(fs.readdirSync(folderPath), [status.folderName]);
         } finally {
@@ -327,7 +327,7 @@ const scenarios = {
         await session.store(new User({ age: 1 }), "users/1");
         await session.store({ age: 1 }, "other");
         await session.saveChanges();
-        const file = path.join(os.tmpdir(), `${database}.ravendbdump`);
+        const file = path.join(os.tmpdir(), `${store.database}.ravendbdump`);
         const chosen = Object.assign(new raven.DatabaseSmugglerExportOptions(), { collections: ["Users"] });
         await (await store.smuggler.export(chosen, file)).waitForCompletion();
         const changed = Object.assign(new raven.DatabaseSmugglerImportOptions(), { transformScript: "this.age++" });
@@ -340,20 +340,4 @@ const scenarios = {
     },
 };
 
-async function main() {
-    const store = new raven.DocumentStore(url, database);
-    store.initialize();
-    await store.maintenance.server.send(new raven.CreateDatabaseOperation({ databaseName: database }));
-    try {
-        await scenarios[scenario](store);
-    } finally {
-        const deletion = new raven.DeleteDatabasesOperation({ databaseNames: [database], hardDelete: true });
-        await store.maintenance.server.send(deletion);
-        store.dispose();
-    }
-}
-
-main().catch((error) => {
-    console.error(error);
-    process.exitCode = 1;
-});
+require("./node_scenarios.cjs")(raven, url, scenarios);

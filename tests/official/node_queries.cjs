@@ -1,8 +1,8 @@
 // Queries and indexes through the official Node client, each scenario against a database of its own.
-// node node_queries.cjs NODE_MODULES URL DATABASE SCENARIO; exits with 0 when everything was as expected.
+// node node_queries.cjs NODE_MODULES URL; each line of standard input names a scenario.
 const assert = require("node:assert/strict");
 const path = require("node:path");
-const [modules, url, database, scenario] = process.argv.slice(2);
+const [modules, url] = process.argv.slice(2);
 const raven = require(path.join(modules, "ravendb"));
 
 class Product {
@@ -346,20 +346,4 @@ const scenarios = {
     },
 };
 
-async function main() {
-    const store = new raven.DocumentStore(url, database);
-    store.initialize();
-    await store.maintenance.server.send(new raven.CreateDatabaseOperation({ databaseName: database }));
-    try {
-        await scenarios[scenario](store);
-    } finally {
-        const deletion = new raven.DeleteDatabasesOperation({ databaseNames: [database], hardDelete: true });
-        await store.maintenance.server.send(deletion);
-        store.dispose();
-    }
-}
-
-main().catch((error) => {
-    console.error(error);
-    process.exitCode = 1;
-});
+require("./node_scenarios.cjs")(raven, url, scenarios);

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ import pytest
 from tests.access.conftest import started
 from tests.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
 from tests.official.manual import first_program
+from tests.official.scenarios import Ask, answering
 from tests.published import peer
 
 CSHARP = peer("csharp")
@@ -47,12 +49,18 @@ def run(*arguments: str | Path) -> str:
     return done.stdout
 
 
+@pytest.fixture(scope="module")
+def client(program: Path, server_url: str) -> Iterator[Ask]:
+    with answering(CSHARP, program, "-", os.environ.get("PYNORI_PEER_URL", server_url)) as ask:
+        yield ask
+
+
 @pytest.mark.parametrize("subject", SUBJECTS)
-def test_scenarios(subject: str, program: Path, server_url: str) -> None:
+def test_scenarios(subject: str, client: Ask) -> None:
     """Every scenario of the file runs and holds."""
-    output = run(program, subject, os.environ.get("PYNORI_PEER_URL", server_url))
+    lines = client(subject)
     scenarios = re.findall(r"public static [\w ]+ (\w+)\(", (FOLDER / f"{subject}.cs").read_text(encoding="utf-8"))
-    assert sorted(output.splitlines()) == sorted(f"passed {name}" for name in scenarios)
+    assert sorted(lines) == sorted(f"passed {name}" for name in scenarios), "\n".join(lines)
 
 
 def test_failover(program: Path, nodes: list[Process]) -> None:  # noqa: F811

@@ -9,11 +9,13 @@ import os
 import shutil
 import subprocess
 import uuid
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.official.manual import first_program
+from tests.official.scenarios import Ask, answering
 
 CLIENT = "ravendb@7.2"
 FOLDER = Path(__file__).parent
@@ -81,16 +83,30 @@ def node_modules(request: pytest.FixtureRequest) -> Path:
     return modules
 
 
+@pytest.fixture(scope="module")
+def application(server_url: str, node_modules: Path) -> Iterator[Ask]:
+    with answering("node", FOLDER / "node_client.cjs", node_modules, server_url) as ask:
+        yield ask
+
+
+@pytest.fixture(scope="module")
+def queries(server_url: str, node_modules: Path) -> Iterator[Ask]:
+    with answering("node", FOLDER / "node_queries.cjs", node_modules, server_url) as ask:
+        yield ask
+
+
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_node_client(scenario: str, server_url: str, node_modules: Path) -> None:
+def test_node_client(scenario: str, application: Ask) -> None:
     """Each scenario of the script holds; SCENARIOS says what it proves."""
-    run("node_client.cjs", scenario, server_url, node_modules, SCENARIOS[scenario])
+    lines = application(scenario)
+    assert lines == ["passed"], "\n".join([SCENARIOS[scenario], *lines])
 
 
 @pytest.mark.parametrize("scenario", QUERY_SCENARIOS)
-def test_node_client_queries(scenario: str, server_url: str, node_modules: Path) -> None:
+def test_node_client_queries(scenario: str, queries: Ask) -> None:
     """Each scenario of queries and indexes holds; QUERY_SCENARIOS says what it proves."""
-    run("node_queries.cjs", scenario, server_url, node_modules, QUERY_SCENARIOS[scenario])
+    lines = queries(scenario)
+    assert lines == ["passed"], "\n".join([QUERY_SCENARIOS[scenario], *lines])
 
 
 def test_the_first_program_of_the_manual(store, node_modules: Path, tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 // Runs the scenarios of one class, each against a database of its own: program CLASS URL [URL ...]
 // A scenario is a public static method that takes a store. The exit code is 0 when all of them hold.
+// With - for CLASS, each line of standard input names a class, and the line `end` follows its results.
 global using System;
 global using System.Collections.Concurrent;
 global using System.Collections.Generic;
@@ -57,8 +58,19 @@ static class Program
 {
     static int Main(string[] args)
     {
-        var scenarios = Type.GetType(args[0], true).GetMethods(BindingFlags.Public | BindingFlags.Static);
-        return scenarios.Count(scenario => !Holds(scenario, args[1..]));
+        if (args[0] != "-") return CountFailures(args[0], args[1..]);
+        while (Console.ReadLine() is { } name)
+        {
+            CountFailures(name, args[1..]);
+            Console.WriteLine("end");
+        }
+        return 0;
+    }
+
+    static int CountFailures(string name, string[] urls)
+    {
+        var scenarios = Type.GetType(name, true).GetMethods(BindingFlags.Public | BindingFlags.Static);
+        return scenarios.Count(scenario => !Holds(scenario, urls));
     }
 
     static bool Holds(MethodInfo scenario, string[] urls)
