@@ -15,6 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from pynori.runtime.cpu_time import cpu_time_ms, is_runnable
 from tests.damage.judge import FAILURES, Verdict
 from tests.damage.sample import Files, write_files
 
@@ -112,14 +113,16 @@ def work(first: int, count: int, make: Callable[[int], Case], judge: Callable[[P
 
 def wait(child: int, marks: mmap.mmap, first: int, count: int, hang_seconds: float) -> str:
     """Wait for a child; "" when it is through, else what became of it."""
-    at, looked_at, stood_s = first, time.monotonic(), 0.0
+    at, looked_at, stood_s, cpu_s = first, time.monotonic(), 0.0, 0.0
     while True:
         done, status = os.waitpid(child, os.WNOHANG)
         if done:
             return "" if status == 0 else "died"
         now = time.monotonic()
         # Parent and child may be halted together: what lies between two looks counts as little more than one.
-        stood_s += min(now - looked_at, 10 * LOOK_SECONDS)
+        passed_s = min(now - looked_at, 10 * LOOK_SECONDS)
+        earlier_cpu_s, cpu_s = cpu_s, cpu_time_ms(child) / 1_000
+        stood_s += cpu_s - earlier_cpu_s if is_runnable(child) else passed_s  # a wait for the CPU is no hang
         looked_at = now
         while at < count and marks[at]:
             at, stood_s = at + 1, 0.0

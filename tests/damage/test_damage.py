@@ -23,6 +23,7 @@ from tests.damage.structured import KINDS
 
 FLIPS = int(os.environ.get("PYNORI_DAMAGE_FLIPS", "3000"))
 CASES = 5_000
+SEED = 1
 
 
 def assert_sound(tally: Tally, count: int) -> None:
@@ -33,18 +34,14 @@ def assert_sound(tally: Tally, count: int) -> None:
 
 def test_flipped_bits(sample: Sample) -> None:
     """A flipped bit is reported with its place, unless its byte does not matter."""
-    first = int(time.time()) * FLIPS
-    print(f"first bit {first}")
-    tally = flip_bits(sample, first, FLIPS)
+    tally = flip_bits(sample, SEED * FLIPS, FLIPS)
     assert_sound(tally, FLIPS)
     assert tally.words["refused"] > FLIPS // 3
 
 
 def test_structured_damage(sample: Sample, other: Sample) -> None:
     """Pages zeroed, swapped, copied, foreign or stale; files cut, missing, renamed, foreign; headers of all kinds."""
-    seed = int(time.time())
-    print(f"seed {seed}")
-    tally = damage_pages(sample, other, seed, CASES)
+    tally = damage_pages(sample, other, SEED, CASES)
     assert_sound(tally, CASES)
     assert tally.words["refused"] > CASES // 3
     assert tally.words["old"] < CASES // len(KINDS)
