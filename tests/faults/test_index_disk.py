@@ -16,6 +16,7 @@ from ravendb.exceptions.raven_exceptions import RavenException
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.faults.tools import ServerProcess, served
+from tests.waiting import wait_until
 
 PAGE_SIZE = 8192
 DOCUMENTS = 300
@@ -164,10 +165,14 @@ def test_a_disk_that_refuses_an_index(
         assert answers(server) == filled[1]
         server.disk(error, name="Indexes/db/People")
         goes_on(server, 9_000)
+
+        def errors() -> list[dict[str, Any]]:
+            return server.call("GET", "/databases/db/indexes/errors?name=People")[1]["Results"][0]["Errors"]
+
+        wait_until(errors)
         status, answer = ask(server, "People", "Name = 'n9000'", wait=False)
         assert (status, answer["TotalResults"], answer["IsStale"]) == (200, 0, True)
-        errors = server.call("GET", "/databases/db/indexes/errors?name=People")[1]["Results"][0]["Errors"]
-        assert errors and message in errors[-1]["Error"], errors
+        assert message in errors()[-1]["Error"], errors()
         server.heal()
         status, answer = ask(server, "People", "Name = 'n9000'")
         assert (status, answer["TotalResults"]) == (200, 1), answer

@@ -254,7 +254,8 @@ def test_a_value_expires(store: DocumentStore) -> None:
     for key, moment in (("soon", soon), ("late", soon + timedelta(hours=1))):
         metadata = MetadataAsDictionary({"@expires": moment.strftime("%Y-%m-%dT%H:%M:%S.%f0Z")})
         assert store.operations.send(PutCompareExchangeValueOperation(key, "x", 0, metadata)).successful
-    assert set(store.operations.send(GetCompareExchangeValuesOperation(["soon", "late"], str))) == {"soon", "late"}
+    keys = set(store.operations.send(GetCompareExchangeValuesOperation(["soon", "late"], str)))
+    assert keys == {"soon", "late"} or (keys == {"late"} and datetime.now(UTC) >= soon)  # the writes took a second
     deadline = time.monotonic() + 10
     while store.operations.send(GetCompareExchangeValueOperation("soon", str)) is not None:
         assert time.monotonic() < deadline
