@@ -90,6 +90,7 @@ def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -
         stage.create(1, "Elsewhere", 1, ["B"])
         held = stage.ask(1, "PUT", "/databases/Shop/cmpxchg?key=k&index=0", {"Object": 1})
         stage.kill(1)
+        wait_until(lambda: stage.cluster(2)["Leader"] in ("B", "C"), WAIT_S)
         unseen = stage.ask(2, "PUT", "/databases/Shop/cmpxchg?key=unseen&index=0", {"Object": 1})
         stage.put(2, "Shop", "stale", {})
         stage.kill(2, 4)
