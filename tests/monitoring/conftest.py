@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import socket
 import urllib.request
 
 import pytest
@@ -25,11 +24,6 @@ def call(node, method, path, body=None):
 def read(url):
     with urllib.request.urlopen(url, timeout=WAIT_SECONDS) as response:
         return response.read().decode()
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
 
 
 def command(*words, code=0):

@@ -17,8 +17,9 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from pynori.cli.checklist_items import ITEMS, Evidence, Prometheus
-from tests.monitoring.conftest import SECRET, call, command, free_port, read
+from tests.monitoring.conftest import SECRET, call, command, read
 from tests.monitoring.metrics_page import PAGE, page
+from tests.ports import free_port
 from tests.rpc.nodes import Node
 from tests.waiting import wait_until
 

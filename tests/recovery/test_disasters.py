@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import os
 import re
-import socket
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from pynori.replication.outgoing import INTERNAL
 from pynori.server.server import Server
 from tests.e2e.test_manual import page, perform
 from tests.kv_service.nodes import KeyValueStage
+from tests.ports import free_port
 from tests.recovery.pages import follow
 from tests.waiting import wait_until
 from tests.walk.stage import Refused
@@ -235,8 +235,7 @@ def test_a_node_that_hears_of_a_repair_all_at_once_makes_the_new_copy() -> None:
 
 
 def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        url = f"https://127.0.0.1:{free.getsockname()[1]}"
+    url = f"https://127.0.0.1:{free_port()}"
     commands = page("disasters").split("## Lost credentials")[1].split("```sh")[1].split("```")[0]
     before = f"""
         pynori certificate create certificates
@@ -248,8 +247,7 @@ def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
 
 
 def test_an_encrypted_survivor_fences_out_a_secured_node(tmp_path: Path) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     one, two = (f"https://127.0.0.{each}:{port}" for each in (1, 2))
     commands = f"""
         pynori certificate create certificates --host 127.0.0.2

@@ -8,6 +8,7 @@ from typing import Self
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.ports import reserve
 from tests.waiting import WAIT_SECONDS
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -39,6 +40,8 @@ class Node:
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
+        for address in (self.address, self.url):
+            reserve(int(address.rpartition(":")[2]))
 
     def metric(self, name: str, **labels: str) -> float:
         """The sum of the samples with these labels."""
