@@ -126,7 +126,7 @@ class Resolver:
         merged = merged_by(await self.run_script(script, documents, len(documents) < len(versions)))
         if merged is None or merged.body is None:
             return merged
-        return Merged(_with_default_collection(merged.body, undeleted[0].collection))
+        return Merged(with_default_collection(merged.body, undeleted[0].collection))
 
     async def run_script(self, script: str, documents: Sequence[bytes], has_tombstone: bool) -> ScriptOutcome:
         """Call a merge script, and store nothing. documents: JSON. Raises: JavaScriptError."""
@@ -148,7 +148,7 @@ class Merged(msgspec.Struct, frozen=True):
     body: bytes | None  # JSON; None: the document is deleted
 
 
-def _with_default_collection(document: bytes, collection: str) -> bytes:
+def with_default_collection(document: bytes, collection: str) -> bytes:
     """Return a script's result in the collection of its versions, unless it names one. Raises JavaScriptError."""
     try:
         metadata = members_of(members_of(document).get("@metadata", b"{}"))

@@ -93,6 +93,8 @@ def test_paused_replication_and_a_merge_script(stage, tmp_path: Path) -> None:
     body = {"Script": "output(hasTombstone); return resolveToTombstone", "Documents": [{}], "HasTombstone": True}
     tried = stage.ask(1, "POST", path := "/databases/Shop/admin/replication/conflicts/solver/test", body)
     assert tried == {"Result": None, "IsTombstone": True, "IsResolved": True, "Output": ["true"]}
+    bare = {"Script": "return {Total: 1}", "Documents": [{"@metadata": {"@collection": "Carts"}}]}
+    assert stage.ask(1, "POST", path, bare)["Result"] == {"Total": 1, "@metadata": {"@collection": "Carts"}}
     stage.refused(
         "a version that is not an object", lambda: stage.ask(1, "POST", path, body | {"Documents": [1]}), "object"
     )

@@ -20,7 +20,7 @@ from pynori.http.handlers.databases import named_record
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
-from pynori.replication.resolver import merged_by
+from pynori.replication.resolver import Merged, merged_by, with_default_collection
 from pynori.replication.verify import DELETE, KEEP, Difference
 from pynori.runtime.clock import wire_time
 from pynori.server.databases.code_checks import checked_solver
@@ -119,6 +119,10 @@ async def try_solver(request: Request) -> Response:
     resolver = request.open_database().replication.resolver
     outcome = await resolver.run_script(given.script, documents, bool(given.has_tombstone))
     merged = merged_by(outcome)
+    metadata = msgspec.json.decode(given.documents[0].get("@metadata", b"{}"))
+    collection = metadata.get("@collection") if isinstance(metadata, dict) else None
+    if merged is not None and merged.body is not None and isinstance(collection, str):
+        merged = Merged(with_default_collection(merged.body, collection))
     return json_response(
         {
             "Result": None if merged is None or merged.body is None else msgspec.Raw(merged.body),
