@@ -34,14 +34,13 @@ from pynori.indexes.folders import Owner
 from pynori.indexes.index import Index
 from pynori.indexes.opening import Environment, IndexOpener, choose_environments
 from pynori.indexes.outdated import is_outdated
-from pynori.indexes.output import check_no_others, check_output
+from pynori.indexes.output_rules import check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.text.filters import lower
 from pynori.vectors.embedder import NO_EMBEDDER
 
 if TYPE_CHECKING:
@@ -153,7 +152,7 @@ class Indexes:
             if source != "import" and not self._is_stored(definition):
                 await asyncio.get_running_loop().run_in_executor(None, check_new, definition)
             if definition.output_collection is not None:
-                self._check_output(definition, feeder, writers)
+                check_output(self._database, definition, feeder, self._indexes, writers)
                 writers.append((definition, feeder))
         self._check_size(definitions)
         self._check_room([each.name for each in definitions])
@@ -176,29 +175,6 @@ class Indexes:
 
     def _check_room(self, names: list[str]) -> None:
         """Called before indexes are defined; a server refuses those for which it has no room."""
-
-    def _check_output(
-        self, definition: IndexDefinition, feeder: Feeder, earlier: list[tuple[IndexDefinition, Feeder]]
-    ) -> None:
-        """Refuse results that the index would read itself, or that would mix with other documents.
-
-        earlier: the definitions with an output that come before it in the same request.
-        """
-        name, collection = definition.name.lower(), definition.output_collection or ""
-        reads: dict[str, frozenset[str] | None] = {
-            key: _reads(each.feeder) for key, each in self._indexes.items() if each.feeder is not None
-        }
-        reads.update((each.name.lower(), _reads(own)) for each, own in earlier)
-        reads[name] = _reads(feeder)
-        outputs = {
-            key: each.definition.output_collection.lower()
-            for key, each in self._indexes.items()
-            if isinstance(each.definition, IndexDefinition) and each.definition.output_collection is not None
-        }
-        outputs.update((each.name.lower(), (each.output_collection or "").lower()) for each, _ in earlier)
-        check_output(definition, reads, outputs)
-        if collection.lower() not in outputs.values():
-            check_no_others(self._database, collection)
 
     def read(self, given: Mapping[str, Any]) -> IndexDefinition:
         """A definition as `put` understands it. Raises: InvalidArgument, CompilationError, IndexNotCreated."""
@@ -682,14 +658,6 @@ class Indexes:
         self._database.tombstones.release(_holder(index))
         await self._opener.remove(index)
         self._doomed.discard(index)
-
-
-def _reads(feeder: Feeder) -> frozenset[str] | None:
-    """The collections that a feeder reads or loads from, in lower case; None: any."""
-    if feeder.collections is None or None in feeder.loaded_collections:
-        return None
-    loaded = {each for each in feeder.loaded_collections if each is not None}
-    return frozenset({lower(each) for each in feeder.collections} | loaded)
 
 
 def _serves(index: Index, need: AutoIndexDefinition) -> bool:

@@ -14,15 +14,14 @@ listed in the document of that id, in `ReduceOutputs`. It is written together wi
 from __future__ import annotations
 
 import asyncio
-import re
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import closing
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from pynori.errors import DocumentConflict, IndexInvalid
+from pynori.errors import DocumentConflict
 from pynori.indexes.reference_pattern import ReferencePattern
 from pynori.limits import INDEX_WRITE_BACK_BATCH
 
@@ -30,10 +29,6 @@ if TYPE_CHECKING:
     from pynori_core.documents import Batch, StoredDocument
 
     from pynori.documents.database import Database
-    from pynori.indexes.definition import IndexDefinition
-
-
-LOOKED_AT_MAX = 1_024  # documents of a collection that are looked at before an index may write to it
 
 
 class OutputPermit:
@@ -134,9 +129,9 @@ class OutputWriter:
     def remove_left(self) -> None:
         """Delete the documents that an earlier index has written into the collection, and their reference documents."""
         with closing(self._database.stream(prefix=f"{self._collection}/")) as found:
-            ids = [id for id in map(_id_of, found) if id is not None]
+            ids = [id for id in map(id_in, found) if id is not None]
         with closing(self._database.stream(collection=self._referring)) as found:
-            ids += [id for id in map(_id_of, found) if id is not None]
+            ids += [id for id in map(id_in, found) if id is not None]
         for start in range(0, len(ids), INDEX_WRITE_BACK_BATCH):
             batch = self._batch()
             for id in ids[start : start + INDEX_WRITE_BACK_BATCH]:
@@ -151,44 +146,7 @@ def in_collection(json: bytes, collection: str) -> bytes:
     return body + (b"," if len(body) > 1 else b"") + metadata
 
 
-def _id_of(json: bytes) -> str | None:
+def id_in(json: bytes) -> str | None:
+    """The id in the metadata of a document."""
     found = msgspec.json.decode(json).get("@metadata", {}).get("@id")
     return found if isinstance(found, str) else None
-
-
-def check_no_others(database: Database, collection: str) -> None:
-    """Refuse a collection that holds documents which no index has made."""
-    with closing(database.stream(collection=collection, page_size=LOOKED_AT_MAX)) as found:
-        for json in found:
-            id = _id_of(json) or ""
-            if not re.fullmatch(re.escape(collection) + "/[0-9a-f]{32}", id, re.IGNORECASE):
-                raise IndexInvalid(
-                    f"index results cannot be written to the collection '{collection}': it has documents that no "
-                    f"index created, such as '{id}'"
-                )
-
-
-def check_output(
-    definition: IndexDefinition, reads: Mapping[str, Iterable[str] | None], outputs: Mapping[str, str]
-) -> None:
-    """Refuse a definition whose results the index would read itself.
-
-    reads: the collections that each index reads and loads, in lower case; None: all. The definition's own are among
-    them. outputs: the collection that each index writes, in lower case.
-    """
-    start = (definition.output_collection or "").lower()
-    reached, waiting = {start}, [start]
-    while waiting:
-        collection = waiting.pop()
-        for name, names in reads.items():
-            if names is not None and collection not in names:
-                continue
-            if name == definition.name.lower():
-                raise IndexInvalid(
-                    f"Index '{definition.name}' is defined to output the Reduce results to documents in Collection "
-                    f"'{definition.output_collection}', which it reads itself, directly or through other indexes"
-                )
-            written = outputs.get(name)
-            if written is not None and written not in reached:
-                reached.add(written)
-                waiting.append(written)

@@ -1,0 +1,93 @@
+"""Which collection a new index may write its results to: none that it reads, and none with other documents."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from pynori.errors import IndexInvalid
+from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.feeding import Feeder
+from pynori.indexes.index import Index
+from pynori.indexes.output import id_in
+from pynori.text.filters import lower
+
+if TYPE_CHECKING:
+    from pynori.documents.database import Database
+
+LOOKED_AT_MAX = 1_024  # documents of a collection that are looked at before an index may write to it
+
+
+def check_output(
+    database: Database,
+    definition: IndexDefinition,
+    feeder: Feeder,
+    indexes: Mapping[str, Index],
+    earlier: list[tuple[IndexDefinition, Feeder]],
+) -> None:
+    """Raise IndexInvalid for results that the index would read itself, or that would mix with other documents.
+
+    indexes: the existing ones, by lower-case name. earlier: the definitions with an output that come before it in the
+    same request.
+    """
+    collection = definition.output_collection or ""
+    reads = {key: _reads(index.feeder) for key, index in indexes.items() if index.feeder is not None}
+    reads.update((other.name.lower(), _reads(its_feeder)) for other, its_feeder in earlier)
+    reads[definition.name.lower()] = _reads(feeder)
+    outputs = {
+        key: index.definition.output_collection.lower()
+        for key, index in indexes.items()
+        if isinstance(index.definition, IndexDefinition) and index.definition.output_collection is not None
+    }
+    outputs.update((other.name.lower(), (other.output_collection or "").lower()) for other, _ in earlier)
+    _check_no_circle(definition, reads, outputs)
+    if collection.lower() not in outputs.values():
+        _check_no_others(database, collection)
+
+
+def _reads(feeder: Feeder) -> frozenset[str] | None:
+    """The collections that a feeder reads or loads from, in lower case; None: any."""
+    if feeder.collections is None or None in feeder.loaded_collections:
+        return None
+    loaded = {each for each in feeder.loaded_collections if each is not None}
+    return frozenset({lower(each) for each in feeder.collections} | loaded)
+
+
+def _check_no_others(database: Database, collection: str) -> None:
+    """Refuse a collection that holds documents which no index has made."""
+    with closing(database.stream(collection=collection, page_size=LOOKED_AT_MAX)) as found:
+        for json in found:
+            id = id_in(json) or ""
+            if not re.fullmatch(re.escape(collection) + "/[0-9a-f]{32}", id, re.IGNORECASE):
+                raise IndexInvalid(
+                    f"index results cannot be written to the collection '{collection}': it has documents that no "
+                    f"index created, such as '{id}'"
+                )
+
+
+def _check_no_circle(
+    definition: IndexDefinition, reads: Mapping[str, Iterable[str] | None], outputs: Mapping[str, str]
+) -> None:
+    """Refuse a definition whose results the index would read itself.
+
+    reads: the collections that each index reads and loads, in lower case; None: all. The definition's own are among
+    them. outputs: the collection that each index writes, in lower case.
+    """
+    start = (definition.output_collection or "").lower()
+    reached, waiting = {start}, [start]
+    while waiting:
+        collection = waiting.pop()
+        for name, names in reads.items():
+            if names is not None and collection not in names:
+                continue
+            if name == definition.name.lower():
+                raise IndexInvalid(
+                    f"Index '{definition.name}' is defined to output the Reduce results to documents in Collection "
+                    f"'{definition.output_collection}', which it reads itself, directly or through other indexes"
+                )
+            written = outputs.get(name)
+            if written is not None and written not in reached:
+                reached.add(written)
+                waiting.append(written)
