@@ -2,7 +2,8 @@
 
 Each group is one document, `<collection>/<id of the group>`, which is deleted with the group. The documents are written
 before the index commits. So a crash between the two repeats a write, and loses none. An index that is built anew first
-removes the documents of the earlier one. Each instance of a database writes its own; they are not replicated.
+removes the documents of the earlier one, and never those of users. Each instance of a database writes its own; they are
+not replicated.
 
 Indexes of one name write the same ids, so only the newest may write. An earlier one loses its `OutputPermit` for good
 before the next one starts, also while it still serves queries.
@@ -14,10 +15,11 @@ listed in the document of that id, in `ReduceOutputs`. It is written together wi
 from __future__ import annotations
 
 import asyncio
+import re
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
     from pynori_core.documents import Batch, StoredDocument
 
     from pynori.documents.database import Database
+
+T = TypeVar("T")
 
 
 class OutputPermit:
@@ -78,11 +82,14 @@ class OutputWriter:
         """The result of a group; None: the group is gone."""
         self._waiting.append((f"{self._collection}/{group_id}", json))
 
-    def write(self) -> None:
-        """Write what waits, in batches. It is durable when this returns."""
+    def write(self) -> list[str]:
+        """Write what waits, in batches. It is durable when this returns.
+
+        Returns the ids of reference documents that were left out, because users' documents have them.
+        """
         waiting, self._waiting = self._waiting, []
-        for start in range(0, len(waiting), INDEX_WRITE_BACK_BATCH):
-            part = waiting[start : start + INDEX_WRITE_BACK_BATCH]
+        taken_ids: list[str] = []
+        for part in _in_parts(waiting):
             batch = self._batch()
             for id, json in part:
                 if json is None:
@@ -90,34 +97,49 @@ class OutputWriter:
                 else:
                     batch.put(id, in_collection(json, self._collection))
             if self._pattern is not None:
-                self._refer(batch, part, self._pattern)
+                for id, changes in self._reference_changes(part, self._pattern).items():
+                    if not self._change_reference(batch, id, changes):
+                        taken_ids.append(id)
             self._permit.write(self._database, batch)
+        return taken_ids
 
     def _batch(self) -> Batch:
         batch = self._database.batch()
         batch.from_index = True
         return batch
 
-    def _refer(self, batch: Batch, part: Iterable[tuple[str, bytes | None]], pattern: ReferencePattern) -> None:
-        """Update the reference documents of these results, in the same transaction."""
-        changed: dict[str, dict[str, bool]] = {}  # by id of the listing: of a result, whether it belongs there
+    def _reference_changes(
+        self, part: Iterable[tuple[str, bytes | None]], pattern: ReferencePattern
+    ) -> dict[str, dict[str, bool]]:
+        """By id of a reference document: for the ids of these results, whether each belongs there."""
+        changes: dict[str, dict[str, bool]] = {}
         for id, json in part:
             before = self._read(id)
             old = None if before is None else pattern.id_of(msgspec.json.decode(before.json))
             new = None if json is None else pattern.id_of(msgspec.json.decode(json))
             if old is not None and old != new:
-                changed.setdefault(old, {})[id] = False
+                changes.setdefault(old, {})[id] = False
             if new is not None:
-                changed.setdefault(new, {})[id] = True
-        for reference, results in changed.items():
-            found = self._read(reference)
-            listed = [] if found is None else list(msgspec.json.decode(found.json).get("ReduceOutputs") or [])
-            kept = [each for each in listed if results.get(each, True)]
-            kept += [each for each, belongs in results.items() if belongs and each not in listed]
-            if not kept and found is not None:
-                batch.delete(reference)
-            elif kept != listed:
-                batch.put(reference, in_collection(msgspec.json.encode({"ReduceOutputs": kept}), self._referring))
+                changes.setdefault(new, {})[id] = True
+        return changes
+
+    def _change_reference(self, batch: Batch, id: str, changes: Mapping[str, bool]) -> bool:
+        """Add results to a reference document, or take them out. False: a user's document has the id, and stays."""
+        stored = self._read(id)
+        listed = [] if stored is None else _listed_in(msgspec.json.decode(stored.json))
+        if listed is None:
+            return False
+        expected = None if stored is None else stored.change_vector
+        if stored is not None and stored.collection.lower() != self._referring.lower():
+            batch.delete(id, expected)  # it was left by an index with another collection
+            listed, expected = [], None
+        kept = [result for result in listed if changes.get(result, True)]
+        kept += [result for result, belongs in changes.items() if belongs and result not in listed]
+        if listed and not kept:
+            batch.delete(id, expected)
+        elif kept != listed:
+            batch.put(id, in_collection(msgspec.json.encode({"ReduceOutputs": kept}), self._referring), expected)
+        return True
 
     def _read(self, id: str) -> StoredDocument | None:
         """The document of an id; None when it is missing, or in conflict, which the next write ends."""
@@ -127,16 +149,55 @@ class OutputWriter:
             return None
 
     def remove_left(self) -> None:
-        """Delete the documents that an earlier index has written into the collection, and their reference documents."""
-        with closing(self._database.stream(prefix=f"{self._collection}/")) as found:
-            ids = [id for id in map(id_in, found) if id is not None]
-        with closing(self._database.stream(collection=self._referring)) as found:
-            ids += [id for id in map(id_in, found) if id is not None]
-        for start in range(0, len(ids), INDEX_WRITE_BACK_BATCH):
+        """Delete the results that an earlier index has written into the collection, and the references to them."""
+        results = [
+            (metadata["@id"], metadata["@change-vector"])
+            for metadata in (document["@metadata"] for document in self._documents_of(self._collection))
+            if _is_from_index(metadata) and is_result_id(metadata["@id"], self._collection)
+        ]
+        for results_part in _in_parts(results):
             batch = self._batch()
-            for id in ids[start : start + INDEX_WRITE_BACK_BATCH]:
-                batch.delete(id)
+            for id, change_vector in results_part:
+                batch.delete(id, change_vector)
             self._permit.write(self._database, batch)
+        references = [
+            (document["@metadata"]["@id"], own)
+            for document in self._documents_of(self._referring)
+            if (own := [id for id in _listed_in(document) or () if is_result_id(id, self._collection)])
+        ]
+        for references_part in _in_parts(references):
+            batch = self._batch()
+            for id, own in references_part:
+                self._change_reference(batch, id, dict.fromkeys(own, False))
+            self._permit.write(self._database, batch)
+
+    def _documents_of(self, collection: str) -> Iterator[dict[str, Any]]:
+        with closing(self._database.stream(collection=collection)) as documents:
+            yield from map(msgspec.json.decode, documents)
+
+
+def is_result_id(id: str, collection: str) -> bool:
+    return re.fullmatch(re.escape(collection) + "/[0-9a-f]{32}", id, re.IGNORECASE) is not None
+
+
+def _is_from_index(metadata: Mapping[str, Any]) -> bool:
+    return "FromIndex" in metadata.get("@flags", "")
+
+
+def _listed_in(document: Mapping[str, Any]) -> list[str] | None:
+    """The results that a reference document lists; None for any other document.
+
+    An import and the first release store reference documents without flags, so their form decides.
+    """
+    listed = document.get("ReduceOutputs")
+    if document.keys() - {"@metadata"} != {"ReduceOutputs"} or not isinstance(listed, list):
+        return None
+    return listed if all(isinstance(id, str) for id in listed) else None
+
+
+def _in_parts(items: list[T]) -> Iterator[list[T]]:
+    for start in range(0, len(items), INDEX_WRITE_BACK_BATCH):
+        yield items[start : start + INDEX_WRITE_BACK_BATCH]
 
 
 def in_collection(json: bytes, collection: str) -> bytes:
@@ -144,9 +205,3 @@ def in_collection(json: bytes, collection: str) -> bytes:
     body = json.rstrip()[:-1]
     metadata = b'"@metadata":{"@collection":%b}}' % msgspec.json.encode(collection)
     return body + (b"," if len(body) > 1 else b"") + metadata
-
-
-def id_in(json: bytes) -> str | None:
-    """The id in the metadata of a document."""
-    found = msgspec.json.decode(json).get("@metadata", {}).get("@id")
-    return found if isinstance(found, str) else None

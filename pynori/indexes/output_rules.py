@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from pynori.errors import IndexInvalid
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.feeding import Feeder
 from pynori.indexes.index import Index
-from pynori.indexes.output import id_in
+from pynori.indexes.output import is_result_id
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -42,7 +43,9 @@ def check_output(
         if isinstance(index.definition, IndexDefinition) and index.definition.output_collection is not None
     }
     outputs.update((other.name.lower(), (other.output_collection or "").lower()) for other, _ in earlier)
-    _check_no_circle(definition, reads, outputs)
+    _check_no_circle(definition, collection, reads, outputs)
+    if definition.output_pattern is not None and definition.output_pattern_collection:
+        _check_no_circle(definition, definition.output_pattern_collection, reads, outputs)
     if collection.lower() not in outputs.values():
         _check_no_others(database, collection)
 
@@ -59,8 +62,8 @@ def _check_no_others(database: Database, collection: str) -> None:
     """Refuse a collection that holds documents which no index has made."""
     with closing(database.stream(collection=collection, page_size=LOOKED_AT_MAX)) as found:
         for json in found:
-            id = id_in(json) or ""
-            if not re.fullmatch(re.escape(collection) + "/[0-9a-f]{32}", id, re.IGNORECASE):
+            id = msgspec.json.decode(json)["@metadata"]["@id"]
+            if not is_result_id(id, collection):
                 raise IndexInvalid(
                     f"index results cannot be written to the collection '{collection}': it has documents that no "
                     f"index created, such as '{id}'"
@@ -68,14 +71,14 @@ def _check_no_others(database: Database, collection: str) -> None:
 
 
 def _check_no_circle(
-    definition: IndexDefinition, reads: Mapping[str, Iterable[str] | None], outputs: Mapping[str, str]
+    definition: IndexDefinition, target: str, reads: Mapping[str, Iterable[str] | None], outputs: Mapping[str, str]
 ) -> None:
-    """Refuse a definition whose results the index would read itself.
+    """Refuse a definition whose documents in the collection `target` the index would read itself.
 
     reads: the collections that each index reads and loads, in lower case; None: all. The definition's own are among
     them. outputs: the collection that each index writes, in lower case.
     """
-    start = (definition.output_collection or "").lower()
+    start = target.lower()
     reached, waiting = {start}, [start]
     while waiting:
         collection = waiting.pop()
@@ -85,7 +88,7 @@ def _check_no_circle(
             if name == definition.name.lower():
                 raise IndexInvalid(
                     f"Index '{definition.name}' is defined to output the Reduce results to documents in Collection "
-                    f"'{definition.output_collection}', which it reads itself, directly or through other indexes"
+                    f"'{target}', which it reads itself, directly or through other indexes"
                 )
             written = outputs.get(name)
             if written is not None and written not in reached:

@@ -8,7 +8,7 @@ import random
 
 import pytest
 
-from pynori.errors import IndexNotDeleted
+from pynori.errors import IndexInvalid, IndexNotDeleted
 from tests.indexes.shop import Shop
 from tests.waiting import until
 
@@ -180,5 +180,67 @@ def test_waiting_for_an_index_ends_with_its_database(run):
         await shop.indexes.close()
         await until(waiting.done)
         assert waiting.result() is False
+
+    run(steps)
+
+
+@pytest.mark.parametrize("listings", ["Days/References", "Customers"])
+def test_a_rebuild_deletes_no_document_of_a_user(run, listings):
+    users = {"days/mine": "Days", "Days/" + "0" * 32: "Days", "days/other": "Notes", "customers/1": listings}
+
+    async def steps(shop):
+        await build_two_days(shop)
+        for id, collection in users.items():
+            await shop.put(id, collection, Mine=True)
+        await shop.indexes.put({**totals(2), "PatternReferencesCollectionName": listings})
+        await settle(shop)
+        await shop.indexes.reset("Totals")
+        await settle(shop)
+        assert all(json.loads(shop.database.get(id).json)["Mine"] for id in users)
+        assert shop.database.get("listings/mon").collection == listings
+
+    run(steps)
+
+
+def test_a_document_of_a_user_keeps_an_id_of_the_pattern(run):
+    async def steps(shop):
+        await shop.put("listings/mon", "Days/References", Mine=True)
+        await build_two_days(shop)
+        assert json.loads(shop.database.get("listings/mon").json)["Mine"]
+        assert shop.database.get("listings/tue") is not None
+        index = shop.indexes.find("Totals")
+        assert [(error.document, error.action) for error in index.errors] == [("listings/mon", "Output")]
+        assert index.state == "Normal"
+
+    run(steps)
+
+
+def test_references_follow_to_another_output_collection(run):
+    async def steps(shop):
+        await build_two_days(shop)
+        await shop.indexes.put({**totals(1), "OutputReduceToCollection": "Sums"})
+        await settle(shop)
+        (listed,) = json.loads(shop.database.get("listings/mon").json)["ReduceOutputs"]
+        assert shop.database.get(listed).collection == "Sums"
+
+    run(steps)
+
+
+def test_two_indexes_share_a_collection_of_references(run):
+    shared = {**totals(1), "PatternReferencesCollectionName": "Listings"}
+    other = {
+        "Name": "Other",
+        "OutputReduceToCollection": "Sums",
+        "PatternForOutputReduceToCollectionReferences": "s/{Day}",
+    }
+
+    async def steps(shop):
+        await shop.put("orders/1", "Orders", Day="mon", Total=1)
+        for definition in (shared, shared | other):
+            await shop.indexes.put(definition)
+            await shop.settle(shop.indexes.find(definition["Name"]))
+        assert len(list(shop.database.stream(collection="Listings"))) == 2
+        with pytest.raises(IndexInvalid, match="reads itself"):
+            await shop.indexes.put({**shared, "PatternReferencesCollectionName": "Orders"})
 
     run(steps)
