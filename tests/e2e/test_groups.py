@@ -15,7 +15,7 @@ from ravendb import DocumentStore
 from tests.e2e.test_cluster import ROOT, Process
 from tests.waiting import wait_until
 
-PERIODS = ("--rotate-after", "2", "--rehab-after", "3", "--replace-after", "100")
+PERIODS = ("--rotate-after", "2", "--rehab-after", "5", "--replace-after", "100")
 
 
 class Member(Process):
