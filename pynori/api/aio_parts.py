@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Generic, NoReturn, TypeVar
 
 from pynori import limits
 from pynori.api.aio_calls import Calls, awaited, like
+from pynori.api.document import Document
 from pynori.api.extensions import Attachments, Counters, TimeSeries
 from pynori.api.querying.fields import Condition, Field
 from pynori.api.querying.selection import Match, Selection
 from pynori.api.results import Results
 
 T = TypeVar("T")
+
+
+def _counted(query: Callable[..., Results[T]], *fields: Field) -> Results[T]:
+    """Run a query and prepare its count, since `total` cannot be awaited."""
+    results = query(*fields)
+    results.count_ahead()
+    return results
 
 
 class _Async(Generic[T]):
@@ -28,7 +36,6 @@ class AsyncSelection(_Async[Selection[T]]):
     """The asyncio form of `Selection`. Iterate over it with `async for`."""
 
     count = awaited(Selection.count, only_reads=True)
-    select = awaited(Selection.select, only_reads=True)
     sum = awaited(Selection.sum, only_reads=True)
     avg = awaited(Selection.avg, only_reads=True)
     min = awaited(Selection.min, only_reads=True)
@@ -70,7 +77,11 @@ class AsyncSelection(_Async[Selection[T]]):
 
     @like(Selection.all)
     async def all(self) -> Results[T]:
-        return await self._calls.read(self.sync.all)
+        return await self._calls.read(_counted, self.sync.all)
+
+    @like(Selection.select)
+    async def select(self, *fields: Field) -> Results[Document]:
+        return await self._calls.read(_counted, self.sync.select, *fields)
 
     @like(Selection.first)
     async def first(self) -> T | None:

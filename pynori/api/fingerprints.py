@@ -19,6 +19,9 @@ from types import FunctionType, MethodType, NoneType
 from typing import Any
 from uuid import UUID
 
+from pynori.api.mapping.shapes import shape_of
+from pynori.errors import InvalidArgument
+
 _SCALARS = (NoneType, str, bytes, int, float, Decimal, date, time, timedelta, UUID, Enum, PurePath, Pattern, range)
 _DEPTH_MAX = 5  # of values within values, which may form a cycle
 _ITEMS_MAX = 1_000  # of one container
@@ -57,7 +60,18 @@ def _parts_of(value: Any, is_called: bool) -> list[Any] | None:
         return [value.__func__, getattr(value.__self__, "__dict__", None)]
     if isinstance(value, FunctionType):
         return [_code_of(value), value.__defaults__, value.__kwdefaults__, *_captured_by(value)]
-    return [type(value).__call__, getattr(value, "__dict__", None)] if is_called else None
+    if is_called:
+        return [type(value).__call__, getattr(value, "__dict__", None), *(_fields_of(value) or ())]
+    return _fields_of(value)
+
+
+def _fields_of(value: Any) -> list[Any] | None:
+    """The class and the values of a dataclass or a similar model."""
+    try:
+        shape = shape_of(type(value))
+    except (TypeError, NameError, InvalidArgument):  # documents could not be read as this class
+        return None
+    return None if shape is None else [type(value), *(shape.value_of(value, field) for field in shape.fields)]
 
 
 def _captured_by(function: FunctionType) -> list[Any]:

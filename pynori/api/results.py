@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, overload
@@ -18,11 +17,12 @@ from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
 from pynori.documents.numbers import id_prefix
 from pynori.errors import DocumentDoesNotFit, InvalidArgument, RequestTimeout
-from pynori.runtime.imports import loaded
 
 if TYPE_CHECKING:
     import pandas
     from numpy.typing import NDArray
+
+    from pynori.api.querying.late_count import LateCount
 
 T = TypeVar("T")
 Other = TypeVar("Other")
@@ -64,14 +64,6 @@ def prefix_of(kind: type[Any]) -> str:
     """What precedes the short keys in the default collection of a class."""
     collection = model_of(kind).collection
     return "" if collection is None else id_prefix(collection)
-
-
-def _count_with_warning(count: Callable[[], int]) -> int:
-    running_loop = loaded("asyncio", "_get_running_loop")
-    if running_loop is not None and running_loop() is not None:
-        message = "`total` has to read every match, which blocks the event loop. Use `await selection.count()`."
-        warnings.warn(message, RuntimeWarning, stacklevel=4)
-    return count()
 
 
 class _Rows(Generic[T]):
@@ -125,6 +117,7 @@ class Results(Generic[T]):
         self._rows = _Rows(answer.results, read)
         self._kind = kind
         self._count: Callable[[], int] = partial(int, answer.total_results)
+        self._late_count: LateCount | None = None
         self.index = _IndexName(answer.index_name or "")
         self.index.rows = self._rows
         self.is_stale = answer.is_stale
@@ -136,12 +129,17 @@ class Results(Generic[T]):
     def total(self) -> int:
         """The number of matches, ignoring `limit` and `offset`.
 
-        If no index can count a selection with over 1,000 candidates, the first access reads them, and blocks.
+        If no index can count a selection with over 1,000 candidates, the first access reads them. The asyncio
+        form does that in advance, unless the program has not used the total of such a query.
         """
         return self._count()
 
-    def count_later(self, count: Callable[[], int]) -> None:
-        self._count = partial(_count_with_warning, count)
+    def count_later(self, count: LateCount) -> None:
+        self._count = self._late_count = count
+
+    def count_ahead(self) -> None:
+        if self._late_count is not None:
+            self._late_count.count_ahead()
 
     def know(self, objects: list[T]) -> None:
         """Take the objects that were already made of the results."""

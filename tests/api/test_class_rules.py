@@ -5,6 +5,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import attrs
@@ -85,9 +86,67 @@ def test_a_migration_with_other_captured_values_is_not_skipped_silently(memory: 
         row[name] = 1
 
     assert [rows.migrate(adding("x")) for _ in range(2)] == [1, 0] and rows.migrate(partial(put, "a"), name="put") == 1
-    for function, name in ((adding("y"), None), (partial(put, "b"), "put")):
+    for function, name in ((adding("y"), "add"), (partial(put, "b"), "put")):
         with pytest.warns(UserWarning, match="other captured values"):
             assert rows.migrate(function, name=name) == 0
+
+
+@dataclass
+class Step:
+    field: str
+
+
+@pytest.mark.parametrize("captured", [str, Step])
+def test_a_chain_of_migrations_from_one_factory_runs_or_is_refused(tmp_path: Path, captured: Any) -> None:
+    def adding(step: Any) -> Callable[[Any], None]:
+        def add(row: Any) -> None:
+            field = getattr(step, "field", step)
+            row[field] = row.get(field, 0) + 1
+
+        return add
+
+    for start in range(2):
+        with pynori.open(tmp_path / "rows") as db:
+            rows = db.collection("Rows")
+            key = rows.put({}, id="rows/1") if start == 0 else "rows/1"
+            assert [rows.migrate(adding(captured("x"))) for _ in range(2)] == [1 - start, 0]
+            with pytest.raises(errors.InvalidArgument, match="a second function named 'add'"):
+                rows.migrate(adding(captured("y")))
+            assert rows.migrate(adding(captured("y")), name="add y") == 1 - start
+            assert rows[key] == {"x": 1, "y": 1}
+
+
+def test_a_migration_may_change_what_it_has_captured(memory: pynori.Database) -> None:
+    rows, seen = memory.collection("Rows"), []
+    rows.put({})
+
+    def note(row: Any) -> None:
+        seen.append(row.id)
+
+    rows.migrate(note)
+    seen.append("more")
+    with pytest.warns(UserWarning, match="other captured values"):
+        assert rows.migrate(note) == 0
+
+
+@dataclass
+class Task:
+    rank: int
+    size: int
+    tries: int = 0
+
+
+def test_a_claim_passes_over_invalid_documents(db: pynori.Database) -> None:
+    db.collection("Tasks").put_many({"rank": rank, "size": "large"} for rank in range(20))
+    tasks = db.collection(Task)
+    tasks.put_many(Task(rank, 1) for rank in range(20, 23))
+    T = tasks.fields
+    with pytest.warns(UserWarning, match="skips document 'tasks/"):
+        assert tasks.where(T.tries == 0).order_by(T.rank).claim(tries=T.tries + 1) == Task(20, 1, 1)
+        with db.session() as session:
+            assert session.where(Task, T.tries == 0).order_by(T.rank).claim(tries=1) == Task(21, 1, 1)
+        assert [tasks.where(T.tries == 0).claim(tries=1) for _ in range(2)] == [Task(22, 1, 1), None]
+    assert tasks.where(T.tries == 0).update(size=2) == 20
 
 
 @dataclass
@@ -116,7 +175,7 @@ def test_an_invalid_job_is_named(memory: pynori.Database) -> None:
     jobs = memory.collection(Job)
     memory.put("jobs/bad", {"priority": "high"})
     with pytest.raises(errors.DocumentDoesNotFit, match="jobs/bad") as refusal:
-        jobs.where().claim(tries=1)
+        jobs.where().update(tries=1)
     assert refusal.value.document_id == "jobs/bad"
 
 
@@ -169,19 +228,23 @@ def test_related_documents_by_defaults_and_short_keys(db: pynori.Database) -> No
             results.related(Job, key)
 
 
-def test_a_total_blocks_no_coroutine_unnoticed(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
-    memory.collection("Notes").put_many([{"name": "a.pdf"}] * 3)
-    notes = pynori.AsyncDatabase(memory).collection("Notes")
-    selection = notes.where(notes.fields.name.endswith(".pdf")).limit(1)
+def test_a_total_is_counted_outside_the_event_loop(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    @dataclass
+    class File:
+        name: str
+
+    memory.collection(File).put_many([File("a.pdf")] * 3)
+    files = pynori.AsyncDatabase(memory).collection(File)
+    selection = files.where(files.fields.name.endswith(".pdf")).limit(1)
+    monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
 
     async def read() -> None:
-        counted = await selection.all()
-        monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
-        uncounted = await selection.all()
+        first, unused = await selection.all(), await selection.all()  # nothing has needed a total so far
         with pytest.warns(RuntimeWarning, match="blocks the event loop"):
-            assert uncounted.total == 3
+            assert unused.total == 3
+        later, selected = await selection.all(), await selection.select(files.fields.name)
         memory.close()
-        assert counted.total == 3 == counted.of(dict).total
+        assert first.total == later.total == later.of(dict).total == selected.total == 3
 
     asyncio.run(read())
 

@@ -8,6 +8,7 @@ The index supplies candidates, and the condition is tested on their objects. Thr
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import chain, islice
@@ -83,6 +84,7 @@ class Matching(Generic[T]):
         self.included: dict[str, msgspec.Raw] = {}
         self.answer = _NO_ANSWER
         self.has_rejected = False  # a candidate was no match
+        self.skips_invalid = False  # a document that does not fit the class is no match
         self._options = options
         self._includes = includes
         self._rql_parts = condition._rql_parts()
@@ -130,6 +132,8 @@ class Matching(Generic[T]):
             holds = self.condition._holds
             matches = [row for row in rows if holds(row.record, ())]
         matches = list(filter(self._is_member, matches))
+        if self.skips_invalid:
+            matches = list(filter(_is_valid_or_reported, matches))
         self.has_rejected |= len(matches) < len(rows)
         return matches
 
@@ -194,7 +198,7 @@ class Matching(Generic[T]):
     def certain(self) -> Clause:
         """The documents that match without a look at their objects."""
         model = self.documents.model
-        if not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
+        if self.skips_invalid or not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
             return NEVER
         doubts = []
         if relatives := model.relatives():
@@ -222,6 +226,13 @@ def _query_text(collection: str, condition: str, value_count: int, rest: str) ->
     names = tuple(f"p{number}" for number in range(value_count))
     where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
     return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
+
+
+def _is_valid_or_reported(row: Row[Any]) -> bool:
+    if not row.is_valid():
+        message = f"claim() skips document '{row.stored.id}', which is not valid for the class. Repair or delete it."
+        warnings.warn(message, stacklevel=1)  # one place, so that a worker that polls is told once
+    return row.is_valid()
 
 
 def _ids_of(answer: Answer) -> list[str]:

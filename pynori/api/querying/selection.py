@@ -23,6 +23,7 @@ from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
 from pynori.api.querying.fields import Field, path_of
 from pynori.api.querying.includes import Include, included_for, without_expired
+from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.matching import ALIAS, EVERYTHING, Matching, Row
 from pynori.api.querying.nearest import nearest_rows, vector_path
@@ -210,7 +211,7 @@ class Selection(Generic[T]):
         if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
             results.total = query.offset + len(results)
         elif (certain := matching.certain()) is NEVER and matching.count_in(matching.upper) > limits.BY_QUERY_BATCH:
-            results.count_later(matching.count)  # it has to read them all
+            results.count_later(LateCount(matching))  # it has to read them all
         elif certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
             results.total = matching.answer.total_results
         else:
@@ -341,7 +342,7 @@ class Selection(Generic[T]):
         a whole is not atomic: it writes in transactions of up to about 1,000 documents.
         """
         if self._scope is not None:
-            records = self._tracked(self._query.limit)
+            records = self._tracked(self._matching(writes=True), self._query.limit)
             for record in records:
                 self._scope.delete(record)
             return len(records)
@@ -369,13 +370,16 @@ class Selection(Generic[T]):
 
         If the update makes the condition false, concurrent callers never get the same document:
         `jobs.where(J.state == "new").order_by(J.created).claim(state="running")`. Without a match, it returns `None`.
+        A document that is not valid for the class is skipped with a warning.
         """
-        for change in self._update(values, fields, self._query.limit_of_first):
+        for change in self._update(values, fields, self._query.limit_of_first, skips_invalid=True):
             claimed: T = change if self._scope is not None else self._documents.model.read(change.version)
             return claimed
         return None
 
-    def _update(self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None) -> Iterable[Any]:
+    def _update(
+        self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None, skips_invalid: bool = False
+    ) -> Iterable[Any]:
         """The changes, or in a session the changed objects."""
         documents = self._documents
         if values is not None and not isinstance(values, Mapping):
@@ -384,10 +388,12 @@ class Selection(Generic[T]):
             raise InvalidArgument("update() expects at least one field")
         assignments, plain = documents.divided(fields)
         documents.model.check_fields(plain)
+        matching = self._matching(writes=True)
+        matching.skips_invalid = skips_invalid
         if self._scope is None:
             documents.database.refuse_in_transaction()
-            return self._write(self._matching(writes=True), writing.Update(documents, assignments, plain), limit)
-        records, assign = self._tracked(limit), Assignments(documents.root, fields)
+            return self._write(matching, writing.Update(documents, assignments, plain), limit)
+        records, assign = self._tracked(matching, limit), Assignments(documents.root, fields)
         for record in records:  # on copies first, so that a failure changes none of them
             changed, before = copy.copy(record), documents.model.dump(record)
             assign(changed)
@@ -399,9 +405,9 @@ class Selection(Generic[T]):
     def _write(self, matching: Matching[T], new_body: writing.NewBody, limit: int | None) -> Iterator[writing.Change]:
         return writing.write_matches(matching, new_body, self._query.order, self._query.offset, limit)
 
-    def _tracked(self, limit: int | None) -> list[Any]:
+    def _tracked(self, matching: Matching[T], limit: int | None) -> list[Any]:
         """The objects of a session whose stored versions match, and which still do with their unsaved changes."""
-        scope, query, matching = self._scope, self._query, self._matching(writes=True)
+        scope, query = self._scope, self._query
         assert scope is not None
         expression, count = without_rql(matching.condition), limit
         while True:
