@@ -103,6 +103,12 @@ class Transaction:
             self.commands.append(command)
             self.size_bytes += len(command.body or b"")
 
+    def extend(self, puts: list[Command]) -> None:
+        """Add puts under generated ids to a new transaction. They are checked when it is written."""
+        assert self._native is None and not self._is_closed
+        self.commands += puts
+        self.size_bytes += sum([len(put.body or b"") for put in puts])
+
     @with_our_errors
     def _new_native(self) -> Batch:
         from pynori_core.documents import Batch

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import islice
+from itertools import islice, repeat
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, Load
+from pynori.api.backend import Command, Load, Transaction
 from pynori.api.document import Members
 from pynori.api.documents import Documents
 from pynori.api.models import Key
 from pynori.api.names import folded
 from pynori.api.results import read_answer, received
-from pynori.errors import ConcurrencyError, InvalidArgument
+from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded
 
 if TYPE_CHECKING:
     from pynori.api.round_trip import RoundTrip
@@ -51,13 +52,33 @@ class BulkPut:
 
     def _store(self, values: list[Any]) -> None:
         documents, first = self._documents, len(self.ids)
+        if self._column is None and (bodies := documents.model.usual_bodies(values, documents.name)):
+            try:
+                self._write_new(bodies)
+                return
+            except (ConcurrencyError, InvalidArgument, LimitExceeded):  # the general path retries, or finds the row
+                pass
+        self._store_each(values[len(self.ids) - first :])
+
+    def _write_new(self, bodies: list[bytes]) -> None:
+        """Write documents under new ids, with no work in Python for each."""
+        database = self._documents.database
+        ids = database.backend.new_ids(self._documents.prefix, len(bodies))
+        commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
+        count = max(1, limits.PUT_MANY_SIZE_BYTES // max(map(len, bodies)))
+        for start in range(0, len(commands), count):
+            transaction = Transaction()
+            transaction.extend(commands[start : start + count])
+            self._row = len(self.ids) + len(transaction.commands)
+            self.ids += map(attrgetter("id"), database.write(transaction))
+
+    def _store_each(self, values: list[Any]) -> None:
+        documents, first = self._documents, len(self.ids)
         model = documents.model
         keys: list[Key | None] = []
         members: list[Members | bytes | None] = []
         texts = model.usual_texts(values) if self._column is None else None
-        if texts and not model.has_id:
-            members, keys = list(texts), [None] * len(texts)
-        for self._row, value in enumerate(values[len(keys) :], first + 1):
+        for self._row, value in enumerate(values, first + 1):
             if self._column is None:
                 members.append(texts[len(members)] if texts else model.usual_text(value) or model.members(value))
                 keys.append(self._spelt_once(documents.own_key(value)))

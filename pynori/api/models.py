@@ -17,7 +17,7 @@ from uuid import UUID
 
 import msgspec
 
-from pynori.api.document import METADATA, Document, Members, decode, members_of, unwritable
+from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, unwritable
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import merged_members
@@ -78,6 +78,10 @@ class Model(Generic[T]):
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
         """The same for many values, if that is faster than one by one."""
+        return None
+
+    def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
+        """As `usual_texts`, but whole documents, for values that have no id."""
         return None
 
     def members(self, value: Any) -> Members:
@@ -286,6 +290,11 @@ class ClassModel(Model[T]):
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
         return None if self._vector_batch is None else self._vector_batch.texts(values)
+
+    def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
+        if self._vector_batch is None or self.has_id:
+            return None
+        return self._vector_batch.texts(values, members_of(body_of({}, collection))[METADATA])
 
     @cached_property
     def _vector_batch(self) -> VectorBatch | None:

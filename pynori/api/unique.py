@@ -92,8 +92,6 @@ def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | N
 
 def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[Value, Claim]:
     """Raises: DuplicateValue, when two documents of the transaction have one value."""
-    if len(transaction.commands) == 1 and not (command := transaction.commands[0]).expected:
-        return _claims_of_one(backend, rules, command)
     last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
     ruled = [
         (place, command, collection, members_of(command.body))
@@ -110,17 +108,6 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
                 if value in claims:
                     raise duplicate(value, claim, claims[value].id)
                 claims[value] = claim
-    return claims
-
-
-def _claims_of_one(backend: Backend, rules: Rules, command: Command) -> dict[Value, Claim]:
-    """The same for a plain put, in less time."""
-    if command.body is None or (collection := folded(metadata_of(command.body).collection or "")) not in rules:
-        return {}
-    members, claims = members_of(command.body), {}
-    for fields in rules[collection]:
-        if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
-            claims[value] = Claim(command.id or "0", [members[name] for name in fields])
     return claims
 
 
@@ -159,6 +146,12 @@ def _value_of(
         is_number = type(value) in (int, Decimal) and abs(Decimal(value).adjusted()) < 400
         parts.append(str(value.as_integer_ratio()) if is_number else repr(value))
     return Value(collection, fields, tuple(parts), tuple(spellings))
+
+
+def simple_value(collection: str, fields: tuple[str, ...], values: list[str | int]) -> Value:
+    """What `_value_of` gives for small integers, and for strings that are not timestamps."""
+    parts = [repr(value) if type(value) is str else f"({value}, 1)" for value in values]
+    return Value(collection, fields, tuple(parts))
 
 
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode

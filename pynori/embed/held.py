@@ -241,12 +241,18 @@ class Held(Backend):
         return Transaction(is_native=True)
 
     def put(self, command: Command) -> CommandResult:
-        if self._unique is None or self._unique:
+        rules, unique_writes = self._unique, self._unique_writes
+        if rules is None or (rules and unique_writes is None):
             return self.write(Transaction([command]))[0]
         batch = Batch()
         try:
             batch.put(command.id, command.body or b"", command.expected)
-            result = self._writer.execute(batch)[0]
+            if not rules or unique_writes is None:
+                result = self._writer.execute(batch)[0]
+            elif (written := unique_writes.put_if_free(rules, command, batch)) is not None:
+                result = written
+            else:
+                return self.write(Transaction([command]))[0]
         except EngineError as error:
             raise from_engine(error) from error
         if self._sleepers:
@@ -266,7 +272,7 @@ class Held(Backend):
             self._check_open()
             with self._loading:
                 self._unique_writes = self._unique_writes or UniqueWriter(
-                    self, self, self.store, self._options.timeout_ms
+                    self, self, self.store, self._writer, self._options.timeout_ms
                 )
         return self._unique_writes
 

@@ -40,7 +40,11 @@ class NewIds:
         tag = prefix[:-1].lower()
         with self._lock:
             given, reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
-            first = free_from(self, prefix, f"-{NODE_TAG}", given + 1, count)
+            first = given + 1
+            ids = _ids_from(prefix, first, count)
+            if count == 1 or not self._are_free(ids):
+                first = free_from(self, prefix, f"-{NODE_TAG}", first, count)
+                ids = ids if first == given + 1 else _ids_from(prefix, first, count)
             given = first + count - 1
             if given > reserved:
                 reserved = given + min(max(given, limits.ID_RANGE_MIN), limits.ID_RANGE_MAX)
@@ -48,7 +52,13 @@ class NewIds:
             self._ranges[tag] = given, reserved
             if len(self._ranges) > limits.ID_PREFIXES_KEPT:
                 del self._ranges[next(iter(self._ranges))]
-        return [f"{prefix}{number}-{NODE_TAG}" for number in range(first, first + count)]
+        return ids
+
+    def _are_free(self, ids: list[str]) -> bool:
+        """In one read, which is quicker than a search when the shorter numbers are in use."""
+        if self.conflict_count or self.head(ids[0]) is not None:
+            return False
+        return self._reader.load(ids, []).body.find(b'"@metadata"') < 0
 
     def _stored_number(self, tag: str) -> int:
         of_server = self._reader.get(ID_PREFIX + tag)
@@ -67,3 +77,7 @@ class NewIds:
         for tag, number in numbers.items():
             batch.set_position(POSITION_PREFIX + tag, number)
         self._writer.execute(batch)
+
+
+def _ids_from(prefix: str, first: int, count: int) -> list[str]:
+    return [f"{prefix}{number}-{NODE_TAG}" for number in range(first, first + count)]

@@ -7,17 +7,20 @@ as long as each etag belongs to a write that it has noted. Whatever is in doubt 
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
-from contextlib import closing
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.documents import CommandResult, DocumentStore
+from pynori_core.documents import Batch, CommandResult, DocumentStore
+from pynori_core.writer import DocumentWriter
 
 from pynori.api import unique
-from pynori.api.backend import Backend, Rules, Transaction
+from pynori.api.backend import Backend, Command, Rules, Transaction
+from pynori.api.document import METADATA
 from pynori.api.names import folded
+from pynori.api.records import Metadata
 from pynori.api.values import moment_of
 from pynori.errors import PynoriError
 
@@ -31,13 +34,38 @@ if TYPE_CHECKING:
 VALUES_KEPT = 8_192  # for one index; with more, a write waits for it
 
 
+class _ValueReader:
+    """Reads the collection of a document and all unique fields in one pass.
+
+    rules: by lower-case collection, the fields of each rule, their attributes in what `read` returns, and its index.
+    """
+
+    def __init__(self, source: Rules) -> None:
+        self.source = source
+        names = {name for rules in source.values() for fields in rules for name in fields} - {METADATA}
+        attributes = {name: f"field{place}" for place, name in enumerate(names)} | {METADATA: "metadata"}
+        kinds = [("metadata", Metadata), *((attributes[name], str | int | None, None) for name in names)]
+        renamed = {attribute: name for name, attribute in attributes.items()}
+        self.read: Callable[[bytes], Any] | None = None
+        with suppress(ValueError):  # a struct takes no name with a quote or a backslash
+            self.read = msgspec.json.Decoder(msgspec.defstruct("Values", kinds, rename=renamed, gc=False)).decode
+        self.rules = {
+            collection: [(fields, [attributes[name] for name in fields], index) for fields, index in rules.items()]
+            for collection, rules in source.items()
+        }
+
+
 class UniqueWriter:
     """Any thread may write."""
 
-    def __init__(self, backend: Backend, held: OpenFiles, store: DocumentStore, timeout_ms: int) -> None:
+    def __init__(
+        self, backend: Backend, held: OpenFiles, store: DocumentStore, writer: DocumentWriter, timeout_ms: int
+    ) -> None:
         self._backend = backend
         self._store = store
         self._held = held
+        self._writer = writer
+        self._reader = _ValueReader({})
         self._timeout_ms = timeout_ms
         self._claiming = threading.Lock()  # from the check of values to their write; guards the last two attributes
         self._lock = threading.Lock()  # guards _etag
@@ -65,36 +93,84 @@ class UniqueWriter:
                     self._later[rules[collection][fields]] = {}
             results = held.execute(transaction.native)
             for value, claim in claims.items():
-                is_whole = claim.id and not claim.id.isdecimal() and not claim.id.endswith(("/", "|"))
-                self._later[rules[value.collection][value.fields]][value] = folded(claim.id) if is_whole else None
+                later = self._later[rules[value.collection][value.fields]]
+                later[value] = folded(claim.id) if _is_whole(claim.id) else None
             return self._noted(results)
+
+    def put_if_free(self, rules: Rules, command: Command, batch: Batch) -> CommandResult | None:
+        """The fast path of `write`, for one put of strings and integers that no other document has.
+
+        None: nothing is written, and `write` has to decide. Raises: EngineError.
+        """
+        if (reader := self._reader).source is not rules:
+            reader = self._reader = _ValueReader(rules)
+        if reader.read is None:
+            return None
+        try:
+            document = reader.read(command.body or b"")
+        except (msgspec.DecodeError, UnicodeError, RecursionError):
+            return None
+        collection, id = folded(document.metadata.collection or ""), folded(command.id)
+        if collection not in reader.rules:
+            return self._noted(self._writer.execute(batch))[0]
+        if not _is_whole(id):
+            return None
+        indexes, claims = self._held.loaded_queries().indexes, []
+        with self._claiming:
+            self._forget_unless_noted()
+            for fields, attributes, name in reader.rules[collection]:
+                values = [getattr(document, attribute) for attribute in attributes]
+                if None in values:
+                    continue
+                store = self._usable_store(indexes, name, 1)
+                if store is None or _owners(store, values) not in ([], [id]):
+                    return None
+                later, value = self._later[name], unique.simple_value(collection, fields, values)
+                if later.get(value, id) != id:
+                    return None
+                claims.append((later, value))
+            results = self._writer.execute(batch)
+            for later, value in claims:
+                later[value] = id
+            return self._noted(results)[0]
 
     def _are_free(
         self, indexes: Indexes, rules: Rules, transaction: Transaction, claims: Mapping[Value, Claim]
     ) -> bool:
         """Whether surely no document outside the transaction has one of the values."""
+        self._forget_unless_noted()
+        rewritten = {folded(command.id) for command in transaction.commands}
+        for value, claim in claims.items():
+            name = rules[value.collection][value.fields]
+            if (store := self._usable_store(indexes, name, len(claims))) is None:
+                return False
+            try:
+                owners, later = _owners(store, list(map(msgspec.json.decode, claim.texts))), self._later[name]
+            except msgspec.ValidationError:
+                return False
+            if owners is None or not rewritten.issuperset(owners) or (value in later and later[value] not in rewritten):
+                return False
+        return True
+
+    def _forget_unless_noted(self) -> None:
+        """Drop the later values if a write has passed by."""
         with self._lock:
             etag, noted = self._store.last_etag, self._etag
             self._etag = etag
         if etag != noted:
             self._later.clear()
-        rewritten = {folded(command.id) for command in transaction.commands}
-        for value, claim in claims.items():
-            name = rules[value.collection][value.fields]
-            later, index = self._later.get(name), indexes.get(name)
-            store = None if index is None else index.store
-            if self._stores.get(name) is not store:
-                self._stores[name] = store
-                self._later.pop(name, None)
-                return False
-            if later is None or len(later) + len(claims) > VALUES_KEPT:
-                return False
-            if index is None or store is None or index.state != "Normal":
-                return False
-            owners = _owners(store, claim)
-            if owners is None or not rewritten.issuperset(owners) or (value in later and later[value] not in rewritten):
-                return False
-        return True
+
+    def _usable_store(self, indexes: Indexes, name: str, claim_count: int) -> IndexStore | None:
+        """The files of an index, if they and `_later` have all values, and `_later` has room for more."""
+        later, index = self._later.get(name), indexes.get(name)
+        store = None if index is None else index.store
+        if self._stores.get(name) is not store:
+            self._stores[name] = store
+            self._later.pop(name, None)
+            return None
+        if later is None or len(later) + claim_count > VALUES_KEPT or index is None or index.state != "Normal":
+            return None
+        return store
 
     def _noted(self, results: list[CommandResult]) -> list[CommandResult]:
         """Note a write that has no new values but those in `_later`."""
@@ -105,18 +181,23 @@ class UniqueWriter:
         return results
 
 
-def _owners(store: IndexStore, claim: Claim) -> list[str] | None:
+def _is_whole(id: str) -> bool:
+    """Whether it is the id that the document will have. A number may be the place of a command without an id."""
+    return id != "" and id[-1] not in "/|" and not id.isdecimal()
+
+
+def _owners(store: IndexStore, values: list[Any]) -> list[str] | None:
     """The lower-case ids that an index has under a value. None: it cannot tell."""
     try:
-        with closing(store.read()) as snapshot:
+        with store.read() as snapshot:
             matches = None
-            for place, text in enumerate(claim.texts):
-                value, field = msgspec.json.decode(text), snapshot.field(f"v{place}")
+            for place, value in enumerate(values):
+                field = snapshot.field(f"v{place}")
                 if field is None or not _has_one_spelling(value):
                     return None
                 matches = snapshot.equal(field.number, value, within=matches)
             return [folded(id) for id in snapshot.documents(matches)] if matches else []
-    except (EngineError, PynoriError, msgspec.ValidationError):
+    except (EngineError, PynoriError):
         return None
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import date, datetime
+from itertools import repeat
 from operator import attrgetter, itemgetter
 from types import NoneType
 from typing import Any
@@ -15,12 +16,14 @@ from uuid import UUID
 
 import msgspec
 
+from pynori.api.document import METADATA
 from pynori.api.mapping import shapes
 from pynori.api.mapping.codec import MISFITS
 from pynori.api.mapping.shapes import FieldShape, Shape
 from pynori.api.values import registered, to_json
 
 _SCALARS = (str, int, float, bool, NoneType, date, datetime, UUID)
+_ROWS_AT_ONCE = 256  # their matrix stays in the CPU's cache, and in memory that the allocator has already
 
 
 class VectorBatch:
@@ -33,7 +36,7 @@ class VectorBatch:
         kinds: Any = tuple(list[field.kind] for field in self._others)  # type: ignore[name-defined]
         self._read_others = msgspec.json.Decoder(tuple[kinds]).decode
         names = {f"field{place}": field.name for place, field in enumerate(shape.fields)}
-        self._row = msgspec.defstruct("Row", list(names), rename=names, gc=False)
+        self._row = msgspec.defstruct("Row", [*names, "metadata"], rename=names | {"metadata": METADATA}, gc=False)
 
     @classmethod
     def of(cls, shape: Shape) -> VectorBatch | None:
@@ -45,8 +48,16 @@ class VectorBatch:
         is_plain = not options and not is_tagged and not registered(shape.of) and shape.library != "typed dict"
         return cls(shape) if is_plain and all(map(_is_plain, shape.fields)) else None
 
-    def texts(self, values: Sequence[Any]) -> list[bytes] | None:
+    def texts(self, values: Sequence[Any], metadata: object = msgspec.UNSET) -> list[bytes] | None:
         """The JSON of each object, or of each dict with the same fields."""
+        texts: list[bytes] = []
+        for start in range(0, len(values), _ROWS_AT_ONCE):
+            if (part := self._texts_of(values[start : start + _ROWS_AT_ONCE], metadata)) is None:
+                return None
+            texts += part
+        return texts
+
+    def _texts_of(self, values: Sequence[Any], metadata: object) -> list[bytes] | None:
         kinds, fields = set(map(type, values)), self._shape.fields
         if kinds != {self._shape.of} and kinds != {dict}:
             return None
@@ -60,7 +71,7 @@ class VectorBatch:
                 columns[field.name] = _rows_of(columns[field.name], shapes.origin_of(field.kind).dimensions)
         except (*MISFITS, KeyError, AttributeError, OverflowError):
             return None
-        return list(map(to_json, map(self._row, *columns.values())))
+        return list(map(to_json, map(self._row, *columns.values(), repeat(metadata))))
 
 
 def _is_plain(field: FieldShape) -> bool:
