@@ -12,7 +12,7 @@ import re
 from collections.abc import Container, Iterator, Sequence
 from datetime import date, datetime
 from decimal import Decimal
-from itertools import accumulate, chain
+from itertools import accumulate, chain, repeat
 from types import NoneType
 from typing import Any, BinaryIO
 
@@ -281,7 +281,7 @@ def _cell(value: Any) -> Any:
 
 
 def _rows(names: list[str], columns: list[list[Any]]) -> Iterator[dict[str, Any]]:
-    return (dict(zip(names, cells, strict=True)) for cells in zip(*columns, strict=True))
+    return map(dict, map(zip, repeat(names), zip(*columns, strict=True)))
 
 
 def _unique(names: list[str]) -> list[str]:

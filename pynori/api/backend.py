@@ -51,8 +51,17 @@ HANDED_OVER = "the batch is already committed. Start a new batch."
 Rules = dict[str, dict[tuple[str, ...], str]]  # by lower-case collection: fields that are unique together, their index
 Declaration = tuple[str, tuple[str, ...]]  # a collection, and such fields
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
-# For each transaction whose function this thread or task is in: its database, until the function ends.
-running_transactions: ContextVar[tuple[list[Connected], ...]] = ContextVar("running_transactions", default=())
+# The transactions whose functions this thread or task is in.
+running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
+
+
+class Running:
+    """A transaction whose function runs. reads: change vectors by lower-case id; "": there was no such document."""
+
+    def __init__(self, database: Connected, reads: dict[str, str]) -> None:
+        self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
+        self.reads = reads
+        self.overwritten_id = ""  # of a document that the function has read, and then written independently
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -274,6 +283,13 @@ class Backend(ABC):
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
         """The answers as JSON, with `Results` and `Includes`. One request asks all questions."""
 
+    def ask_latest(self, question: Question) -> bytes:
+        """As `ask`, from where the next write will go."""
+        return self.ask([question])[0]
+
+    def await_replicas(self) -> None:  # noqa: B027
+        """Wait as a write does for `wait_for_replicas`, after a call that may have found its work done already."""
+
     @abstractmethod
     def write(self, transaction: Transaction) -> Sequence[Written]: ...
 
@@ -442,17 +458,49 @@ class Connected(Locked):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
         return _reconnected, (self.backend.location, self.options, list(self.unique))
 
-    def refuse_in_transaction(self) -> None:
+    def transaction_reads(self) -> dict[str, str] | None:
+        """The reads of the innermost transaction of this database in whose function the caller is."""
+        for running in reversed(running_transactions.get()):
+            if running.database is self:
+                return running.reads
+        return None
+
+    def is_in_transaction(self) -> bool:
+        return self.transaction_reads() is not None
+
+    def note_read(self, *versions: Stored) -> None:
+        """Let that transaction, if there is one, depend on these versions."""
+        if running_transactions.get() and (reads := self.transaction_reads()) is not None:
+            for stored in versions:
+                if stored.id and stored.change_vector:
+                    reads.setdefault(folded(stored.id), stored.change_vector)
+
+    def refuse_in_transaction(self, ids: Iterable[str] = ()) -> None:
         """Call it before a write. One from the function of a transaction would be repeated, and never be undone."""
-        for databases in running_transactions.get():
-            if self in databases:
-                raise InvalidArgument(
-                    "a write in the function of a transaction must go through its session. Change the objects that "
-                    "the session returns, or use its put(), delete() and where(). Do not call save()."
-                )
+        if not running_transactions.get():
+            return
+        if self.is_in_transaction():
+            raise InvalidArgument(
+                "a write in the function of a transaction must go through its session. Change the objects that "
+                "the session returns, or use its put(), delete() and where(). Do not call save()."
+            )
+        self.note_independent_write(ids)
+
+    def note_independent_write(self, ids: Iterable[str]) -> None:
+        """A write of what a surrounding transaction has read makes that one conflict with itself."""
+        surrounding = [running for running in running_transactions.get() if self._is_same(running.database)]
+        for id in ids if surrounding else ():
+            for running in surrounding:
+                if folded(id) in running.reads:
+                    running.overwritten_id = id
+
+    def _is_same(self, other: Connected | None) -> bool:
+        location = self.backend.location
+        is_shared = other is not None and other.backend.location == location and not location.startswith("mem:")
+        return other is self or is_shared
 
     def write(self, transaction: Transaction) -> Sequence[Written]:
-        self.refuse_in_transaction()
+        self.refuse_in_transaction(command.id for command in transaction.commands)
         if not self._has_declared:
             self.declare()
         if self._checks:
@@ -461,7 +509,7 @@ class Connected(Locked):
 
     def put(self, command: Command) -> Written:
         if running_transactions.get():
-            self.refuse_in_transaction()
+            self.refuse_in_transaction([command.id])
         if not self._has_declared:
             self.declare()
         if self._checks:

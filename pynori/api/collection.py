@@ -13,7 +13,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api import frameworks, queries
-from pynori.api.backend import Command, Connected, Transaction
+from pynori.api.backend import Command, Connected, Transaction, running_transactions
 from pynori.api.batch import Batch
 from pynori.api.document import METADATA, Document, Members, members_of
 from pynori.api.documents import Documents
@@ -95,16 +95,21 @@ class Collection(Generic[T]):
             DocumentDoesNotFit: The stored document is not valid for the class.
         """
         stored = self.documents.find(id, self._database.read)
+        if running_transactions.get():
+            self.documents.guard([id], [stored])
         return None if stored is None else self.model.read(stored)
 
     def get_versioned(self, id: Key) -> tuple[T, str] | None:
         """Return the object and its change vector, for a later write with `expected_change_vector`, or `None`."""
         stored = self.documents.find(id, self._database.backend.read_latest)
+        self.documents.guard([id], [stored])
         return None if stored is None else (self.model.read(stored), stored.change_vector)
 
     def get_many(self, ids: Iterable[Key]) -> list[T | None]:
         """Return the objects with these ids, in order, from one snapshot. A missing document gives `None`."""
-        return [None if each is None else self.model.read(each) for each in self.documents.find_many(several(ids))]
+        keys = list(several(ids))
+        self.documents.guard(keys, versions := self.documents.find_many(keys))
+        return [None if stored is None else self.model.read(stored) for stored in versions]
 
     def __getitem__(self, id: Key) -> T:
         found = self.get(id)
@@ -113,7 +118,9 @@ class Collection(Generic[T]):
         return found
 
     def __contains__(self, id: Key) -> bool:
-        return self.documents.find(id, self._database.backend.read_latest) is not None
+        stored = self.documents.find(id, self._database.backend.read_latest)
+        self.documents.guard([id], [stored])
+        return stored is not None
 
     def __len__(self) -> int:
         counts = self._database.backend.collections()
@@ -392,7 +399,7 @@ class Collection(Generic[T]):
             or self._database.checks_field(self.name, {field.name for field in fields.values()})
         ):  # fmt: skip
             return self._increment_here(id, amounts)
-        self._database.refuse_in_transaction()
+        self._database.refuse_in_transaction(self.documents.ids_for(id))
         self._database.declare()
         numbers = [(name, amount.real, default or 0) for name, amount, default in steps]
         for each in self.documents.ids_for(id):
@@ -426,9 +433,11 @@ class Collection(Generic[T]):
         if stored is not None and folded(stored.collection) != folded(self.name):
             return False
         if batch is None:
-            self._database.refuse_in_transaction()
-            is_needed = stored is not None or expected_change_vector is not None
-            return is_needed and self._database.backend.write(Transaction([command]))[0].deleted
+            self._database.refuse_in_transaction([command.id])
+            if stored is None and expected_change_vector is None:
+                self._database.backend.await_replicas()
+                return False
+            return self._database.backend.write(Transaction([command]))[0].deleted
         batch.add(command)
         return stored is not None
 

@@ -5,9 +5,12 @@ from __future__ import annotations
 import operator
 from abc import abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from pynori.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from pynori.api.querying.paths import FieldPath
 
 
 class Computed:
@@ -18,6 +21,10 @@ class Computed:
 
     @abstractmethod
     def _compute(self, record: Any) -> Any: ...
+
+    @abstractmethod
+    def _under(self, root: FieldPath) -> Computed:
+        """The value for the documents of a collection, which may be another one than it was written for."""
 
     def __format__(self, specification: str) -> NoReturn:
         raise TypeError(f"{self!r} has no value until an update computes it. To build a string, join its parts with +.")
@@ -58,6 +65,9 @@ class Applied(Computed):
     def __repr__(self) -> str:
         return f"({self._operands[0]!r} {self._sign} {self._operands[1]!r})"
 
+    def _under(self, root: FieldPath) -> Computed:
+        return Applied(self._sign, self._function, *(value_under(root, operand) for operand in self._operands))
+
     def _compute(self, record: Any) -> Any:
         first, second = (computed(operand, record) for operand in self._operands)
         try:
@@ -71,6 +81,10 @@ class Applied(Computed):
 
 def computed(value: object, record: Any) -> Any:
     return value._compute(record) if isinstance(value, Computed) else value
+
+
+def value_under(root: FieldPath, value: object) -> object:
+    return value._under(root) if isinstance(value, Computed) else value
 
 
 def are_plain(fields: Mapping[Any, Any]) -> bool:

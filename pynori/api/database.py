@@ -13,7 +13,7 @@ from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from pynori.api.backend import Backend, Command, Connected, Transaction
+from pynori.api.backend import Backend, Command, Connected, Transaction, running_transactions
 from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.closing import Closing
 from pynori.api.collection import Collection, Unique, collection_of
@@ -124,11 +124,15 @@ class Database(Closing):
     def get(self, id: str) -> Document | None:
         """Return the document with this id from any collection, or `None`. Ids are case-insensitive."""
         found = self.read(id if type(id) is str else plain_id(id))
+        if running_transactions.get():
+            self._documents.guard([plain_id(id)], [found])
         return None if found is None else Document.of(found)
 
     def get_json(self, id: str) -> bytes | None:
         """Return the document as JSON, including its `@metadata`, or `None`."""
         found = self.read(id if type(id) is str else plain_id(id))
+        if running_transactions.get():
+            self._documents.guard([plain_id(id)], [found])
         return None if found is None else found.json
 
     def __contains__(self, id: str) -> bool:
@@ -237,7 +241,7 @@ class Database(Closing):
 
         Args:
             name: The name under which the database stores the position.
-            source: A collection, its class or its name. Omit it to use an existing subscription as it is.
+            source: A collection, its class or its name. Omit it to use an existing RQL subscription as it is.
             condition: An RQL `where` condition, followed by any other clauses, in which strings compare
                 case-sensitively. Or a field expression, which this worker applies to the whole collection.
             deletions: Also deliver the deletions in the collection.
@@ -254,11 +258,12 @@ class Database(Closing):
             SubscriptionClosed: In the loop: the subscription is disabled, or its workers were dropped.
             SubscriptionDoesNotExist: In the loop: the subscription does not exist.
         """
-        from pynori.api.subscriptions import Subscription, define, divided_condition
+        from pynori.api.subscriptions import Subscription, check_unfiltered, define, divided_condition
 
         if source is None:
             if not isinstance(condition, str) or condition or deletions or start != "beginning":
                 raise InvalidArgument("condition, deletions and start need a source, such as a collection name")
+            check_unfiltered(self.connected, name)
             return Subscription(self.connected, name, DICTS, batch_size, strategy, timeout)
         collection = source if isinstance(source, Collection) else self.collection(source)
         text, accepts = divided_condition(collection.documents, condition)
@@ -314,7 +319,7 @@ class Database(Closing):
         Raises:
             ConcurrencyError: The document does not have `expected_change_vector`.
         """
-        self.connected.refuse_in_transaction()
+        self.connected.refuse_in_transaction([plain_id(id)])
         return self.backend.write(Transaction([Command(plain_id(id), None, expected_change_vector)]))[0]
 
     def update(

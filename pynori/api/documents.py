@@ -14,7 +14,7 @@ from uuid import UUID
 
 from pynori import limits
 from pynori.api import queries
-from pynori.api.backend import Command, Connected, Load
+from pynori.api.backend import Command, Connected, Load, running_transactions
 from pynori.api.computed import are_plain
 from pynori.api.document import METADATA, Document, Members, body_of, is_due, members_of, stored_members
 from pynori.api.mapping.merging import merged_members
@@ -129,6 +129,18 @@ class Documents(Generic[T]):
         stored = read(ids[1])
         return stored if stored is not None and self.holds(stored) else None
 
+    def guard(self, keys: Iterable[Key], versions: Iterable[Stored | None]) -> None:
+        """Let the transaction in whose function these keys were read, if there is one, depend on the results."""
+        if (reads := self.database.transaction_reads()) is None:
+            return
+        for key, stored in zip(keys, versions, strict=True):
+            if stored is not None:
+                self.database.note_read(stored)
+                continue
+            for id in self.ids_for(key):
+                other = self.database.backend.read_latest(id)  # it may have expired, or be in another collection
+                reads.setdefault(folded(id), "" if other is None or self.holds(other) else other.change_vector)
+
     def required(self, key: Key) -> Stored:
         stored = self.find(key, self.database.backend.read_latest)
         if stored is None:
@@ -156,7 +168,10 @@ class Documents(Generic[T]):
     def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
         options = self.database.options
         request = queries.request(self.translated(text, parameters), parameters, options, page_size)
-        return Results(fresh_answer(self.database.backend.ask([request])[0], options), self.model.read, self.model.kind)
+        answer = fresh_answer(self.database.backend.ask([request])[0], options)
+        if running_transactions.get():
+            self.database.note_read(*map(ReceivedDocument.of, answer.results))
+        return Results(answer, self.model.read, self.model.kind)
 
     # ---- writes
 

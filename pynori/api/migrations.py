@@ -15,9 +15,12 @@ from pynori.api.document import Document, body_of, decode, members_of
 from pynori.api.documents import Documents
 from pynori.api.fingerprints import fingerprint_of
 from pynori.api.models import DICTS
-from pynori.api.names import folded, quoted
+from pynori.api.names import folded
+from pynori.api.querying.conditions import AllOf
+from pynori.api.querying.matching import Matching
+from pynori.api.querying.rql import ALWAYS
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.errors import ConcurrencyError, DocumentDoesNotFit, InvalidArgument
+from pynori.errors import ConcurrencyError, DocumentDoesNotFit, InvalidArgument, LimitExceeded
 from pynori.runtime.clock import SystemClock, wire_time
 
 MIGRATIONS = "@migrations"
@@ -67,7 +70,8 @@ def _run(documents: Documents[Any], function: Function, name: str, record_id: st
     """In the order of the ids. Each step notes its last id in its own transaction, so it happens once."""
     database = documents.database
     ids: list[str] | None = None
-    changed = conflicts = 0
+    everything = Matching(Documents(database, documents.name, DICTS), AllOf([]), database.options, is_for_write=True)
+    changed, conflicts, step_count = 0, 0, limits.MIGRATION_STEP_DOCUMENTS
     while True:
         record = database.backend.read_latest(record_id)
         state: dict[str, Any] = {"Last": "", "Changed": 0} if record is None else decode(record.json)
@@ -80,12 +84,11 @@ def _run(documents: Documents[Any], function: Function, name: str, record_id: st
                 warnings.warn(message, stacklevel=4)
             return changed
         if ids is None:
-            text = f"from {quoted(documents.name)} select id()"
-            ids = sorted(map(folded, documents.query(text, {}).ids), reverse=True)
+            ids = sorted(map(folded, everything.ids_in(ALWAYS)), reverse=True)
         while ids and ids[-1] <= state["Last"]:
             ids.pop()
-        step = ids[-limits.MIGRATION_STEP_DOCUMENTS :]
-        commands = _migrated(documents, function, reversed(step))
+        step = ids[-step_count:]
+        commands = _migrated(documents, function, (row.stored for row in everything.loaded(reversed(step))))
         note = {
             "Last": step[0] if step else "",
             "Changed": state["Changed"] + len(commands),
@@ -96,14 +99,18 @@ def _run(documents: Documents[Any], function: Function, name: str, record_id: st
         try:
             database.write(Transaction([*commands, progress]))
             changed, conflicts = changed + len(commands), 0
+        except LimitExceeded:
+            if len(commands) <= 1:
+                raise
+            step_count = len(step) // 2
         except ConcurrencyError:
             if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
                 raise
 
 
-def _migrated(documents: Documents[Any], function: Function, ids: Iterable[str]) -> list[Command]:
+def _migrated(documents: Documents[Any], function: Function, stored_versions: Iterable[Stored]) -> list[Command]:
     versions = []
-    for stored in filter(None, documents.find_many(ids)):
+    for stored in stored_versions:
         try:
             versions.append((stored, ReceivedDocument.written(stored, documents.changed(stored, function, {}, DICTS))))
         except Exception as error:

@@ -24,6 +24,7 @@ from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.names import NAMES_CACHED, folded, plural
+from pynori.api.records import ReceivedDocument
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 from pynori.runtime.cache import LruCache
@@ -50,6 +51,14 @@ class Model(Generic[T]):
     def read(self, stored: Stored) -> T:
         """Raises: DocumentDoesNotFit."""
         return Document.of(stored)  # type: ignore[return-value]  # cast() would be one more call
+
+    def convert(self, stored: Stored) -> T:
+        """As `read`, also of a document that is marked as the object of a sibling class."""
+        if len(self.shapes) != 1 or stored.json.find(b'"@class"') < 0 or not self.is_foreign(stored):
+            return self.read(stored)
+        members = members_of(stored.json)
+        members.pop(codec.CLASS, None)
+        return self.read(ReceivedDocument.written(stored, to_json(members)))
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
         """The fields of a document that does not fit, by attribute: each with its type if it can have that."""

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     import pandas
     from numpy.typing import NDArray
 
-    from pynori.api.querying.late_count import LateCount
-
 T = TypeVar("T")
 Other = TypeVar("Other")
 
@@ -117,7 +115,7 @@ class Results(Generic[T]):
         self._rows = _Rows(answer.results, read)
         self._kind = kind
         self._count: Callable[[], int] = partial(int, answer.total_results)
-        self._late_count: LateCount | None = None
+        self.count_ahead: Callable[[], object] = bool  # does the work of `total`, if that is to be done early
         self.index = _IndexName(answer.index_name or "")
         self.index.rows = self._rows
         self.is_stale = answer.is_stale
@@ -134,12 +132,12 @@ class Results(Generic[T]):
         """
         return self._count()
 
-    def count_later(self, count: LateCount) -> None:
-        self._count = self._late_count = count
+    def count_later(self, count: Callable[[], int], count_ahead: Callable[[], object]) -> None:
+        self._count, self.count_ahead = count, count_ahead
 
-    def count_ahead(self) -> None:
-        if self._late_count is not None:
-            self._late_count.count_ahead()
+    def __getstate__(self) -> dict[str, Any]:
+        """A copy has its total, and needs no database."""
+        return vars(self) | {"_count": partial(int, self.total), "count_ahead": bool}
 
     def know(self, objects: list[T]) -> None:
         """Take the objects that were already made of the results."""
@@ -218,8 +216,8 @@ class Results(Generic[T]):
     def of(self, model: type[Other]) -> Results[Other]:
         """Return the same results as instances of a class."""
         known = model_of(model)
-        results = Results(self._answer, known.read, known.kind)
-        results._rows.read_part = known.read
+        results = Results(self._answer, known.convert, known.kind)
+        results._rows.read_part = known.convert
         results._count = partial(getattr, self, "total")
         return results
 

@@ -157,11 +157,11 @@ class Session:
         self, kind: type[T] | Collection[T], condition: Condition | str = "", /, **parameters: Any
     ) -> Lazy[Results[T]]: ...
     def lazy_query(self, kind: Kind, condition: Condition | str = "", /, **parameters: Any) -> Lazy[Any]:
-        """Defer a `query` until the session's next request."""
+        """Defer an RQL `query` until the session's next request. An expression runs by itself, at first use."""
         return Lazy(self._query(kind, condition, parameters, None))
 
     def lazy_count(self, kind: Kind, condition: Condition | str = "", /, **parameters: Any) -> Lazy[int]:
-        """Defer counting the matches of a condition until the session's next request."""
+        """Defer counting the matches of a condition, as `lazy_query` does."""
         if not isinstance(condition, str):
             return Lazy(self.where(kind, condition, **parameters).count)
         query = self._query(kind, condition, parameters, 0)
@@ -195,6 +195,8 @@ class Session:
 
     def _note(self, read: Mapping[str, Stored | None]) -> None:
         self._known.update(read)
+        if not self._guards_reads:
+            self._database.note_read(*filter(None, read.values()))
         for key, stored in read.items() if self._guards_reads else ():
             self._first_read.setdefault(key, "" if stored is None else stored.change_vector)
 
@@ -378,7 +380,7 @@ class Session:
             return
         self._count_request()
         puts = [each.command() for each in changed]
-        results = self._database.write(Transaction([*deletes, *puts], self._first_read))
+        results = self._database.write(Transaction([*deletes, *puts], dict(self._first_read)))
         self._first_read = {}
         self._known |= dict.fromkeys(self._deleted)
         self._deleted.clear()

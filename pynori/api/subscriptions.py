@@ -22,11 +22,12 @@ from pynori.api.models import Model
 from pynori.api.queries import over
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.subscription_link import Link, Message
-from pynori.errors import AlreadyExists, InvalidArgument, InvalidQuery, JavaScriptError
+from pynori.errors import AlreadyExists, InvalidArgument, InvalidQuery, JavaScriptError, PynoriError, SubscriptionInUse
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand, guid
 
 T = TypeVar("T")
+_TESTED_BY_WORKERS = " as tested_by_workers"  # this alias marks the query of a subscription with an expression
 Strategy = Literal["concurrent", "wait", "exclusive", "take_over"]
 STRATEGIES = {"concurrent": "Concurrent", "wait": "WaitForFree", "exclusive": "OpenIfFree", "take_over": "TakeOver"}
 STARTS = {"beginning": "BeginningOfTime", "now": "LastDocument"}
@@ -283,7 +284,21 @@ def divided_condition(documents: Documents[Any], condition: object) -> tuple[str
     if expression._rql_parts():
         raise InvalidQuery("search() is not allowed in a subscription")
     matching = Matching(documents, expression, documents.database.options)
-    return over(documents.name, "").strip(), lambda text: bool(matching.matches_among([Row(documents, text)]))
+    return over(documents.name, "").strip() + _TESTED_BY_WORKERS, lambda text: bool(
+        matching.matches_among([Row(documents, text)])
+    )
+
+
+def check_unfiltered(database: Connected, name: str) -> None:
+    """Refuse a worker without a condition if the workers test one. The worker itself reports any other failure."""
+    try:
+        known = states(database, name)
+    except PynoriError:
+        return
+    if known and known[0].query.endswith(_TESTED_BY_WORKERS):
+        raise InvalidArgument(
+            f"the subscription '{name}' has a field expression, which each worker tests. Pass its source and condition."
+        )
 
 
 def define(database: Connected, name: str, query: str, deletions: bool, start: str) -> None:
@@ -293,6 +308,12 @@ def define(database: Connected, name: str, query: str, deletions: bool, start: s
     if not (known := states(database, name)):
         with contextlib.suppress(AlreadyExists):
             return operations.change_subscription("create", definition | {"ChangeVector": STARTS.get(start, start)})
+    had_rql_filter = known and query.endswith(_TESTED_BY_WORKERS) and not query.startswith(known[0].query)
+    if had_rql_filter and known[0].workers:
+        raise SubscriptionInUse(
+            f"the running workers of the subscription '{name}' would get documents that its query leaves out. Stop "
+            "them before changing it to a field expression."
+        )
     if not known or (known[0].query, known[0].has_deletions) != (query, deletions):
         operations.change_subscription("update", definition)
     return None

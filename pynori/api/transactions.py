@@ -6,39 +6,58 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from pynori import limits
-from pynori.api.backend import Connected, pause_ms, running_transactions
+from pynori.api.backend import Connected, Running, pause_ms, running_transactions
 from pynori.api.hooks import Hooks
 from pynori.api.session import Session
 from pynori.errors import ConcurrencyError, PynoriError
+
+OWN_CONFLICTS_MAX = 10  # attempts that an independent write of the function itself may fail; each repeats that write
 
 
 class Attempt:
     """One run of the function of a transaction."""
 
-    def __init__(self, database: Connected, hooks: Hooks, number: int) -> None:
+    def __init__(self, database: Connected, hooks: Hooks, number: int, own_conflicts: int) -> None:
         self.session = Session(database, hooks.copy(), None, guards_reads=True)
         self.pause_ms = pause_ms(number)
         self._database = database
-        self._is_last = number == limits.UPDATE_TRIES_MAX - 1
+        self._number = number
+        self._earlier_own_conflicts = own_conflicts
+        self._running = Running(database, self.session._first_read)
+
+    @property
+    def own_conflicts(self) -> int:
+        """How many attempts, with this one, have overwritten what they read."""
+        return self._earlier_own_conflicts + bool(self._running.overwritten_id)
+
+    def _gives_up(self, conflict: ConcurrencyError) -> bool:
+        if self.own_conflicts >= OWN_CONFLICTS_MAX:
+            conflict.add_note(
+                f"The function has read document '{self._running.overwritten_id}' and then written it past its "
+                f"session, in {OWN_CONFLICTS_MAX} attempts. Those writes are stored. Write through the session."
+            )
+            return True
+        return self._number == limits.UPDATE_TRIES_MAX - 1
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Refuse writes that go past the session. Tasks that the function starts inherit this only until it ends."""
-        databases = [self._database]
-        token = running_transactions.set((*running_transactions.get(), databases))
+        """Guard reads and refuse writes that go past the session. Tasks inherit this only until the function ends."""
+        token = running_transactions.set((*running_transactions.get(), self._running))
         try:
             yield
         finally:
-            databases.clear()
+            self._running.database = None
             running_transactions.reset(token)
 
     def commit(self) -> bool:
         """False: another write came between, and the function has to run again. Raises: ConcurrencyError at last."""
+        if running_transactions.get():
+            self._database.note_independent_write(self.session.changes())
         token = running_transactions.set(())  # a transaction within another one is independent of it
         try:
             self.session.save()
-        except ConcurrencyError:
-            if self._is_last:
+        except ConcurrencyError as conflict:
+            if self._gives_up(conflict):
                 raise
             return False
         finally:
@@ -50,7 +69,7 @@ class Attempt:
         try:
             self.session._check_reads()
         except ConcurrencyError as conflict:
-            if self._is_last:
+            if self._gives_up(conflict):
                 raise conflict from error
             return False
         except PynoriError as failure:
@@ -59,4 +78,7 @@ class Attempt:
 
 
 def attempts(database: Connected, hooks: Hooks) -> Iterator[Attempt]:
-    return (Attempt(database, hooks, number) for number in range(limits.UPDATE_TRIES_MAX))
+    own_conflicts = 0
+    for number in range(limits.UPDATE_TRIES_MAX):
+        yield (attempt := Attempt(database, hooks, number, own_conflicts))
+        own_conflicts = attempt.own_conflicts

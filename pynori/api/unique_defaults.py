@@ -7,6 +7,7 @@ for such documents before a write that has the default, or lacks the field itsel
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -47,10 +48,10 @@ class DefaultsCheck:
             return
         documents = Documents(database, self._collection, self._model)
         paths = {name: documents.root.child(self._attributes[name]) for name in self._fields}
-        options = msgspec.structs.replace(database.options, allow_stale=False)
+        matching = partial(Matching, documents, options=database.options, is_for_write=True)
         lacking = any_of(*(bounds.missing(paths[name]) for name in self.defaults))
         is_complete = all(self.defaults.keys() <= members_of(version.json).keys() for version in versions)
-        if is_complete and not Matching(documents, AllOf([]), options).count_in(lacking):
+        if is_complete and not matching(AllOf([])).count_in(lacking):
             return
         rewritten, owners = {folded(command.id) for command in commands}, dict[bytes, str]()
         for version in versions:
@@ -63,7 +64,7 @@ class DefaultsCheck:
                 continue
             if owner == version.id:
                 tests = [Among(path, [value]) for path, value in zip(paths.values(), values, strict=True)]
-                ids = (row.stored.id for row in Matching(documents, AllOf(tests), options).stream(wanted=2))
+                ids = (row.stored.id for row in matching(AllOf(tests)).stream(wanted=2))
                 owner = next((id for id in ids if folded(id) not in rewritten), owner)
             if owner != version.id:
                 shown = ", ".join(to_json(value).decode()[:60] for value in values)

@@ -142,6 +142,12 @@ class ServerBackend(Backend):
                 error.args = (NOT_OWN_EMBED,)
             raise
 
+    def ask_latest(self, question: Question) -> bytes:
+        return _body_of(self.router.send(self._call_for(question))[0])
+
+    def await_replicas(self) -> None:
+        writes.await_replicas(self.router, self.name)
+
     def _ask(self, calls: list[Call]) -> list[bytes]:
         if len(calls) == 1:
             return [_body_of(self._cache.read(calls[0]))]

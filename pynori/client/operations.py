@@ -90,7 +90,9 @@ class ServerOperations:
             if patches
             else self._call("DELETE", "/queries", query)
         )
-        return int(self._operate(call)["Total"])
+        count = int(self._operate(call)["Total"])
+        writes.await_replicas(self._router, self._name)
+        return count
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         reply = self._send("GET", f"/{field.lower()}/config")
@@ -134,6 +136,7 @@ class ServerOperations:
             self._note_writes_on(node)
         finally:
             self._changed()
+        writes.await_replicas(self._router, self._name)
 
     def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
         call = self._call("GET", "/attachments", id=id, name=name)

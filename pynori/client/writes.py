@@ -100,6 +100,18 @@ def write(
     raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
 
 
+def await_replicas(router: Router, database: str) -> None:
+    """Wait until the replicas have all that the node has, if the options ask for replicas. Raises: TimeoutExpired."""
+    if router.options.wait_for_replicas:
+        path = database_path(database, f"/bulk_docs?{_replicas_query(router)}")
+        router.send(Call("POST", path, b'{"Commands":[]}', router.options.timeout_ms))
+
+
+def _replicas_query(router: Router) -> str:
+    timeout, count = duration_text(router.options.timeout_ms), router.options.wait_for_replicas
+    return f"waitForReplicasTimeout={timeout}&numberOfReplicasToWaitFor={count}"
+
+
 def _recovered(
     router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send | None
 ) -> list[ReceivedResult] | None:
@@ -210,8 +222,7 @@ def _send(
     path, more = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
     wait_ms = router.options.timeout_ms if router.options.wait_for_replicas and commands else 0
     if wait_ms:
-        more.append(f"waitForReplicasTimeout={duration_text(wait_ms)}")
-        more.append(f"numberOfReplicasToWaitFor={router.options.wait_for_replicas}")
+        more.append(_replicas_query(router))
     sent: list[tuple[Node, Call, str]] = []
     expired = 0
 

@@ -44,7 +44,7 @@ class _ValueReader:
         self.source = source
         names = {name for rules in source.values() for fields in rules for name in fields} - {METADATA}
         attributes = {name: f"field{place}" for place, name in enumerate(names)} | {METADATA: "metadata"}
-        kinds = [("metadata", Metadata), *((attributes[name], str | int | None, None) for name in names)]
+        kinds: list[Any] = [("metadata", Metadata), *((attributes[name], str | int | None, None) for name in names)]
         renamed = {attribute: name for name, attribute in attributes.items()}
         self.read: Callable[[bytes], Any] | None = None
         with suppress(ValueError):  # a struct takes no name with a quote or a backslash

@@ -21,7 +21,7 @@ Every name on this page is an attribute of `pynori`, and the exceptions are in `
 # Members that the modules of the API call on each other.
 INTERNAL = {
     "Batch": {"add"}, "Database": {"backend"}, "Document": {"note", "of"},
-    "Results": {"count_ahead", "count_later", "know"}, "Scan": {"keeping", "of"},
+    "Results": {"count_later", "know"}, "Scan": {"keeping", "of"},
     "Watch": {"ask", "deadline_ms", "take"},
 }  # fmt: skip
 

@@ -49,6 +49,12 @@ class Level(enum.IntEnum):
     HIGH = 20
 
 
+class Size(enum.Enum):
+    SMALL = 1
+    MEDIUM = 20
+    LARGE = 300
+
+
 class Color(enum.StrEnum):
     RED = "red"
     BLUE = "Blue"
@@ -113,6 +119,7 @@ KINDS = {
     "uuid": Kind(UUID, st.uuids(), lambda uuid: [uuid.hex, str(uuid).upper()]),
     "level": Kind(Level, st.sampled_from(Level)),
     "color": Kind(Color, st.sampled_from(Color)),
+    "size": Kind(Size, st.sampled_from([size.value for size in Size]), needs_pydantic=True),
     "ratio": Kind(Ratio, st.builds(Ratio, st.integers(0, 30), st.integers(1, 4))),
     "union": Kind(int | str | bool, st.booleans() | INTEGERS | TEXTS),
     "any": Kind(Any, ANYTHING),
@@ -155,6 +162,7 @@ class Column(NamedTuple):
 @st.composite
 def columns(draw: st.DrawFn, library: str) -> list[Column]:
     kinds = [name for name, kind in KINDS.items() if library.startswith("pydantic") or not kind.needs_pydantic]
+    kinds = [*kinds, "size", "size"] if library == "pydantic values" else [name for name in kinds if name != "size"]
     result = []
     for name in NAMES:
         kind = "any" if library == "dict" else draw(st.sampled_from(kinds))
@@ -181,6 +189,7 @@ def class_of(library: str, fields: list[Column]) -> Any:
                 options |= {"validation_alias": choices, "serialization_alias": f"new {name}"}
             specs[name] = annotation, pydantic.Field(**options)
         config = pydantic.ConfigDict(arbitrary_types_allowed=True, populate_by_name=library == "pydantic aliases")
+        config["use_enum_values"] = library == "pydantic values"
         return pydantic.create_model("Thing", __config__=config, **specs)
 
     def spec(make: Callable[..., Any], keyword: str, name: str) -> Any:
@@ -341,12 +350,12 @@ def check_order(selection: Any, fields: Any, keys: list[Column], expected: list[
 
 
 def check_delete(selection: Any, things: Any, objects: dict[str, Any], expected: list[str]) -> None:
-    """It may be refused for a match that has a list where the condition has an item. Then nothing is deleted."""
+    """It may be refused for a match that has a list for an item, or the reverse. Then nothing is deleted."""
     try:
         assert selection.delete() == len(expected), selection
     except pynori.errors.InvalidArgument as refusal:
-        name, id = re.search(r"'(\w+)' is a list in document '(.*?)'", str(refusal)).groups()
-        assert id in expected and isinstance(value_in(objects[id], name), list), selection
+        name, negation, id = re.search(r"'(\w+)' is (not )?a list in document '(.*?)'", str(refusal)).groups()
+        assert id in expected and isinstance(value_in(objects[id], name), list) != bool(negation), selection
         expected = []
     assert sorted(things.query().ids) == sorted(objects.keys() - expected), selection
 
@@ -373,7 +382,9 @@ def check_class(db: pynori.Database, name: str, library: str, fields: list[Colum
 def run(db: pynori.Database, cases: int, seed: int) -> int:
     """Returns the number of cases that have passed. Raises: AssertionError."""
     numbers = itertools.count()
-    libraries = st.sampled_from(["dataclass", "pydantic", "pydantic aliases", "msgspec", "attrs", "dict"])
+    libraries = st.sampled_from(
+        ["dataclass", "pydantic", "pydantic aliases", "pydantic values", "msgspec", "attrs", "dict"]
+    )
 
     @hypothesis.seed(seed)
     @hypothesis.settings(

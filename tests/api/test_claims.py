@@ -63,5 +63,17 @@ def test_a_write_waits_for_replicas(nodes: list[str], url: str) -> None:  # noqa
                 assert b'"number":1' in client.request("GET", database_path(name, "/docs", {"id": key}))
     with pynori.open(url, wait_for_replicas="majority") as db:
         assert db.put("jobs/1", {}).id == "jobs/1"
+    with pynori.open(url) as db:
+        db.put("jobs/2", {"number": 2})
+    with pynori.open(url, wait_for_replicas=1, timeout=5) as db:  # the server has no other node
+        jobs = db.collection("Jobs")
+        for write in (
+            lambda: jobs.attachments("jobs/2").put("log", b"text"),
+            lambda: jobs.where(jobs.fields.number == 2).update(number=2),
+            lambda: jobs.where(jobs.fields.number == 3).delete(),
+            lambda: jobs.delete("jobs/3"),
+        ):
+            with pytest.raises(errors.TimeoutExpired):
+                write()
     with pytest.raises(errors.InvalidArgument, match="wait_for_replicas"):
         pynori.open(url, wait_for_replicas="all")

@@ -1,5 +1,6 @@
 """Results as tables of pyarrow, pandas, Polars and DuckDB, tables as documents, and both in a notebook."""
 
+from dataclasses import dataclass
 from datetime import UTC, date, datetime
 
 import duckdb
@@ -84,3 +85,21 @@ def test_a_notebook_shows_text_as_text(memory: pynori.Database) -> None:
         html = shown._repr_html_()
         assert "<i>" not in html and "<td>&lt;i&gt;</td>" in html and ending in html
     assert repr(rows.query()).endswith("... 5 more]")
+
+
+@dataclass
+class Picture:
+    number: int
+    embedding: pynori.Vector[2]
+
+
+def test_vectors_get_free_ids_and_a_bad_row_is_named(db: pynori.Database) -> None:
+    pictures = db.collection(Picture, unique=["number"])
+    db.put("pictures/300-A", {"number": -1, "embedding": [0, 1]})
+    ids = pictures.put_many(Picture(number, [number, 1]) for number in range(600))
+    assert len(pictures) == 601 and [picture.number for picture in pictures.get_many(ids)] == list(range(600))
+    with pytest.raises(pynori.errors.DuplicateValue):
+        pictures.put_many([Picture(600, [1, 1]), Picture(5, [1, 1])])
+    with pytest.raises(pynori.errors.InvalidArgument) as refusal:
+        pictures.put_many(Picture(1000 + number, [1] * (2 + (number == 299))) for number in range(400))
+    assert "row 300," in refusal.value.__notes__[-1]

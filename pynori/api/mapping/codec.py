@@ -244,7 +244,8 @@ def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
         family = [*declared, *(each for base in declared for each in base.family())]
         named = next((each for each in family if each.of.__name__ == name), None)
         if named is None and (len(declared) > 1 or str(name) in relatives_of(declared)):
-            raise ValueError(f"`{CLASS}` must be one of {', '.join(each.of.__name__ for each in family)}, got {name!r}")
+            names = dict.fromkeys(member.of.__name__ for member in family)
+            raise ValueError(f"`{CLASS}` must be one of {', '.join(names)}, got {name!r}")
         shape = named or shape
     return _record_codec(shape).load(members)
 

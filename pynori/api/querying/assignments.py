@@ -6,7 +6,7 @@ import copy
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pynori.api.computed import computed
+from pynori.api.computed import computed, value_under
 from pynori.api.mapping.converters import converted_field
 from pynori.api.mapping.shapes import set_field, shape_of
 from pynori.api.models import ID_FIELDS
@@ -40,7 +40,7 @@ class Assignments:
     """Sets fields in an object. All new values are computed from the object as it was. Raises: InvalidArgument."""
 
     def __init__(self, root: FieldPath, fields: Mapping[Any, Any]) -> None:
-        self._values = [(name, _target(root, name), value) for name, value in fields.items()]
+        self._values = [(name, _target(root, name), value_under(root, value)) for name, value in fields.items()]
 
     def __call__(self, record: Any) -> None:
         values = [_unshared(computed(value, record)) for _, _, value in self._values]
@@ -68,8 +68,9 @@ def _target(root: FieldPath, name: object) -> FieldPath:
     elif name in _OPERATORS:
         raise InvalidArgument(f"update() expects fields, got the operator '{name}'. Write update(stock=P.stock + 1).")
     else:
-        path = root
-        for part in name.split("."):
+        path, parts = root, name.split(".")
+        is_path = all(part and part == part.strip() for part in parts)  # unlike "No. of items"
+        for part in parts if is_path else [name]:
             path = path.child(part)
     if path.is_fanned_out:
         raise InvalidArgument(f"'{path.title}' leads through a list. To change its items, pass a function to update().")

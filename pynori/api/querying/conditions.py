@@ -11,9 +11,10 @@ from abc import abstractmethod
 from collections.abc import Callable, Container, Sequence
 from datetime import UTC, date, datetime
 from enum import Enum
-from typing import Any, NoReturn
+from typing import Any, NoReturn, Self
 
 from pynori.api.names import folded
+from pynori.api.querying.operands import operand_under
 from pynori.api.querying.paths import LISTS, FieldPath, items_of
 from pynori.api.querying.rql import Clause
 from pynori.api.values import moment_of
@@ -49,9 +50,9 @@ class Condition:
     @abstractmethod
     def _holds(self, record: Any, confirmed: Confirmed) -> bool: ...
 
+    @abstractmethod
     def _under(self, root: FieldPath) -> Condition:
         """The condition for the documents of a collection, which may be another one than it was written for."""
-        return self
 
     def _rql_parts(self) -> Sequence[Rql]:
         return ()
@@ -80,6 +81,9 @@ class Rql(Condition):
 
     def _holds(self, record: Any, confirmed: Confirmed) -> bool:
         return self in confirmed
+
+    def _under(self, root: FieldPath) -> Condition:
+        return self
 
     def _rql_parts(self) -> Sequence[Rql]:
         return [self]
@@ -171,6 +175,9 @@ class AnyItem(Condition):
         lists = (value for value in self.path.values_of(record) if isinstance(value, LISTS))
         return any(self.condition._holds(item, confirmed) for item in items_of(lists))
 
+    def _under(self, root: FieldPath) -> Condition:
+        return AnyItem(self.path.under(root), self.condition._under(root))
+
     def _reads_items_of(self, path: FieldPath) -> bool:
         return self.path.start == len(path.steps)
 
@@ -191,10 +198,12 @@ class FieldTest(Condition):
     def _holds(self, record: Any, confirmed: Confirmed) -> bool:
         return any(map(self.accepts, self.path.values_of(record)))
 
-    def _under(self, root: FieldPath) -> Condition:
-        if self.path.root is root.root and self.path.prefix == root.prefix:
+    def _under(self, root: FieldPath) -> Self:
+        if (path := self.path.under(root)) is self.path:
             return self
-        return type(self)(self.path.under(root), self.operands)
+        if isinstance(self, TextTest | IdAmong):
+            return type(self)(path, self.operands)
+        return type(self)(path, [operand_under(path, operand) for operand in self.operands])
 
     def _reads_items_of(self, path: FieldPath) -> bool:
         return self.path.start == len(path.steps)
@@ -220,6 +229,8 @@ class Among(FieldTest):
         return f"{self.path.title} == {self.operands[0]!r}" if len(self.operands) == 1 else super()._shown()
 
     def accepts(self, value: Any) -> bool:
+        if self.path.has_enum_values:
+            value = self.path.as_held(value)
         try:
             if value in (self.operands if self._hashed is None else self._hashed):
                 return True
@@ -296,6 +307,7 @@ class TextTest(FieldTest):
             return any(map(self.accepts, value))
         if self.path.is_address and value is not None:
             value = str(value)
+        value = self.path.as_held(value)
         return isinstance(value, str) and self.accepts_text(value)
 
     @abstractmethod

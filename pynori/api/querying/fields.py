@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
-from datetime import date, datetime, timedelta
-from decimal import Decimal
 from types import MethodType
 from typing import Any, NoReturn, TypeVar, cast
 
 from pynori.api.computed import Applied, Computed
-from pynori.api.document import decode
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.shapes import is_a, shape_of
 from pynori.api.querying.conditions import (
@@ -28,15 +24,13 @@ from pynori.api.querying.conditions import (
     StartsWith,
     as_condition,
 )
+from pynori.api.querying.operands import NUMBERS, OWN_TYPES, item_for, operand_for
 from pynori.api.querying.paths import LISTS, FieldPath
 from pynori.api.querying.rql import Clause
-from pynori.api.values import to_json
 from pynori.errors import InvalidArgument, UnknownField
 
 __all__ = ["Condition", "Field", "Fields"]
 Method = TypeVar("Method", bound=Callable[..., Any])
-_NUMBERS = (int, float, Decimal)
-_OWN_TYPES = (str, int, bool, type(None))  # that every field which can have them reads as they are
 
 
 class Fields:
@@ -104,6 +98,10 @@ class Field(Fields, Computed):
 
     def __repr__(self) -> str:
         return f"Field({self._path.title!r})"
+
+    def __getitem__(self, name: str | int) -> Field:
+        self._refuse_order()
+        return super().__getitem__(name)
 
     def __eq__(self, value: object) -> Condition:  # type: ignore[override]
         return self._among([self._operand(value) if value is None else self._scalar(value)])
@@ -183,7 +181,7 @@ class Field(Fields, Computed):
     @_or_nested_field
     def ignoring_case(self) -> Field:
         """Sort strings case-insensitively: `order_by(P.name.ignoring_case())`."""
-        self._string("")
+        Field(self._path)._string("")
         return Field(self._path, self._is_descending, True)
 
     @_or_nested_field
@@ -195,22 +193,39 @@ class Field(Fields, Computed):
     @_or_nested_field
     def removing(self, *items: object) -> Computed:
         """The list or set without any item that equals one of these, for an update."""
-        kind = shapes.item_of(shapes.sole(self._list("removing").kind))
-        unwanted = [item if isinstance(item, (*LISTS, timedelta)) else self._operand(item, kind) for item in items]
-        return Applied("removing", _removed, self, tuple(unwanted))
+        path = self._list("removing")
+        kind = shapes.item_of(shapes.sole(path.kind))
+        return _Removal(self, Among(path, [item_for(path, item, kind) for item in items]))
+
+    def _under(self, root: FieldPath) -> Field:
+        if self._ignores_case:
+            self._refuse_order()
+        return Field(self._path.under(root), self._is_descending)
 
     def _compute(self, record: Any) -> Any:
         value = self._path.value_of(record)
-        if self._is_descending and not isinstance(value, _NUMBERS):
+        if self._is_descending and not isinstance(value, NUMBERS):
             raise InvalidArgument(f"-{self._path.title} needs a number, got {value!r:.60}")
         return -value if self._is_descending else value
 
     # ---- operands
 
+    def _refuse_order(self) -> None:
+        """Whatever takes only the path of a field calls this, so that no sign and no `ignoring_case` is dropped."""
+        title = self._path.title
+        if self._ignores_case:
+            raise InvalidArgument(
+                f"{title}.ignoring_case() is only for order_by(). To compare, use {title}.equals_ignoring_case(value)."
+            )
+        if self._is_descending:
+            raise InvalidArgument(f"-{title} is only for order_by() and the new values of an update")
+
     def _among(self, operands: list[Any]) -> Condition:
+        self._refuse_order()
         return (IdAmong if self._path.is_id else Among)(self._path, operands)
 
     def _list(self, method: str) -> FieldPath:
+        self._refuse_order()
         path = self._path
         if not path.is_list and shapes.sole(path.kind) is not Any:
             advice = " For words, use search()." if method == "contains" else ""
@@ -218,13 +233,15 @@ class Field(Fields, Computed):
         return path
 
     def _string(self, value: object) -> str:
-        kinds = self._path.types
+        self._refuse_order()
+        kinds = self._path.stored_types if self._path.has_enum_values else self._path.types
         if not isinstance(value, str) or not any(kind is Any or is_a(shapes.stands_for(kind), str) for kind in kinds):
             raise InvalidArgument(f"expected a string field and a string, got '{self._path.title}' and {value!r:.60}")
         return str.__str__(value)
 
     def _end(self, value: object) -> Any:
         """One end of a range."""
+        self._refuse_order()
         if value is None:
             raise InvalidArgument(f"'{self._path.title}' has no order with None. Use == or !=.")
         end = self._scalar(value)
@@ -239,35 +256,12 @@ class Field(Fields, Computed):
         path = self._path
         if path.is_list:
             raise InvalidArgument(f"'{path.title}' is a list. Use {path.title}.contains(item).")
-        return value if type(value) in _OWN_TYPES and type(value) in path.types else self._operand(value)
+        return value if type(value) in OWN_TYPES and type(value) in path.types else self._operand(value)
 
     def _operand(self, value: object, kind: Any = None) -> Any:
-        """A value as the objects have it. kind: of the items, if it is one of those."""
-        path = self._path
-        kind = path.kind if kind is None else kind
-        if isinstance(value, Fields | Computed | list | tuple | set):
-            raise InvalidArgument(f"'{path.title}' must be compared with a single value, got {value!r:.60}")
-        value = value.item() if getattr(value, "shape", None) == () and hasattr(value, "item") else value
-        if isinstance(value, timedelta):
-            raise InvalidArgument(f"queries cannot compare a timedelta, got one for '{path.title}'. Store seconds.")
-        if isinstance(value, float | Decimal) and Decimal(value).is_nan():
-            raise InvalidArgument(f"'{path.title}' must not be compared with NaN. For missing values, use None.")
-        if shapes.stands_for(type(value)) is str and not path.is_address and path.writer is not None:
-            value = str(value)
-        options = shapes.options_of(shapes.bare(kind))
-        if any(shapes.bare(option) is Any for option in options):
-            return _untyped(value, path)
-        if _fits(value, options) or (path.is_id and _is_short_key(value)):
-            return value
-        try:
-            dumper = codec.dumper_of(kind, path.writer)
-            read = codec.loader_of(kind)(to_json(dumper(value) if dumper else value))
-            if read == value:
-                return read
-        except codec.MISFITS:
-            pass
-        shown = re.sub(r"<\w+ '(.*)'>|typing\.", r"\1", str(shapes.bare(kind)))
-        raise InvalidArgument(f"'{path.title}' must be compared with a {shown}, got {value!r:.60}")
+        if isinstance(value, Fields):
+            raise InvalidArgument(f"'{self._path.title}' must be compared with a single value, got {value!r:.60}")
+        return operand_for(self._path, value, kind)
 
 
 class _CallableField(Field):
@@ -281,41 +275,28 @@ class _CallableField(Field):
         return self._method(*arguments, **keywords)
 
 
-def _untyped(value: object, path: FieldPath) -> Any:
-    """What `get` would return for a value that is put into a field without a type. Times stay times."""
-    if type(value) in _OWN_TYPES or isinstance(value, date | float):
-        return value
-    if isinstance(value, Decimal) and not value.is_finite():
-        return float(value)
-    try:
-        return decode(to_json(value))
-    except codec.MISFITS as error:
-        raise InvalidArgument(f"'{path.title}' cannot be compared with {value!r:.60}: {error}") from error
+class _Removal(Computed):
+    """A list without the items that `contains` would find."""
 
+    def __init__(self, field: Field, test: Among) -> None:
+        self._field = field
+        self._test = test
 
-def _is_short_key(value: object) -> bool:
-    return type(value) is int or type(value).__name__ == "UUID"
+    def __repr__(self) -> str:
+        return f"({self._field!r} removing {tuple(self._test.operands)!r})"
 
+    def _under(self, root: FieldPath) -> Computed:
+        return _Removal(self._field._under(root), self._test._under(root))
 
-def _fits(value: object, options: list[Any]) -> bool:
-    """Bounds need not be values that the field could hold: 9.5 for an int, a date for a datetime."""
-    origins = [shapes.origin_of(option) for option in options]
-    if type(value) in origins:
-        return True
-    origins = list(map(shapes.stands_for, origins))
-    if isinstance(value, _NUMBERS) and not isinstance(value, bool):
-        return any(origin in _NUMBERS for origin in origins)
-    if isinstance(value, date):
-        return date in origins or datetime in origins
-    return shapes.stands_for(str if isinstance(value, str) else type(value)) is str and str in origins
+    def _compute(self, record: Any) -> Any:
+        held = self._field._compute(record)
+        if held is not None and not isinstance(held, LISTS):
+            raise InvalidArgument(f"{self!r} cannot be computed from {held!r:.60}")
+        return held if held is None else _like(held, [item for item in held if not self._test.accepts(item)])
 
 
 def _appended(held: Any, items: tuple[Any, ...]) -> Any:
     return _like(held, [*_items(held), *items])
-
-
-def _removed(held: Any, items: tuple[Any, ...]) -> Any:
-    return held if held is None else _like(held, [item for item in _items(held) if item not in items])
 
 
 def _items(held: Any) -> Iterable[Any]:
@@ -336,5 +317,5 @@ def as_field(field: object) -> Field:
 
 def path_of(field: object, root: FieldPath) -> FieldPath:
     """The path of a field in the documents of a collection. Raises: InvalidArgument."""
-    path = as_field(field)._path
-    return path if path.root is root.root and path.prefix == root.prefix else path.under(root)
+    as_field(field)._refuse_order()
+    return as_field(field)._path.under(root)

@@ -1,7 +1,8 @@
 """Keeps a write by condition from the documents that match only because a list is not its item.
 
 `P.tags != "keep"` holds for `["keep"]`, as in Python. In RQL, and for programs written for version 0.2.0, it spares
-that document. A write cannot know which is meant and cannot be undone, so it is refused.
+that document. Likewise `~P.tags.contains("keep")` holds for `"keep"`.
+A write cannot know which is meant and cannot be undone, so it is refused.
 """
 
 from __future__ import annotations
@@ -11,20 +12,26 @@ from typing import Any
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.options import Options
-from pynori.api.querying.conditions import AllOf, Among, AnyItem, AnyOf, Condition, Not, OpenRange, Range
+from pynori.api.querying.conditions import AllOf, Among, AnyItem, AnyOf, Condition, Contains, Not, OpenRange, Range
 from pynori.api.querying.matching import Matching
 from pynori.errors import InvalidArgument
 
 
 def unambiguous(documents: Documents[Any], condition: Condition, options: Options) -> Condition:
     """The condition for a write, which no document with two meanings matches. Raises: InvalidArgument if one exists."""
-    item_tests: list[AnyItem] = []
+    item_tests: list[AnyItem | Among] = []
     by_items = _by_items(condition, False, item_tests)
     if not item_tests:
         return condition
     suspects = AllOf.of(condition, AnyOf.of(*item_tests), Not(by_items))
-    for row in Matching(documents, suspects, options).stream(wanted=1):
-        title = next(test.path.title for test in item_tests if test._holds(row.record, ()))
+    for row in Matching(documents, suspects, options, is_for_write=True).stream(wanted=1):
+        test = next(test for test in item_tests if test._holds(row.record, ()))
+        title = test.path.title
+        if isinstance(test, Among):
+            raise InvalidArgument(
+                f"nothing was written, because '{title}' is not a list in document '{row.stored.id}', but the item "
+                f"itself. Add {title} != item to spare such documents, or | ({title} == item) to include them."
+            )
         raise InvalidArgument(
             f"nothing was written, because '{title}' is a list in document '{row.stored.id}', and the condition "
             f"holds for that list but not for its items. Add ~{title}.contains(item) to spare such documents, or "
@@ -33,12 +40,17 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
     return AllOf.of(condition, by_items)
 
 
-def _by_items(condition: Condition, is_negated: bool, item_tests: list[AnyItem]) -> Condition:
+def _by_items(condition: Condition, is_negated: bool, item_tests: list[AnyItem | Among]) -> Condition:
     """The same condition, in which a negated comparison also looks at the items of a list. It notes those tests."""
     if isinstance(condition, Not):
         return Not(_by_items(condition.operand, not is_negated, item_tests))
     if isinstance(condition, AllOf | AnyOf):
         return type(condition)([_by_items(operand, is_negated, item_tests) for operand in condition.operands])
+    if is_negated and isinstance(condition, Contains) and not condition.path.is_list:
+        if all(operand is None for operand in condition.operands):
+            return condition
+        item_tests.append(Among(condition.path, condition.operands))
+        return AnyOf([condition, item_tests[-1]])
     if not is_negated or not isinstance(condition, Among | Range) or type(condition) not in (Among, Range, OpenRange):
         return condition
     path = condition.path

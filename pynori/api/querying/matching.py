@@ -18,7 +18,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api import queries
-from pynori.api.backend import Load
+from pynori.api.backend import Load, Question
 from pynori.api.documents import Documents
 from pynori.api.names import NAMES_CACHED, folded, quoted
 from pynori.api.options import Options
@@ -73,10 +73,16 @@ class Matching(Generic[T]):
     """One operation on the matches of a condition.
 
     includes: paths in RQL of ids, whose documents are gathered in `included`. answer: to the last query for documents.
+    is_for_write: no cache, no other replica and no stale index may hide a match.
     """
 
     def __init__(
-        self, documents: Documents[T], condition: Condition, options: Options, includes: Sequence[str] = ()
+        self,
+        documents: Documents[T],
+        condition: Condition,
+        options: Options,
+        includes: Sequence[str] = (),
+        is_for_write: bool = False,
     ) -> None:
         self.documents = documents
         self.condition = condition
@@ -85,7 +91,10 @@ class Matching(Generic[T]):
         self.answer = _NO_ANSWER
         self.has_rejected = False  # a candidate was no match
         self.skips_invalid = False  # a document that does not fit the class is no match
-        self._options = options
+        self._options = (
+            msgspec.structs.replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
+        )
+        self._is_for_write = is_for_write
         self._includes = includes
         self._rql_parts = condition._rql_parts()
 
@@ -99,7 +108,11 @@ class Matching(Generic[T]):
         parameters = dict(zip(names, clause.values, strict=False))
         build = queries.request if self._rql_parts else queries.unchecked_request
         request = build(text, parameters, self._options, None if take == EVERYTHING else take, skip)
-        return fresh_answer(self.documents.database.backend.ask([request])[0], self._options)
+        return fresh_answer(self._send(request), self._options)
+
+    def _send(self, question: Question) -> bytes:
+        backend = self.documents.database.backend
+        return backend.ask_latest(question) if self._is_for_write else backend.ask([question])[0]
 
     def count_in(self, clause: Clause) -> int:
         return self.ask(clause, take=0).total_results
@@ -117,7 +130,7 @@ class Matching(Generic[T]):
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
         """The versions that documents have now, if those match."""
         request = Load(tuple(ids), tuple(path.replace("'", "") for path in self._includes))
-        answer = read_answer(self.documents.database.backend.ask([request])[0])
+        answer = read_answer(self._send(request))
         self.included |= answer.includes
         rows = [Row(self.documents, text) for text in answer.results if len(text) > len(b"null")]
         return self.matches_among(rows, self._rql_parts)

@@ -77,6 +77,7 @@ class FieldPath:
     is_fanned_out: bool = False  # it leads through a list, so an object has any number of values
     is_ambiguous: bool = False  # the index also has values under this path that the object does not show
     is_id: bool = False
+    has_enum_values: bool = False  # objects have the values of an enumeration, as pydantic's use_enum_values says
     other_names: tuple[str, ...] = ()  # paths in RQL from which the class may take the value instead
     fallbacks: tuple[list[Any] | Unforeseen, ...] = ()  # the values of an object whose document lacks the path
 
@@ -176,6 +177,10 @@ class FieldPath:
             values = _members(values, step)
         return values
 
+    def as_held(self, value: Any) -> Any:
+        """One form for a member and its value, since pydantic leaves a default as it is."""
+        return value.value if self.has_enum_values and isinstance(value, Enum) else value
+
     def value_of(self, record: Any) -> Any:
         """The same as one value, which is a list if the path leads through one."""
         values = self.values_of(record)
@@ -247,6 +252,7 @@ class FieldPath:
             path,
             writer=owners[0] if is_pydantic else None,
             reading=max(self.reading, *readings),
+            has_enum_values=any(map(_uses_enum_values, owners)) if is_pydantic else self.has_enum_values,
             is_lax=self.is_lax or is_pydantic,
             is_ambiguous=path.is_ambiguous or is_partial,
             is_id=not self.steps and attribute == id_attribute and takes_text,
@@ -271,12 +277,20 @@ class FieldPath:
 
     def under(self, root: FieldPath) -> FieldPath:
         """The same field in the documents of another class or collection. Raises: UnknownField."""
+        if self.root is root.root and self.prefix == root.prefix:
+            return self
         path = root
-        for step in self.steps:
-            declared = filter(None, map(shape_of, shapes.options_of(path.kind)))
+        for count, step in enumerate(self.steps, 1):
+            kind = shapes.item_of(shapes.sole(path.kind)) if path.is_list else path.kind
+            declared = filter(None, map(shape_of, shapes.options_of(kind)))
             field = next(filter(None, (shape.by_name.get(step.name) for shape in declared)), None)
             path = path.child(step.name if field is None else field.attribute)
+            path = path.item() if count == self.start else path
         return path
+
+
+def _uses_enum_values(shape: Shape) -> bool:
+    return bool(getattr(shape.of, "model_config", {}).get("use_enum_values"))
 
 
 def _can_be_named(name: str) -> bool:

@@ -21,7 +21,7 @@ from pynori.api.querying import bounds, ordering, writing
 from pynori.api.querying.aggregates import Aggregate, Tally, check_numeric, grouped
 from pynori.api.querying.assignments import Assignments
 from pynori.api.querying.conditions import AllOf, Among, Condition, Not, Rql, as_condition, without_rql
-from pynori.api.querying.fields import Field, path_of
+from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.includes import Include, included_for, without_expired
 from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.list_guard import unambiguous
@@ -32,7 +32,7 @@ from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, prefix_of
-from pynori.errors import InvalidArgument, InvalidQuery
+from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery
 
 T = TypeVar("T")
 
@@ -124,7 +124,10 @@ class Selection(Generic[T]):
 
     def order_by(self, *fields: Field) -> Selection[T]:
         """Sort by these fields as `sorted` would, with `None` first. `-field` sorts in descending order."""
-        keys = [SortKey(self._path(field), field._is_descending, field._ignores_case) for field in fields]
+        keys = [
+            SortKey(field._path.under(self._documents.root), field._is_descending, field._ignores_case)
+            for field in map(as_field, fields)
+        ]
         for key in keys:
             if shapes.is_a(shapes.sole(key.path.kind), timedelta):
                 raise InvalidArgument(f"queries cannot sort by a timedelta, got '{key.path.title}'. Store seconds.")
@@ -154,13 +157,11 @@ class Selection(Generic[T]):
         conditions = self._query.conditions + more
         if self._scope is not None:
             conditions += tuple(self._scope.begin(documents))
-        if writes and options.allow_stale:
-            options = msgspec.structs.replace(options, allow_stale=False)
         condition = conditions[0] if len(conditions) == 1 else AllOf.of(*conditions)
         if writes:
             condition = unambiguous(documents, condition, options)
-        includes = self._query.includes
-        return Matching(documents, condition, options, [include.path.rql for include in includes] if includes else ())
+        includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
+        return Matching(documents, condition, options, includes, writes)
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
         """The documents that some matches refer to. A session gets to know them."""
@@ -177,18 +178,21 @@ class Selection(Generic[T]):
     @property
     def _is_guarded(self) -> bool:
         """Whether it belongs to a transaction, which has to know each version that a result depends on."""
-        return self._scope is not None and self._scope.guards_reads
+        return self._documents.database.is_in_transaction() or (self._scope is not None and self._scope.guards_reads)
 
     def _guarded(self, rows: Iterable[Row[T]]) -> Iterator[Row[T]]:
         for row in rows:
             if self._scope is not None and self._scope.guards_reads:
                 self._scope.guard(row.stored)
+            else:
+                self._documents.database.note_read(row.stored)
             yield row
 
     def _object(self, row: Row[T]) -> T:
         if self._scope is not None:
             tracked: T = self._scope.track(self._documents, row.stored)
             return tracked
+        self._documents.database.note_read(row.stored)
         record: T = row.record
         return record if row.fits else self._documents.model.read(row.stored)
 
@@ -203,6 +207,8 @@ class Selection(Generic[T]):
         results = Results(answer, model.read, model.kind)
         if self._scope is not None or builtins.all(row.fits for row in rows):
             results.know(list(map(self._object, rows)))
+        elif self._is_guarded:
+            self._documents.database.note_read(*(row.stored for row in rows))
         self._note_total(results, matching)
         return results
 
@@ -211,7 +217,8 @@ class Selection(Generic[T]):
         if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
             results.total = query.offset + len(results)
         elif (certain := matching.certain()) is NEVER and matching.count_in(matching.upper) > limits.BY_QUERY_BATCH:
-            results.count_later(LateCount(matching))  # it has to read them all
+            count = LateCount(matching)  # it has to read them all
+            results.count_later(count, count.count_ahead)
         elif certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
             results.total = matching.answer.total_results
         else:
@@ -263,11 +270,7 @@ class Selection(Generic[T]):
                 return Results(matching.ask(matching.upper, order + select, take, query.offset), Document.of)
         except InvalidQuery:  # as in `ordering.page`
             pass
-        ids = [row.stored.id for row in self._guarded(self._page(matching))]
-        answer = matching.ask(Clause("id() in ({})", (ids,)) if ids else NEVER, select)
-        places = {folded(id): place for place, id in enumerate(ids)}
-        answer.results.sort(key=lambda text: places[folded(metadata_of(text).id or "")])
-        results = Results(answer, Document.of)
+        results = Results(_projected(matching, list(self._guarded(self._page(matching))), select), Document.of)
         self._note_total(results, matching)  # type: ignore[arg-type]
         return results
 
@@ -314,7 +317,12 @@ class Selection(Generic[T]):
         """The sum and the number of values."""
         check_numeric(path)
         matching = self._matching()
-        if not self._query.is_paged and self._scope is None and (totals := _indexed_totals(matching, path)):
+        if (
+            not self._query.is_paged
+            and self._scope is None
+            and not self._is_guarded
+            and (totals := _indexed_totals(matching, path))
+        ):
             return totals
         tally = _tallied(path, self._records(matching))
         return tally.total, tally.count
@@ -323,6 +331,7 @@ class Selection(Generic[T]):
         if self._query.is_paged or self._scope or path.is_list or path.is_fanned_out or path.is_untyped:
             return _tallied(path, self._records())
         rows = ordering.page(self._matching(Not(Among(path, [None]))), [SortKey(path, is_greatest)], 0, 1)
+        self._documents.database.note_read(*(row.stored for row in rows))
         return _tallied(path, (row.record for row in rows))
 
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
@@ -351,7 +360,7 @@ class Selection(Generic[T]):
         if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
-        return builtins.sum(1 for _ in self._write(matching, lambda row: None, self._query.limit))
+        return self._count_of(self._write(matching, lambda row: None, self._query.limit))
 
     def update(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> int:
         """Set fields in the matching documents, and return their number. The guarantees are those of `delete`.
@@ -363,7 +372,14 @@ class Selection(Generic[T]):
         Raises:
             DocumentDoesNotFit: A value is not valid for the class.
         """
-        return builtins.sum(1 for _ in self._update(values, fields, self._query.limit))
+        return self._count_of(self._update(values, fields, self._query.limit))
+
+    def _count_of(self, changes: Iterable[Any]) -> int:
+        """Make the changes. A call that is repeated after a timeout has none left, and waits for the replicas again."""
+        count = builtins.sum(1 for _ in changes)
+        if self._scope is None:
+            self._documents.database.backend.await_replicas()
+        return count
 
     def claim(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> T | None:
         """Update the first matching document atomically, as `update` does, and return the updated object.
@@ -417,6 +433,26 @@ class Selection(Generic[T]):
             if count is None or limit is None or len(records) >= limit or len(rows) < count:
                 return records[:limit]
             count *= 2
+
+
+def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> Answer:
+    """The projections of some matches, in their order. A document that has changed meanwhile is tested again."""
+    texts: dict[str, msgspec.Raw | None] = {folded(row.stored.id): None for row in rows}
+    answer = Answer([])
+    for _ in range(limits.UPDATE_TRIES_MAX):
+        if not rows:
+            results = [text for text in texts.values() if text is not None]
+            return msgspec.structs.replace(answer, results=results)
+        tested = {folded(row.stored.id): row.stored.change_vector for row in rows}
+        answer, changed = matching.ask(Clause("id() in ({})", (list(tested),)), select), []
+        for text in answer.results:
+            version = metadata_of(text)
+            if version.change_vector in (None, tested[key := folded(version.id or "")]):
+                texts[key] = text
+            else:
+                changed.append(key)
+        rows = list(matching.loaded(changed))
+    raise ConcurrencyError(f"other writes changed a selected document in each of {limits.UPDATE_TRIES_MAX} attempts")
 
 
 def _tallied(path: FieldPath, records: Iterable[Any]) -> Tally:

@@ -100,7 +100,7 @@ def write_matches(
 
 def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most: int) -> Iterator[Change]:
     """Write the first of these documents that match. Transactions shrink after a conflict, and grow otherwise."""
-    waiting, count, conflicts = deque(ids), 4 * LOAD_DOCUMENTS_MIN, 0
+    waiting, count, conflicts = deque(ids), LOAD_DOCUMENTS_MIN, 0
     while waiting and most > 0:
         part = [waiting.popleft() for _ in range(min(count, len(waiting)))]
         rows = matching.load(part)
@@ -115,16 +115,21 @@ def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most:
         else:
             yield from changes
             most, conflicts = most - len(changes), 0
-            count = next_count(count, rows)
+            waiting.extendleft(row.stored.id for row in reversed(rows[len(changes) :]))
+            count = len(changes) if len(changes) < len(rows) else next_count(count, rows)
 
 
 def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]) -> list[Change]:
-    """A document that would stay as it is gets no new version. The transaction only checks it."""
+    """Write as many of the first rows as fit into a transaction. One that would stay as it is is only checked."""
     documents = matching.documents
     commands: list[Command] = []
     kept: list[Stored] = []
+    size_bytes = 0
     for row in rows:
         body = new_body(row)
+        size_bytes += len(body or b"")
+        if size_bytes > limits.PUT_MANY_SIZE_BYTES and (commands or kept):
+            break
         if body is row.stored.json:
             kept.append(row.stored)
         else:

@@ -1,6 +1,7 @@
 """A unique field is declared in the database, and holds for programs that have never heard of it."""
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
@@ -69,3 +70,22 @@ def test_the_declaration_holds_on_another_node(nodes: list[str]) -> None:
         first.collection("Items", unique=["sku"]).put({"sku": "tea"})
         with pytest.raises(errors.DuplicateValue):
             second.collection("Items").put({"sku": "tea"})
+
+
+def test_single_and_batched_writes_see_each_others_values() -> None:
+    with pynori.open("mem://") as db:
+        items = db.collection("Items", unique=["größe", ("a", "b")])
+        for number in range(4):  # the first ones wait for the indexes
+            items.put({"größe": f"s{number}", "a": number, "b": "x"}, id=number)
+        items.put_many([{"größe": 7}, {"größe": 8.0}])
+        items.put({"größe": 9})
+        items.put({"größe": "s3", "a": 3, "b": "x", "n": 1}, id=3)
+
+        def put_escaped(value: dict[str, object]) -> None:
+            db.put("items/x", json.dumps(value | {"@metadata": {"@collection": "Items"}}))
+
+        for duplicate in ({"größe": "s3"}, {"größe": 7}, {"größe": 8}, {"größe": 9.0}, {"a": 3, "b": "x"}):
+            for write in (items.put, lambda value: items.put_many([value]), put_escaped):
+                with pytest.raises(errors.DuplicateValue):
+                    write(duplicate)
+        items.put_many([{"größe": "S3"}, {"größe": "9"}, {"a": 3, "b": "y"}, {"a": 3}, {"a": 3}])

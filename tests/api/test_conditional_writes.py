@@ -1,0 +1,244 @@
+"""Expressions mean the same wherever they are used, and writes by condition reach exactly their matches."""
+
+import enum
+import pickle
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import UTC, date, datetime
+from typing import Any
+from uuid import UUID
+
+import pydantic
+import pytest
+from pydantic.alias_generators import to_camel
+
+import pynori
+from pynori import errors, limits
+from pynori.api.querying.matching import Matching
+from pynori.client.cache import Cache
+
+
+def test_an_order_is_refused_outside_order_by(memory: pynori.Database) -> None:
+    users = memory.collection("Users")
+    key, P = users.put({"name": "Admin", "n": 5}), users.fields
+    for field in (-P.name, P.name.ignoring_case()):
+        for use in (
+            lambda field: field != "admin",
+            lambda field: field > "a",
+            lambda field: field.is_in(["a"]),
+            lambda field: field.startswith("a"),
+            lambda field: field.contains("a"),
+            lambda field: field.first,
+            users.where().sum,
+            users.where().group_by,
+            users.where().select,
+        ):
+            with pytest.raises(errors.InvalidArgument, match="order_by"):
+                use(field)
+    assert users.update(key, n=-P.n)["n"] == -5 and users.where().order_by((-P.name).ignoring_case()).first()
+
+
+class State(enum.Enum):
+    NEW = "new"
+    DONE = "done"
+
+
+class Ticket(pydantic.BaseModel, use_enum_values=True):
+    state: State = State.NEW
+    past: list[State] = []
+
+
+@pytest.mark.parametrize("new", [State.NEW, "new"])
+def test_a_model_that_holds_the_values_of_an_enumeration(memory: pynori.Database, new: Any) -> None:
+    memory.collection("Tickets").put_many([{"state": "new", "past": ["new", "done"]}, {"state": "done"}, {}])
+    tickets = memory.collection(Ticket)
+    P = tickets.fields
+    selection = tickets.where(P.state == new)
+    assert selection.count() == len(selection.all()) == 2 and tickets.where(P.state < new).count() == 1
+    assert tickets.where(P.past.contains(new)).claim(past=P.past.removing(new)).past == ["done"]
+    assert tickets.where(P.state != new).delete() == 1
+    with pytest.raises(errors.InvalidArgument):
+        tickets.where(P.state == "old")
+
+
+@dataclass
+class Grid:
+    names: list[str]
+    cells: list[tuple[int, int]]
+
+
+def test_removing_undoes_appending(memory: pynori.Database) -> None:
+    rooms, grids = memory.collection("Rooms"), memory.collection(Grid)
+    key, P, G = rooms.put({"free": ["x"]}), rooms.fields, grids.fields
+    for item in (date(2026, 1, 1), datetime(2026, 1, 1, 12, tzinfo=UTC), (1, 2), UUID(int=1), State.NEW):
+        assert len(rooms.update(key, free=P.free.appending(item))["free"]) == 2
+        assert rooms.update(key, free=P.free.removing(item))["free"] == ["x"]
+    assert grids.update(grids.put(Grid([], [(1, 2), (3, 4)])), cells=G.cells.removing([1, 2])).cells == [(3, 4)]
+    with pytest.raises(errors.InvalidArgument, match="separate arguments"):
+        G.names.removing(["a", "b"])
+
+
+class Camel(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
+    pass
+
+
+class Line(Camel):
+    part_name: str
+
+
+class Order(Camel):
+    in_stock: int
+    tenant: UUID
+    order_lines: list[Line]
+    link: pydantic.HttpUrl = pydantic.HttpUrl("https://example.org/a")
+
+
+def test_the_fields_of_dicts_are_translated_for_a_class(memory: pynori.Database) -> None:
+    orders, D = memory.collection(Order), memory.collection("Orders").fields
+    key = orders.put(Order(in_stock=50, tenant=UUID(int=1), order_lines=[Line(part_name="a")]))
+    assert orders.where(D.inStock > 0).update(in_stock=D.inStock - 1) == 1 and orders[key].in_stock == 49
+    assert orders.where(~D.orderLines.any(lambda line: line.partName == "a")).delete() == 0
+    assert orders.where((D.tenant != UUID(int=1)) | (D.orderLines.partName != "a")).delete() == 0
+    assert orders.where(orders.fields.link != pydantic.AnyUrl("https://example.org/a")).delete() == 0
+    with pytest.raises(errors.UnknownField):
+        orders.update(key, in_stock=D.quantity - 1)
+
+
+def test_a_write_is_refused_for_an_item_in_the_place_of_a_list(memory: pynori.Database) -> None:
+    notes = memory.collection("Notes")
+    notes.put_many([{"tags": "keep", "lines": [{"tag": "keep"}]}, {"tags": ["old"]}])
+    P = notes.fields
+    for field in (P.tags, P.lines.tag):
+        with pytest.raises(errors.InvalidArgument, match="is not a list"):
+            notes.where(~field.contains("keep")).delete()
+    assert notes.where(~P.tags.contains("keep"), P.tags != "keep").delete() == 1
+    assert notes.where(~P.tags.contains("keep") | (P.tags == "keep")).delete() == 1
+
+
+def test_a_sentence_with_a_dot_is_a_key(memory: pynori.Database) -> None:
+    rows = memory.collection("Rows")
+    changed = rows.update(rows.put({}), {"No. of items": 3, "v1.": 1, rows.fields["a.b"]: 2})
+    assert changed == {"No. of items": 3, "v1.": 1, "a.b": 2}
+
+
+def test_large_documents_are_written_in_several_transactions(memory: pynori.Database) -> None:
+    rows, text = memory.collection("Rows"), "x" * 2_000_000
+    rows.put_many({"k": 1} for _ in range(40))
+    assert rows.where(rows.fields.k == 1).update(text=text) == 40
+    assert rows.migrate(lambda row: row.update(k=2), name="two") == 40
+
+
+def test_a_write_takes_no_candidates_from_the_cache(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Cache, "_watch", lambda self: True)  # the news of a change is late
+    with pynori.open(url, cache="aggressive") as first, pynori.open(url) as second:
+        rows = first.collection("Rows")
+        matches = rows.where(rows.fields.k == 1)
+        for write in (lambda: matches.update(k=2), matches.delete, lambda: matches.claim(k=2)):
+            assert not write()
+            second.collection("Rows").put({"k": 1})
+            assert write()
+
+
+def test_a_projection_is_of_a_version_that_matches(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = memory.collection("Files")
+    renamed, touched = files.put_many([{"name": "a.pdf"}, {"name": "b.pdf"}])
+    changes, ask = [(renamed, "a.txt"), (touched, "c.pdf")], Matching.ask
+
+    def ask_after_changes(self: Any, clause: Any, rest: str = "", *more: Any, **keywords: Any) -> Any:
+        while "select name" in rest and changes:
+            key, name = changes.pop()
+            files.update(key, name=name)
+        return ask(self, clause, rest, *more, **keywords)
+
+    monkeypatch.setattr(Matching, "ask", ask_after_changes)
+    assert files.where(files.fields.name.endswith(".pdf")).select(files.fields.name) == [{"name": "c.pdf"}]
+
+
+READS: list[Callable[[Any, Any], Any]] = [
+    lambda db, rows: rows["rows/1"]["n"],
+    lambda db, rows: rows.get_many([1])[0]["n"],
+    lambda db, rows: rows.query("n >= 0")[0]["n"],
+    lambda db, rows: rows.where().first()["n"],
+    lambda db, rows: rows.where().all()[0]["n"],
+    lambda db, rows: rows.where().sum(rows.fields.n),
+    lambda db, rows: rows.where().max(rows.fields.n),
+    lambda db, rows: 10 * rows.where(rows.fields.n < 5).count() ^ 10,
+    lambda db, rows: 10 * ("rows/2" in rows),
+    lambda db, rows: db.get("rows/1")["n"],
+    lambda db, rows: db.session().get("Rows", 1)["n"],
+]
+
+
+@pytest.mark.parametrize("read", READS)
+def test_a_transaction_guards_reads_past_its_session(memory: pynori.Database, read: Any) -> None:
+    rows, results = memory.collection("Rows"), []
+    rows.put({"n": 0}, id=1)
+
+    def change() -> None:
+        rows.update(1, n=10)
+        memory.put("rows/2", {"n": None})
+
+    def copy(session: pynori.Session) -> None:
+        results.append(read(memory, rows))
+        if len(results) == 1:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(change).result()
+        session.put({"n": results[-1]}, id="copies/1")
+
+    memory.transaction(copy)
+    assert results == [0, 10]
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_transaction_that_conflicts_with_itself_ends_early(url: str, is_nested: bool) -> None:
+    with pynori.open(url) as db, pynori.open(url) as second:
+        db.put("rows/1", {"n": 0})
+
+        def add(session: pynori.Session) -> None:
+            session.get("Rows", 1)["n"] += 1
+
+        def read_and_add(session: pynori.Session) -> None:
+            session.get("Rows", 1)
+            if is_nested:
+                db.transaction(add)
+            else:
+                second.collection("Rows").increment(1, n=1)
+
+        with pytest.raises(errors.ConcurrencyError) as conflict:
+            db.transaction(read_and_add)
+        assert "past its session" in conflict.value.__notes__[0] and db.get("rows/1") == {"n": 10}
+
+
+def test_no_worker_gets_past_the_condition_of_a_subscription(db: pynori.Database) -> None:
+    rows = db.collection("Rows")
+    rows.put_many([{"n": 1}, {"n": 9}])
+    for _ in db.subscribe("large", rows, "n > 3", timeout=0):
+        with pytest.raises(errors.SubscriptionInUse):
+            db.subscribe("large", rows, rows.fields.n > 3)
+    assert [row for batch in db.subscribe("small", rows, rows.fields.n < 3, timeout=0) for row in batch] == [{"n": 1}]
+    with pytest.raises(errors.InvalidArgument, match="field expression"):
+        db.subscribe("small")
+
+
+@dataclass
+class Person:
+    name: str
+
+
+@dataclass
+class StoredPerson(Person):
+    password: str
+
+
+@dataclass
+class ShownPerson(Person):
+    pass
+
+
+def test_results_are_converted_and_copied(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    people, rows = memory.collection(Person), memory.collection("People")
+    people.put_many([StoredPerson("Ada", "secret")] * 3)
+    assert people.where().limit(1).all().of(ShownPerson) == [ShownPerson("Ada")]
+    monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
+    assert pickle.loads(pickle.dumps(rows.where(rows.fields.name.endswith("a")).limit(1).all())).total == 3
