@@ -9,6 +9,7 @@ import contextlib
 import os
 import socket
 import threading
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -52,6 +53,7 @@ with contextlib.suppress(RuntimeError):
     import concurrent.futures.thread  # noqa: F401
 
 CLOSED = "the database is closed, or was opened before a fork"
+CHECKPOINT_PAUSE_S = 0.01
 
 
 class Held(Backend):
@@ -320,6 +322,7 @@ class Held(Backend):
             except Busy:
                 if clock.monotonic_ms() >= end_ms:
                     raise
+                time.sleep(CHECKPOINT_PAUSE_S)
 
     # ---- indexes
 

@@ -9,6 +9,7 @@ way.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -33,7 +34,7 @@ from pynori.indexes.fields import choice
 from pynori.indexes.folders import Owner
 from pynori.indexes.index import Index
 from pynori.indexes.opening import Environment, IndexOpener, choose_environments
-from pynori.indexes.outdated import is_outdated
+from pynori.indexes.outdated import is_outdated, wrote_unflagged_output
 from pynori.indexes.output_rules import check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
@@ -152,7 +153,8 @@ class Indexes:
             if source != "import" and not self._is_stored(definition):
                 await asyncio.get_running_loop().run_in_executor(None, check_new, definition)
             if definition.output_collection is not None:
-                check_output(self._database, definition, feeder, self._indexes, writers)
+                if not self._is_stored(definition):
+                    check_output(self._database, definition, feeder, self._indexes, writers)
                 writers.append((definition, feeder))
         self._check_size(definitions)
         self._check_room([each.name for each in definitions])
@@ -201,16 +203,18 @@ class Indexes:
     async def _cancel(self, replacement: Index) -> bool:
         key = replacement.definition.name.lower()
         serving = self._indexes[key]
-        if isinstance(serving.definition, IndexDefinition) and not _same_content(
-            serving.definition, replacement.definition
-        ):
-            await self._record.put([serving.definition], "client")
+        old, new = serving.definition, replacement.definition
+        if isinstance(old, IndexDefinition) and isinstance(new, IndexDefinition) and not old.same_content(new):
+            if new.lock_mode != "Unlock":
+                raise IndexNotDeleted(f"Can not delete {replacement.name}: the index is locked")
+            restored = dataclasses.replace(old, lock_mode=new.lock_mode, priority=new.priority, state=new.state)
+            await self._record.put([restored], "client")
             await self.reconcile()
             return replacement not in self.all()
         if serving.has_lost_output:
             raise IndexNotDeleted(f"Can not delete {replacement.name}: it rebuilds the output collection of its index")
         async with self._turn:
-            self._drop_replacement(key)
+            await self._drop_replacement(key)
         return True
 
     async def set_lock(self, names: list[str], mode: object) -> int:
@@ -350,7 +354,7 @@ class Indexes:
             if key not in self._indexes:
                 await self._begin(key, definition, [each for each in found if each.owner.name.lower() == key])
             elif _can_continue_as(self._indexes[key], definition):
-                self._drop_replacement(key)
+                await self._drop_replacement(key)
                 self._update(self._indexes[key], definition)
             else:
                 await self._replace(key, definition)
@@ -372,6 +376,8 @@ class Indexes:
         before = await self._opener.open(definition if is_same else _definition_of(old.owner), old)
         before.is_outdated = is_outdated(old.owner)
         await before.output_permit.revoke()
+        before.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)
+        fresh.output_permit.follows_unflagged = wrote_unflagged_output(old.owner)
         self._add(key, before)
         self._add_replacement(key, fresh)
 
@@ -424,6 +430,7 @@ class Indexes:
         fresh = await self._opener.make(definition)
         await self._give_way(key)
         current = self._indexes[key]
+        fresh.output_permit.follows_unflagged = current.is_outdated and current.output_permit.follows_unflagged
         is_empty = not current.progress.map_attempts and not self.is_paused
         if current.store is None or current.progress.failure is not None or is_empty:
             fresh.has_replaced = True
@@ -436,16 +443,15 @@ class Indexes:
 
         The files of the next index must exist by now: they tell the next start that these have lost their output.
         """
-        earlier = [self._indexes.get(key), self._replacements.get(key)]
-        for index in filter(None, earlier):
-            await index.output_permit.revoke()
-        self._drop_replacement(key)
+        await self._drop_replacement(key)
+        await self._indexes[key].output_permit.revoke()
 
-    def _drop_replacement(self, key: str) -> None:
+    async def _drop_replacement(self, key: str) -> None:
         replacement = self._replacements.pop(key, None)
         if replacement is not None:
             replacement.retire(self._indexes.get(key))
             self._dispose(replacement)
+            await replacement.output_permit.revoke()
 
     def _covering_successor(self, index: Index, wanted: Collection[str]) -> Index | None:
         """The index that covers a deleted automatic one. The readers of the deleted one go on with it."""

@@ -26,6 +26,11 @@ def is_outdated(owner: Owner) -> bool:
     return owner.format < 3 or (owner.format < FORMAT and _differs_in_4(owner.definition))
 
 
+def wrote_unflagged_output(owner: Owner) -> bool:
+    """Whether the output documents of the index may lack the flag FromIndex."""
+    return owner.format < 3
+
+
 def _differs_in_4(definition: Mapping[str, Any]) -> bool:
     if "MapFields" in definition:
         fields = definition["MapFields"].values()

@@ -26,6 +26,7 @@ import msgspec
 from pynori.errors import DocumentConflict
 from pynori.indexes.reference_pattern import ReferencePattern
 from pynori.limits import INDEX_WRITE_BACK_BATCH
+from pynori.text.filters import lower
 
 if TYPE_CHECKING:
     from pynori_core.documents import Batch, StoredDocument
@@ -40,6 +41,7 @@ class OutputPermit:
 
     def __init__(self) -> None:
         self.is_revoked = False
+        self.follows_unflagged = False  # the index before it wrote its results without the flag FromIndex
         self._writing = threading.Lock()
 
     def write(self, database: Database, batch: Batch) -> None:
@@ -113,23 +115,27 @@ class OutputWriter:
     ) -> dict[str, dict[str, bool]]:
         """By id of a reference document: for the ids of these results, whether each belongs there."""
         changes: dict[str, dict[str, bool]] = {}
+        spellings: dict[str, str] = {}  # by lower-case id, since ids that differ in case name one document
         for id, json in part:
             before = self._read(id)
             old = None if before is None else pattern.id_of(msgspec.json.decode(before.json))
             new = None if json is None else pattern.id_of(msgspec.json.decode(json))
-            if old is not None and old != new:
-                changes.setdefault(old, {})[id] = False
-            if new is not None:
-                changes.setdefault(new, {})[id] = True
+            for reference, belongs in ((old, False), (new, True)):
+                if reference is not None:
+                    spelling = spellings.setdefault(lower(reference), reference)
+                    changes.setdefault(spelling, {})[id] = belongs
         return changes
 
     def _change_reference(self, batch: Batch, id: str, changes: Mapping[str, bool]) -> bool:
         """Add results to a reference document, or take them out. False: a user's document has the id, and stays."""
-        stored = self._read(id)
+        try:
+            stored = self._database.get(id)
+        except DocumentConflict:
+            return False
         listed = [] if stored is None else _listed_in(msgspec.json.decode(stored.json))
         if listed is None:
             return False
-        expected = None if stored is None else stored.change_vector
+        expected: str | None = "" if stored is None else stored.change_vector
         if stored is not None and stored.collection.lower() != self._referring.lower():
             batch.delete(id, expected)  # it was left by an index with another collection
             listed, expected = [], None
@@ -150,10 +156,11 @@ class OutputWriter:
 
     def remove_left(self) -> None:
         """Delete the results that an earlier index has written into the collection, and the references to them."""
+        takes_unflagged = self._permit.follows_unflagged
         results = [
             (metadata["@id"], metadata["@change-vector"])
             for metadata in (document["@metadata"] for document in self._documents_of(self._collection))
-            if _is_from_index(metadata) and is_result_id(metadata["@id"], self._collection)
+            if (takes_unflagged or _is_from_index(metadata)) and is_result_id(metadata["@id"], self._collection)
         ]
         for results_part in _in_parts(results):
             batch = self._batch()

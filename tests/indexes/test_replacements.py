@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+from contextlib import closing
 
 import pytest
+from pynori_core.index import IndexStore
 
 from pynori.errors import IndexInvalid, IndexNotDeleted
+from pynori.indexes.folders import OWNER_KEY
 from tests.indexes.shop import Shop
 from tests.waiting import until
 
@@ -242,5 +245,50 @@ def test_two_indexes_share_a_collection_of_references(run):
         assert len(list(shop.database.stream(collection="Listings"))) == 2
         with pytest.raises(IndexInvalid, match="reads itself"):
             await shop.indexes.put({**shared, "PatternReferencesCollectionName": "Orders"})
+
+    run(steps)
+
+
+def test_ids_of_references_that_differ_in_case_are_one(run):
+    async def steps(shop):
+        await build_two_days(shop)
+        days = ["Mon", "MON", "Wed", "WED"]
+        await shop.put_all("Orders", {f"more/{at}": {"Day": day, "Total": 1} for at, day in enumerate(days)})
+        await settle(shop)
+        assert set(written(shop)) == {"mon", "Mon", "MON", "tue", "Wed", "WED"}
+
+    run(steps)
+
+
+def test_results_without_flags_of_the_first_release_are_removed(run):
+    left = "Days/" + "0" * 32
+
+    async def as_first_release(shop):
+        await build_two_days(shop)
+        await shop.put(left, "Days", Day="sun", Total=1)
+        await shop.indexes.close()
+        (path,) = shop.indexes.directory.iterdir()
+        with closing(IndexStore.open(str(path))) as store, store.write() as writer:
+            writer.set_meta(OWNER_KEY, json.dumps(json.loads(writer.meta(OWNER_KEY)) | {"format": 1}).encode())
+
+    async def upgraded(shop):
+        await settle(shop)
+        assert written(shop) == {"mon": 1, "tue": 2}
+
+    run(as_first_release, upgraded)
+
+
+def test_a_cancelled_replacement_keeps_what_was_set_meanwhile(run):
+    async def steps(shop):
+        await build_two_days(shop)
+        await let_replacement_write(shop)
+        await shop.indexes.set_priority(["Totals"], "High")
+        await shop.indexes.set_lock(["Totals"], "LockedIgnore")
+        with pytest.raises(IndexNotDeleted, match="locked"):
+            await shop.indexes.delete("ReplacementOf/Totals")
+        await shop.indexes.set_lock(["Totals"], "Unlock")
+        assert await shop.indexes.delete("ReplacementOf/Totals")
+        await settle(shop)
+        assert shop.indexes.find("Totals").definition.priority == "High"
 
     run(steps)

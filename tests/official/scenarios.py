@@ -20,9 +20,13 @@ def answering(*command: str | Path) -> Iterator[Ask]:
         def ask(name: str) -> list[str]:
             print(name, file=program.stdin, flush=True)
             lines = []
-            while (line := program.stdout.readline()) != END:
-                assert line, f"the program has ended after {lines}"
-                lines.append(line.rstrip("\n"))
+            try:
+                while (line := program.stdout.readline()) != END:
+                    assert line, f"the program has ended after {lines}"
+                    lines.append(line.rstrip("\n"))
+            except BaseException:
+                program.kill()  # or its late lines would go to the next test
+                raise
             return lines
 
         try:
