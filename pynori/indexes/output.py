@@ -22,6 +22,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
+from pynori_core.base import EngineError
 
 from pynori.errors import DocumentConflict
 from pynori.indexes.reference_pattern import ReferencePattern
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
 
 T = TypeVar("T")
+REFUSALS = (EngineError, ValueError)  # of one id or document, when it is added to a batch
+ID_IS_TAKEN = "another document has this id"
 
 
 class OutputPermit:
@@ -84,26 +87,42 @@ class OutputWriter:
         """The result of a group; None: the group is gone."""
         self._waiting.append((f"{self._collection}/{group_id}", json))
 
-    def write(self) -> list[str]:
+    def write(self) -> list[tuple[str, str]]:
         """Write what waits, in batches. It is durable when this returns.
 
-        Returns the ids of reference documents that were left out, because users' documents have them.
+        Returns the ids of the documents that could not be written, each with the reason. They hold up no others.
         """
         waiting, self._waiting = self._waiting, []
-        taken_ids: list[str] = []
+        left_out: list[tuple[str, str]] = []
         for part in _in_parts(waiting):
             batch = self._batch()
+            written: dict[str, bytes | None] = dict(part)
             for id, json in part:
-                if json is None:
+                try:
+                    if json is not None:
+                        batch.put(id, in_collection(json, self._collection))
+                except REFUSALS as error:
+                    written[id] = None
+                    left_out.append((id, f"the result was not written: {error}"))
+                if written[id] is None:
                     batch.delete(id)
-                else:
-                    batch.put(id, in_collection(json, self._collection))
             if self._pattern is not None:
-                for id, changes in self._reference_changes(part, self._pattern).items():
-                    if not self._change_reference(batch, id, changes):
-                        taken_ids.append(id)
+                for id, changes in self._reference_changes(written.items(), self._pattern).items():
+                    obstacle = self._why_no_id(id) or self._change_reference(batch, id, changes)
+                    if obstacle and any(changes.values()):
+                        left_out.append((id, f"the reference document was not written: {obstacle}"))
             self._permit.write(self._database, batch)
-        return taken_ids
+        return left_out
+
+    def _why_no_id(self, text: str) -> str | None:
+        """Why a text that the pattern has made from users' values cannot be an id; None if it can."""
+        if text.endswith("/"):
+            return "an id must not end in /"
+        try:
+            self._batch().delete(text)
+        except REFUSALS as error:
+            return str(error)
+        return None
 
     def _batch(self) -> Batch:
         batch = self._database.batch()
@@ -126,15 +145,15 @@ class OutputWriter:
                     changes.setdefault(spelling, {})[id] = belongs
         return changes
 
-    def _change_reference(self, batch: Batch, id: str, changes: Mapping[str, bool]) -> bool:
-        """Add results to a reference document, or take them out. False: a user's document has the id, and stays."""
+    def _change_reference(self, batch: Batch, id: str, changes: Mapping[str, bool]) -> str | None:
+        """Add results to a reference document, or take them out. Returns why that is not possible."""
         try:
             stored = self._database.get(id)
         except DocumentConflict:
-            return False
+            return ID_IS_TAKEN
         listed = [] if stored is None else _listed_in(msgspec.json.decode(stored.json))
         if listed is None:
-            return False
+            return ID_IS_TAKEN
         expected: str | None = "" if stored is None else stored.change_vector
         if stored is not None and stored.collection.lower() != self._referring.lower():
             batch.delete(id, expected)  # it was left by an index with another collection
@@ -145,7 +164,7 @@ class OutputWriter:
             batch.delete(id, expected)
         elif kept != listed:
             batch.put(id, in_collection(msgspec.json.encode({"ReduceOutputs": kept}), self._referring), expected)
-        return True
+        return None
 
     def _read(self, id: str) -> StoredDocument | None:
         """The document of an id; None when it is missing, or in conflict, which the next write ends."""
@@ -194,12 +213,12 @@ def _is_from_index(metadata: Mapping[str, Any]) -> bool:
 def _listed_in(document: Mapping[str, Any]) -> list[str] | None:
     """The results that a reference document lists; None for any other document.
 
-    An import and the first release store reference documents without flags, so their form decides.
+    The content decides, since a reference document lacks the flag after a patch or an import.
     """
     listed = document.get("ReduceOutputs")
-    if document.keys() - {"@metadata"} != {"ReduceOutputs"} or not isinstance(listed, list):
+    if not listed or not isinstance(listed, list):
         return None
-    return listed if all(isinstance(id, str) for id in listed) else None
+    return listed if all(isinstance(id, str) and is_result_id(id, id.rpartition("/")[0]) for id in listed) else None
 
 
 def _in_parts(items: list[T]) -> Iterator[list[T]]:

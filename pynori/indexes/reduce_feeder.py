@@ -25,7 +25,7 @@ from pynori.indexes.output import OutputWriter
 from pynori.indexes.progress import PROGRESS_KEY
 from pynori.indexes.reducers import Reducer
 from pynori.indexes.static_feeder import in_parts
-from pynori.limits import INDEX_ERRORS_KEPT_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
+from pynori.limits import ID_SIZE_BYTES_MAX, INDEX_ERRORS_KEPT_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
@@ -128,8 +128,8 @@ class StaticReduceFeeder:
         if self._output is not None:
             if self._is_new:
                 self._output.remove_left()
-            for id in self._output.write()[:INDEX_ERRORS_KEPT_MAX]:
-                result.errors.append((id, "Output", "no reference document was written: another document has this id"))
+            for id, reason in self._output.write()[:INDEX_ERRORS_KEPT_MAX]:
+                result.errors.append((id[:ID_SIZE_BYTES_MAX], "Output", reason))
         return result
 
     def _group(self, writer: IndexWriter, group: ReducedGroup, result: FeedResult) -> None:

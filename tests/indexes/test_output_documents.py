@@ -1,4 +1,4 @@
-"""Indexes of one name follow each other: the output collection is that of the last, and a cancelled one stays away."""
+"""Output documents of an index follow its last definition through replacements, and leave those of users alone."""
 
 from __future__ import annotations
 
@@ -290,5 +290,34 @@ def test_a_cancelled_replacement_keeps_what_was_set_meanwhile(run):
         assert await shop.indexes.delete("ReplacementOf/Totals")
         await settle(shop)
         assert shop.indexes.find("Totals").definition.priority == "High"
+
+    run(steps)
+
+
+@pytest.mark.parametrize("day", ["a\tb", "a|", "a/", "a" * 600])
+def test_a_group_without_a_valid_reference_id_holds_up_no_other(run, day):
+    async def steps(shop):
+        await build_two_days(shop)
+        await shop.put_all("Orders", {"orders/3": {"Day": day, "Total": 1}, "orders/4": {"Day": "wed", "Total": 1}})
+        await settle(shop)
+        assert len(list(shop.database.stream(collection="Days"))) == 4
+        assert len(list(shop.database.stream(collection="Days/References"))) == 3
+        await shop.delete("orders/3")
+        await settle(shop)
+        assert set(written(shop)) == {"mon", "tue", "wed"}
+        (error,) = shop.indexes.find("Totals").errors
+        assert error.document.startswith("listings/a") and "was not written" in error.error
+
+    run(steps)
+
+
+def test_a_patched_reference_document_still_follows_its_results(run):
+    async def steps(shop):
+        await build_two_days(shop)
+        listed = json.loads(shop.database.get("listings/mon").json)["ReduceOutputs"]
+        await shop.put("listings/mon", "Days/References", ReduceOutputs=listed, Note="patched")
+        await shop.delete("orders/1")
+        await settle(shop)
+        assert written(shop) == {"tue": 2}
 
     run(steps)
