@@ -9,7 +9,6 @@ import contextlib
 import os
 import socket
 import threading
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -53,7 +52,7 @@ with contextlib.suppress(RuntimeError):
     import concurrent.futures.thread  # noqa: F401
 
 CLOSED = "the database is closed, or was opened before a fork"
-CHECKPOINT_PAUSE_S = 0.01
+CHECKPOINT_PAUSE_MS = 10
 
 
 class Held(Backend):
@@ -322,7 +321,7 @@ class Held(Backend):
             except Busy:
                 if clock.monotonic_ms() >= end_ms:
                     raise
-                time.sleep(CHECKPOINT_PAUSE_S)
+                threads.sleep(CHECKPOINT_PAUSE_MS)
 
     # ---- indexes
 
