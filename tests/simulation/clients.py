@@ -106,7 +106,7 @@ class Clients:
             "write": self.write, "delete": self.delete, "read value": self.read_value, "write value": self.write_value,
             "transact": self.transact, "create": self.create, "drop": self.drop, "add instance": self.add_instance,
             "delete instance": self.delete_instance, "add node": self.add_node, "remove node": self.remove_node,
-            "carry": self.carry, "short life": self.short_life,
+            "carry": self.carry, "short life": self.short_life, "insert": self.insert,
         }  # fmt: skip
         self.outside: NodeLoop  # of clients that outlive the process which they ask
         self.outside_acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {}
@@ -197,6 +197,15 @@ class Clients:
             return
         if not any(write.number in numbers_of(opened.database, write.id) for opened in found):
             self._world.watch.tell(f"{write} is told to be replicated, and no other instance has it")
+
+    async def insert(self, node: Node, db: str) -> None:
+        """Store a document that no other write touches."""
+        assert node.server is not None
+        database, group = node.server.databases.find(db).database, self._group(node, db)
+        number = next(self.work.numbers)
+        id = f"inserted/{number}"
+        await database.put(id, body_of({number}))
+        self.work.writes.append(Write(number, group, id, database.id, node.name, self._world.time.now))
 
     async def delete(self, node: Node, db: str) -> None:
         await self._delete(node, db, f"docs/{self._chance.randrange(IDS)}")

@@ -40,6 +40,7 @@ class Faults:
             "drift": self._drift, "jump": self._jump, "slow disk": self._slow,
             "break": lambda node: self._break(False), "hang": lambda node: self._break(True),
             "old copy": lambda node: self._set_back(), "wrong clock": lambda node: self._wrong_clock(),
+            "hanging sync": self._hang_disk, "full disk": self._fill_disk,
         }  # fmt: skip
 
     def strike(self) -> None:
@@ -68,6 +69,10 @@ class Faults:
         mend = self._mends.pop(number, None)
         if mend is not None:
             mend()
+
+    def separate(self, ones: set[str], others: set[str]) -> Callable[[], None]:
+        """Cut the ways between two sets of machines, and return what frees them."""
+        return self._cut({way for one in ones for other in others for way in ((one, other), (other, one))})
 
     # ---- kinds
 
@@ -205,6 +210,18 @@ class Faults:
             node.storage.slow_factor = 1.0
 
         return mend
+
+    def _hang_disk(self, node: Node) -> Callable[[], None]:
+        node.storage.hang()
+        return node.storage.respond
+
+    def _fill_disk(self, node: Node) -> Callable[[], None]:
+        def set_full(is_full: bool) -> None:
+            node.storage.is_full = is_full
+            self._world.note(node.name, "its disk is full" if is_full else "its disk has room")
+
+        set_full(True)
+        return lambda: set_full(False)
 
     def _break(self, hangs: bool) -> None:
         what = self._world.network.break_one(hangs)

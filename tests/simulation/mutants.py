@@ -192,6 +192,16 @@ GUARDS = {
     "the only node of a database is removed unasked": one(
         "pynori.server.databases.databases", "if is_whole and keeps_database:", "if False:"
     ),
+    "a clone starts beside its original": one(
+        "pynori.server.services.addresses", "if await self._has_this_node(url):", "if False:"
+    ),
+    "a clone is taken for a node that has moved": one(
+        "pynori.cluster.consensus.channels", "if original in (None, url):", "if True:"
+    ),
+    "a hanging disk is not noticed": one("pynori.server.services.file_watch", "if hangs != writer.hangs:", "if False:"),
+    "a node with a hanging disk keeps the lead": one(
+        "pynori.server.services.file_watch", "if self._hanging() and driver.is_leader:", "if False:"
+    ),
 }
 MUTANTS |= GUARDS
 

@@ -53,6 +53,7 @@ class Node:
     def __init__(
         self, name: str, directory: Path, time: Time, network: Network, chance: random.Random,
         note: Callable[[str, str], None], observe: Callable[[Node], None], has_snapshots: bool = False,
+        watches_space: bool = False,
     ) -> None:  # fmt: skip
         self.name = name
         self.server: Server | None = None  # while one runs
@@ -71,7 +72,7 @@ class Node:
             data_dir=directory / name / "data",
             server_url=f"http://{name}:8080",
             trust_power_cuts=not has_snapshots,
-            **SETTINGS,
+            **SETTINGS | ({"disk_free_refuse_megabytes": 1} if watches_space else {}),
         )
         self._listener: Listener | None = None
         self._starting: asyncio.Task[None] | None = None
@@ -219,10 +220,15 @@ class Node:
         if self.is_started:
             self.loop.set_rate(rate)
 
-    def _end_of_start(self) -> None:
+    @property
+    def start_error(self) -> BaseException | None:
+        """Why the start of its process has failed, if it has."""
         task = self._starting
-        if task is not None and task.done() and not task.cancelled() and task.exception() is not None:
-            self.failures.append(f"the start failed: {task.exception()!r}")
+        return task.exception() if task is not None and task.done() and not task.cancelled() else None
+
+    def _end_of_start(self) -> None:
+        if self.start_error is not None:
+            self.failures.append(f"the start failed: {self.start_error!r}")
 
     def check_start(self) -> None:
         """Raise the error of a start that has failed."""

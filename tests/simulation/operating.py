@@ -10,6 +10,7 @@ import asyncio
 import json
 import random
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from pynori.cluster.model import database_topology, topology
@@ -23,12 +24,16 @@ if TYPE_CHECKING:
     from tests.simulation.world import World
 
 RESPONSE_S = 45.0
+BUSY_WRITES_MAX = 40
+BUSY_PAUSE_S = 0.01  # between two of them, at most
+CUT_OFF_S = 3.0
 FIRST_DOCUMENT = "first"  # every instance has it before the first command, so no override can name it
 COMMANDS = {
     "remove instance": 5.0, "remove instances at once": 2.0, "add instance again": 6.0, "repair": 2.0,
     "repair everywhere": 1.0, "promote instance": 1.0, "pause": 1.5, "resume": 1.5, "drain": 0.7, "undrain": 1.0,
     "spread": 1.0, "remove from cluster": 1.5, "add to cluster": 2.0, "demote": 0.5, "remove beside a dead node": 0.7,
-    "remove a paused instance": 4.0,
+    "remove a paused instance": 4.0, "remove a busy instance": 3.0, "remove a busy node": 1.5,
+    "remove a silent instance": 2.0, "remove a cut-off instance": 3.0,
 }  # fmt: skip
 
 
@@ -37,6 +42,8 @@ class Operator:
 
     def __init__(self, world: World, chance: random.Random) -> None:
         self.forced: set[str] = set()  # names of the nodes whose writes `--force` has given up
+        self.emptied: dict[int, Node] = {}  # nodes that have lost their files, by their earlier raft ids
+        self.is_away = False  # it gives no command
         self._unconfirmed: set[str] = set()  # names of the nodes whose files were said to keep their unsent writes
         self._world = world
         self._chance = chance
@@ -47,6 +54,10 @@ class Operator:
             "remove instance": lambda node, db: self._remove_instance(node, self._any_tag()),
             "remove instances at once": lambda node, db: self._at_every_node(self._remove_own_instance),
             "remove a paused instance": lambda node, db: self._remove_paused_instance(node),
+            "remove a busy instance": lambda node, db: self._while_busy(node, self._remove_own_instance(node)),
+            "remove a busy node": lambda node, db: self._remove_busy_node(node),
+            "remove a silent instance": lambda node, db: self._remove_silent_instance(node),
+            "remove a cut-off instance": lambda node, db: self._remove_cut_off_instance(),
             "add instance again": lambda node, db: self._of_database(node, "PUT", "node", node=self._any_tag()),
             "repair": lambda node, db: self._repair(node),
             "repair everywhere": lambda node, db: self._at_every_node(self._repair),
@@ -61,7 +72,11 @@ class Operator:
             "add to cluster": lambda node, db: self._add_node(node, self._chance.choice(self._world.nodes)),
             "remove beside a dead node": lambda node, db: self._remove_beside_a_dead_node(node),
         }
-        world.clients.outside_acts |= acts
+        world.clients.outside_acts |= {name: partial(self._unless_away, act) for name, act in acts.items()}
+
+    async def _unless_away(self, act: Callable[[Node, str], Awaitable[Any]], node: Node, db: str) -> None:
+        if not self.is_away:
+            await act(node, db)
 
     async def prepare(self, node: Node) -> None:
         """Store the document that must outlast everything."""
@@ -102,6 +117,10 @@ class Operator:
             world.clients.work.counts["operator done" if response.status < 300 else "operator refused"] += 1
         return response
 
+    def _leader(self) -> Node | None:
+        members = (node for node in self._world.nodes if node.is_member)
+        return next((node for node in members if node.server and node.server.state.driver.is_leader), None)
+
     def _any_tag(self) -> str:
         return self._chance.choice([node.tag for node in self._world.nodes if node.is_member] + ["A", "B", "C"])
 
@@ -131,6 +150,50 @@ class Operator:
         await asyncio.sleep(1)
         await self._remove_instance(node, tag)
         await self._pause(node, f"node={tag}&value=false")
+
+    async def _while_busy(self, node: Node, command: Awaitable[Any]) -> None:
+        """Give a command while a client writes to a node every few milliseconds."""
+        given = asyncio.ensure_future(command)
+        for _ in range(BUSY_WRITES_MAX):
+            await asyncio.wait([given], timeout=self._chance.random() * BUSY_PAUSE_S)
+            if given.done() or not node.is_member:
+                break
+            self._world.clients.start(node, "insert", self._world.db)
+        await given
+
+    async def _remove_busy_node(self, node: Node) -> None:
+        asked = self._chance.choice(self._world.nodes)
+        await self._while_busy(node, self._change_nodes(asked, "DELETE", "node", node.tag))
+
+    async def _remove_silent_instance(self, node: Node) -> None:
+        """A node takes a write that it cannot send, and dies before it has reported that."""
+        world, tag = self._world, node.tag
+        others = [other for other in world.nodes if other is not node and other.is_member]
+        if not others or node.find(world.db) is None:
+            return
+        mend = world.faults.separate({node.name}, {other.name for other in world.nodes} - {node.name})
+        world.clients.start(node, "insert", world.db)
+        await asyncio.sleep(0.05)
+        if node.is_started:
+            node.crash(False)
+        mend()
+        await self._remove_instance(self._chance.choice(others), tag)
+        node.want_up()
+
+    async def _remove_cut_off_instance(self) -> None:
+        """A busy instance reaches no other one, while the leader, which has none, hears them all."""
+        world, leader = self._world, self._leader()
+        if leader is None:
+            return
+        holders = [node for node in world.nodes if node is not leader and node.find(world.db) is not None]
+        if len(holders) < 2:
+            return
+        if leader.find(world.db) is not None:
+            await self._remove_own_instance(leader)
+        leaving = holders.pop(self._chance.randrange(len(holders)))
+        mend = world.faults.separate({leaving.name}, {node.name for node in holders})
+        world.time.after(CUT_OFF_S, mend)
+        await self._while_busy(leaving, self._remove_instance(leader, leaving.tag))
 
     async def _repair(self, node: Node) -> None:
         await self._of_database(node, "POST", "repair", force=str(self._forces()).lower())
@@ -194,16 +257,16 @@ class Operator:
     # ---- the end
 
     def _left_to_do(self) -> Iterator[tuple[str, Callable[[], Awaitable[Any]]]]:
-        world = self._world
-        asked = next(
-            (node for node in world.nodes if node.server and node.server.state.driver.is_leader and node.is_member),
-            None,
-        )
+        world, asked = self._world, self._leader()
         if asked is None or asked.server is None or not asked.server.state.records.has(world.db):
             return
         known, group = asked.server.state.topology, asked.server.state.records.shared(world.db)["Topology"]
         if database_topology.paused(group):
             yield "replication is paused", lambda: self._pause(asked, "value=false")
+        for node_id, node in self.emptied.items():
+            if tag := topology.tag_of(known, node_id):
+                path = f"/admin/cluster/node/replace?nodeTag={tag}&url={node.url}"
+                yield f"{node.name} is not replaced", partial(self._send, asked, "POST", path, None)
         for tag in topology.nodes(known):
             if tag in topology.drained(known) or database_topology.is_drained(group, tag):
                 yield f"{tag} is drained", lambda tag=tag: self._undrain(asked, tag)

@@ -13,6 +13,10 @@ FAULTS = (
     "partition", "one-way", "kill", "power", "blackout", "stop", "pause", "drift", "jump", "slow disk", "break", "hang",
     "delay", "old copy", "wrong clock",
 )  # fmt: skip
+DISK_FAULTS = ("hanging sync", "full disk")  # in the runs of an operator
+MISHAPS = ("hanging disk", "clone", "clone behind a firewall", "emptied node", "reboot without one node")
+# These commands of the operator come with a fault.
+WITH_FAULTS = ("remove beside a dead node", "remove a silent instance", "remove a cut-off instance")
 UNION = """
 const seen = new Set();
 for (const doc of docs) for (const n of doc.n) seen.add(n);
@@ -40,6 +44,7 @@ class Plan:
     log_kept: int  # entries of the Raft log that are kept; who lacks more gets the whole state
     is_operated: bool = False  # see `operating.py`
     may_force: bool = False
+    mishap: str = ""  # see `mishaps.py`
 
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:
@@ -76,10 +81,14 @@ class Plan:
         chosen = {name: weight for name, weight in commands.items() if chance.random() < 0.6}
         if may_force:
             chosen.pop("promote instance", None)  # two overrides together may name everything
+        mishap = chance.choice(MISHAPS) if chance.random() < 0.4 else ""
+        if mishap:  # what it checks is promised only while nothing else fails
+            chosen = {name: weight for name, weight in chosen.items() if name not in WITH_FAULTS}
         share = chance.choice((0.03, 0.08)) / max(1.0, sum(chosen.values()))
         weights = {"write": 0.6, "short life": 0.3, "write value": 0.05, "transact": 0.05}
         weights |= {name: share * weight for name, weight in chosen.items()}
         armed = tuple(kind for kind in FAULTS if kind not in ("old copy", "wrong clock") and chance.random() < 0.2)
+        armed += tuple(kind for kind in DISK_FAULTS if chance.random() < 0.4)
         return cls(
             machines=chance.choice((3, 3, 4)),
             nodes=3,
@@ -87,7 +96,7 @@ class Plan:
             factor=chance.choice((2, 3)),
             rule=chance.choice(("none", "script")),
             is_dynamic=chance.random() < 0.3,
-            armed=armed,
+            armed=() if mishap else armed,
             weights=weights,
             active_s=chance.choice((6.0, 12.0)),
             acts_per_s=chance.choice((20.0, 50.0)),
@@ -96,6 +105,7 @@ class Plan:
             log_kept=8_192,
             is_operated=True,
             may_force=may_force,
+            mishap=mishap,
         )
 
     def record(self, name: str) -> dict[str, Any]:

@@ -33,6 +33,7 @@ from tests.simulation.loop import NodeLoop
 
 MARK = "disk"  # a file in a folder that says which simulated disk belongs there
 CUTS = ("none", "all", "prefix", "random", "garbage", "omit", "reversed")
+DISK_BYTES = 1 << 40
 STIR_SHARE = 0.5  # of the moments in which a writer that has something to write may do so while the loop is at work
 TORN_SHARE = 0.7  # of the crashes in which something was under way: how often it is cut in the middle
 
@@ -54,6 +55,8 @@ class Storage:
     def __init__(self, directory: Path, chance: random.Random, note: Callable[[str], None]) -> None:
         self.directory = directory
         self.slow_factor = 1.0
+        self.is_full = False  # for the watch of free space; the disks themselves refuse nothing
+        self._stuck: list[Callable[[], None]] | None = None  # what waits for a disk that hangs; None: it responds
         self.boots = 0  # of its machine
         self.files_number = 0  # in place of inodes: another one when the files were replaced by copies
         self.high_water: dict[tuple[int, Path, str], int] = {}  # by boot, folder and owner
@@ -70,6 +73,28 @@ class Storage:
     def delay(self) -> float:
         chance = self._chance
         return self.slow_factor * chance.random() * (0.002 if chance.random() < 0.95 else 0.03)
+
+    @property
+    def hangs(self) -> bool:
+        return self._stuck is not None
+
+    def hang(self) -> None:
+        """Finish no write, and nothing else that is handed to a thread, until `respond`."""
+        self._note("its disk hangs")
+        self._stuck = self._stuck or []
+
+    def respond(self) -> None:
+        self._note("its disk responds")
+        stuck, self._stuck = self._stuck or [], None
+        for work in stuck:
+            work()
+
+    def when_responding(self, loop: NodeLoop, work: Callable[[], None]) -> None:
+        """Do the work of a thread now, or after the hang if its process is still there."""
+        if self._stuck is None:
+            work()
+        else:
+            self._stuck.append(lambda: loop.later(0.0, work))
 
     def toss(self, share: float) -> bool:
         return self._chance.random() < share
@@ -123,6 +148,11 @@ class Storage:
         self.files_number = self._copies if kind == "copy" else copy.files_number
         self.boots += kind == "machine"
 
+    def empty(self) -> None:
+        """Lose all files, while no process runs."""
+        shutil.rmtree(self.directory)
+        self.directory.mkdir()
+
     def _image(self, disk: SimDisk, point: int, lost_power: bool) -> SimDisk:
         exists, _, _, units, _ = disk.at(point)
         if not exists:
@@ -160,7 +190,7 @@ class Threads:
             delay = at - now
         order = _Order(self, act, future)
         self.waiting.append(order)
-        self.loop.later(delay, order.happen)
+        self.loop.later(delay, lambda: self.storage.when_responding(self.loop, order.happen))
 
     @property
     def is_busy(self) -> bool:
@@ -245,11 +275,12 @@ class Writer:
         self.waiting.append((batch, future, answer))
         if not self._is_due:
             self._is_due = True
-            self._threads.loop.later(self._threads.storage.delay(), self._happen)
+            loop, storage = self._threads.loop, self._threads.storage
+            loop.later(storage.delay(), lambda: storage.when_responding(loop, self._happen))
 
     def stir(self) -> None:
         """Commits come in the middle of whatever the loop does."""
-        if self.waiting and self._threads.storage.toss(STIR_SHARE):
+        if self.waiting and not self._threads.storage.hangs and self._threads.storage.toss(STIR_SHARE):
             self._write()
 
     def _happen(self) -> None:
@@ -296,7 +327,8 @@ class Writer:
         self.real.end_ids_with(tag)
 
     def counters(self) -> dict[str, int]:
-        return self.real.counters()
+        counters = self.real.counters()
+        return counters | {"transactions": counters["transactions"] + len(self.waiting)}
 
     def close(self) -> None:
         told = self.perform()
@@ -366,6 +398,11 @@ def _boot_id(folder: Path) -> str:
 
 def _files_identity(folder: Path, seal: int) -> list[int]:
     return [_place(str(folder))[0].files_number, seal]
+
+
+def _disk_usage(folder: Path) -> SimpleNamespace:
+    free = 0 if _place(str(folder))[0].is_full else DISK_BYTES // 2
+    return SimpleNamespace(total=DISK_BYTES, used=DISK_BYTES - free, free=free)
 
 
 class _HighWater:
@@ -450,7 +487,6 @@ def _stirred(plain: property) -> property:
 @contextmanager
 def simulated_engine() -> Iterator[None]:
     """As long as this lasts, servers keep their environments on the disks of the world's nodes."""
-    usage = SimpleNamespace(total=1 << 40, used=1 << 39, free=1 << 39)
     with (
         mock.patch("pynori.cluster.consensus.store.Env", _Environments),
         mock.patch("pynori.cluster.state.folder_marks.boot_id", _boot_id),
@@ -464,7 +500,7 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.server.server.DataDirectory", HeldDirectory),
         mock.patch.object(Database, "last_etag", _stirred(Database.last_etag)),
         mock.patch.object(Database, "change_vector", _stirred(Database.change_vector)),
-        mock.patch("pynori.server.services.disk_watch.shutil", SimpleNamespace(disk_usage=lambda path: usage)),
+        mock.patch("pynori.server.services.disk_watch.shutil", SimpleNamespace(disk_usage=_disk_usage)),
     ):
         try:
             yield

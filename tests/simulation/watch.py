@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 EXPECTED = (
     "has changes that others lack: its files stay",  # an instance that was deleted while it had more
     "cannot be applied: the cluster",  # a transaction, while there is no leader
+    "databases refuse documents: the disk of",
+    "cannot be applied: the disk of",  # a transaction, until there is room
 )
 
 

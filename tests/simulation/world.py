@@ -25,6 +25,7 @@ from tests.simulation import judge
 from tests.simulation.clients import Clients, seen_in
 from tests.simulation.faults import Faults
 from tests.simulation.loop import Stuck, Time
+from tests.simulation.mishaps import Mishaps
 from tests.simulation.network import Network
 from tests.simulation.node import Node
 from tests.simulation.operating import COMMANDS, Operator
@@ -69,16 +70,27 @@ class World:
         self._chance = _child(chance)
         self.network = Network(self.time, _child(chance), lambda text: self.note("", text))
         self.watch = Watch(lambda: self.time.now)
-        has_snapshots = "old copy" in self.plan.armed
-        self.nodes = [
-            Node(name, directory, self.time, self.network, _child(chance), self.note, self.watch.look, has_snapshots)
-            for name in "abcdefg"[: self.plan.machines]
-        ]
+        self.nodes = [self.machine(name, _child(chance), self.watch.look) for name in "abcdefg"[: self.plan.machines]]
         self.clients = Clients(self, _child(chance), self.plan.weights)
         self.faults = Faults(self, _child(chance))
         self.stories = Stories(self, _child(chance))
         self.operator = Operator(self, _child(chance))
+        self.mishaps = Mishaps(self, _child(chance))
         self.is_quiet = False
+
+    def machine(self, name: str, chance: random.Random, observe: Callable[[Node], None]) -> Node:
+        """Return a new machine, on which no server runs yet."""
+        return Node(
+            name,
+            self._directory,
+            self.time,
+            self.network,
+            chance,
+            self.note,
+            observe,
+            has_snapshots="old copy" in self.plan.armed,
+            watches_space="full disk" in self.plan.armed,
+        )
 
     def is_calm(self, node: Node) -> bool:
         """Whether a node and the way to it are as quick as usual."""
@@ -110,7 +122,7 @@ class World:
             if self._is_traced:
                 raise
         finally:
-            for node in self.nodes:
+            for node in filter(None, (*self.nodes, self.mishaps.clone)):
                 node.close()
             self.stories.loop.end()
         result.digest = self._hash.hexdigest()
@@ -142,6 +154,7 @@ class World:
         end = self.time.now + self.plan.active_s
         self._again(self.plan.acts_per_s, end, self.clients.act)
         self._again(self.plan.faults_per_s, end, self.faults.strike)
+        self.mishaps.begin()
         self._go_on(end)
 
     def _again(self, per_s: float, end: float, act: Callable[[], None]) -> None:
@@ -154,6 +167,7 @@ class World:
 
     def _quieten(self) -> None:
         """End all faults; the cluster must then be in order by itself, work, and be in order again."""
+        self._until("the mishap is over", lambda: not self.mishaps.is_under_way, QUIET_S)
         self.note("", "quiet")
         self.is_quiet = True
         self.faults.mend_all()
@@ -267,6 +281,7 @@ def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Result:
                 mock.patch.object(limits, "TOMBSTONE_PURGE_INTERVAL_MS", world.plan.purge_ms),
                 mock.patch.object(limits, "RAFT_LOG_ENTRIES_KEPT", world.plan.log_kept),
                 mock.patch.object(limits, "RAFT_REPEAT_WINDOW", world.plan.log_kept),
+                mock.patch.object(limits, "DISK_RESERVE_BYTES", 4_096),
                 mock.patch.object(Database, "resolve", _told_resolve(world)),
                 mock.patch.object(Removal, "_delete", world.operator.noting_losses()),
             ):
