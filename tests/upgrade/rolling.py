@@ -68,13 +68,18 @@ class Load:
         self.counts: Counter[str] = Counter()
         self._stop = threading.Event()
         self._db = stage.closers.enter_context(pynori.open([f"{stage.url(node)}/{DB}" for node in NODES]))
-        self._store = DocumentStore([stage.url(node) for node in NODES], DB)
-        self._store.initialize()
-        stage.closers.callback(self._store.close)
+        # Threads that share a store may be sent to a dead node twice in a row, and fail: see docs/clients.md.
+        self._saving_store, self._querying_store = self._open_store(), self._open_store()
         calls = (self._save, self._query, self._put, self._get, self._put_key, self._subscribe)
         self._threads = [threading.Thread(target=self._repeat, args=(each,)) for each in calls]
         for each in self._threads:
             each.start()
+
+    def _open_store(self) -> DocumentStore:
+        store = DocumentStore([self._stage.url(node) for node in NODES], DB)
+        store.initialize()
+        self._stage.closers.callback(store.close)
+        return store
 
     def _repeat(self, call: Callable[[int], None]) -> None:
         for number in itertools.count():
@@ -87,14 +92,14 @@ class Load:
                 self.failures.append(f"{call.__name__[1:]} {number}: {error!r}"[:2_000])
 
     def _save(self, number: int) -> None:
-        with self._store.open_session() as session:
+        with self._saving_store.open_session() as session:
             session.store(order := {"n": number}, id := f"orders/saved-{number}")
             session.advanced.get_metadata_for(order)["@collection"] = "Orders"
             session.save_changes()
         self.written.append(id)
 
     def _query(self, number: int) -> None:
-        with self._store.open_session() as session:
+        with self._querying_store.open_session() as session:
             list(session.advanced.raw_query(f"from Orders where n = {number}", dict))
 
     def _put(self, number: int) -> None:
