@@ -23,7 +23,7 @@ from pynori.runtime.rand import SystemRand
 if TYPE_CHECKING:
     from pynori.drill.run import Drill, Outcome
 
-FAULTS = ("kill", "freeze", "partition", "one-way", "slow-link", "clock", "full-disk", "old-copy", "rebalance")
+FAULTS = ("kill", "freeze", "partition", "one-way", "slow-link", "clock", "full-disk", "old-copy", "clone", "rebalance")
 WORKLOADS = ("documents", "subscriptions", "keys")
 _PID_IN_NAMESPACE = "PYNORI_DRILL_NAMESPACE"  # names the process that has unshared its mounts
 PROBLEMS_SHOWN_MAX = 5

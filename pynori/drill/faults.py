@@ -17,10 +17,12 @@ from typing import NamedTuple
 
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.workload import Round
+from pynori.errors import OperationFailed
 from pynori.runtime.chance import Chance, now_s, sleep_s
 
 UNSHARE = ("unshare", "--user", "--map-root-user", "--mount")
 SMALL_DISK_NODE, FORGETFUL_NODE, UNTIMELY_NODE = 1, 2, 3
+CLONED_NODE = 2
 SMALL_DISK_MEGABYTES = 384
 OF_ONE_NODE = ("kill", "freeze", "full-disk")  # the others need a cluster
 
@@ -37,6 +39,7 @@ def plan(kinds: Sequence[str], members: Sequence[int], chance: Chance) -> list[F
     fixed = {
         "full-disk": SMALL_DISK_NODE,
         "old-copy": FORGETFUL_NODE,
+        "clone": CLONED_NODE,
         "clock": UNTIMELY_NODE,
         "rebalance": len(members) + 1,
     }
@@ -101,7 +104,7 @@ class Faults:
         begin = {
             "kill": self._kill, "freeze": self._freeze, "partition": self._partition, "one-way": self._one_way,
             "slow-link": self._slow_link, "clock": self._clock_jump, "full-disk": self._full_disk,
-            "old-copy": self._old_copy, "rebalance": self._rebalance,
+            "old-copy": self._old_copy, "clone": self._clone, "rebalance": self._rebalance,
         }[fault.kind]  # fmt: skip
         began = now_s()
         with begin(fault):
@@ -172,13 +175,42 @@ class Faults:
         yield
         ballast.unlink()
 
+    def _copy_files(self, fault: Fault, target: Path) -> Path:
+        """Make a snapshot of the directory of the fault's node."""
+        with self._freeze(fault):
+            sleep_s(0.1)  # until its threads have stopped
+            folder = self._nodes.directory(fault.victims[0])
+            return shutil.copytree(folder, target, ignore=shutil.ignore_patterns("reserve"))
+
+    @contextlib.contextmanager
+    def _clone(self, fault: Fault) -> Iterator[None]:
+        """A server on a copy of a node's files must end, or be refused by the others if its original is slow."""
+        nodes = self._nodes
+        copy = self._copy_files(fault, nodes.directory(nodes.clone))
+        process = nodes.spawn(nodes.clone, named_as=CLONED_NODE)
+
+        def has_ended_or_is_up() -> bool:
+            return process.poll() is not None or bool(nodes.ask(nodes.clone, "GET", "/build/version"))
+
+        try:
+            nodes.require("the clone ends or starts", has_ended_or_is_up)
+            yield
+            listed = nodes.ask(1, "GET", "/cluster/topology")["Topology"]["AllNodes"].values()
+        finally:
+            process.kill()
+            process.wait()
+        if str(nodes.address(nodes.clone, 2)) in listed:
+            raise OperationFailed(f"a clone has taken the place of node {CLONED_NODE}")
+        shutil.rmtree(copy)
+        # The original would report its clone for five minutes.
+        nodes.kill(CLONED_NODE)
+        nodes.start(CLONED_NODE)
+
     @contextlib.contextmanager
     def _old_copy(self, fault: Fault) -> Iterator[None]:
         """The copy takes the place of the folder, or is written over its files. The node may come up cut off."""
         nodes, folder = self._nodes, self._nodes.directory(FORGETFUL_NODE)
-        with self._freeze(fault):
-            sleep_s(0.1)  # until its threads have stopped
-            copy = shutil.copytree(folder, folder.with_name("copy"), ignore=shutil.ignore_patterns("reserve"))
+        copy = self._copy_files(fault, folder.with_name("copy"))
         yield
         nodes.kill(FORGETFUL_NODE)
         if fault.variant % 2:

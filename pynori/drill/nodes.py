@@ -36,6 +36,7 @@ class Nodes:
         self.members = tuple(range(1, count + 1))
         self.holders = self.members[:3]
         self.spare = count + 1  # joins and leaves
+        self.clone = count + 2  # is started on a copy of a member's files
         self.environments: dict[int, dict[str, str]] = {}  # further variables of a node
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.relays = Relays()
@@ -54,7 +55,7 @@ class Nodes:
         for port in Chance().sample(range(10_000, 32_000), 100):
             self._port = port
             try:
-                for node in (*self.members, self.spare):
+                for node in (*self.members, self.spare, self.clone):
                     for offset in range(3):
                         require_free(self.address(node, offset))
             except OSError:
@@ -66,27 +67,34 @@ class Nodes:
 
     def start(self, *nodes: int) -> None:
         """Raises: OperationFailed when one does not come up."""
-        inherited = {
-            name: value for name, value in os.environ.items() if not name.startswith(("PYNORI_", "RAVEN", "NORIKV_"))
-        }
         for node in nodes:
-            self.thread.run(self.relays.open(node, self.address(node, 2), self.address(node)))
-            with (self.folder / f"node{node}.log").open("ab") as log:
-                self.processes[node] = subprocess.Popen(
-                    self._command(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                    env=inherited | self.environments.get(node, {}),
-                )  # fmt: skip
+            self.processes[node] = self.spawn(node, node)
         for node in nodes:
             self.require(f"node {node} starts", lambda: self.ask(node, "GET", "/build/version"))  # noqa: B023
 
-    def _command(self, node: int) -> list[str]:
+    def spawn(self, node: int, named_as: int) -> subprocess.Popen[bytes]:
+        """Start a server with the address and the directory of `node`. The caller sees to its end."""
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith(("PYNORI_", "RAVEN", "NORIKV_"))
+        }
+        self.thread.run(self.relays.open(node, self.address(node, 2), self.address(node)))
+        with (self.folder / f"node{node}.log").open("ab") as log:
+            return subprocess.Popen(
+                self._command(node, named_as),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=inherited | self.environments.get(node, {}),
+            )
+
+    def _command(self, node: int, named_as: int) -> list[str]:
         def rpc(each: int) -> str:
             return f"127.0.0.{each}:{self._port + 1}"
 
         seeds = ("--seed-nodes", ",".join(map(rpc, self.holders))) if len(self.members) > 1 else ()
         return [
             *PYNORI, "serve", "--url", str(self.address(node)), "--public-url", str(self.address(node, 2)),
-            "--rpc-addr", rpc(node), "--node-id", f"node{node}", "--data-dir", str(self.directory(node)), *seeds,
+            "--rpc-addr", rpc(node), "--node-id", f"node{named_as}", "--data-dir", str(self.directory(node)), *seeds,
             *SETTINGS,
         ]  # fmt: skip
 
