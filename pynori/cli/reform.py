@@ -77,6 +77,7 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
     cluster of the original is not contacted, and does not change.
     """
     from pynori.cluster.state.detaching import plan_detachment
+    from pynori.cluster.state.folder_marks import mark_as_detached
     from pynori.runtime.rand import SystemRand
 
     writes = yes and not dry_run
@@ -87,6 +88,8 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
             show(f"tasks that are disabled: {', '.join(disabled)}")
         if writes:
             store.write(plan.round, clears_log=True)
+            for data_file in directory.glob("Databases/*/data.pynori"):
+                mark_as_detached(data_file.parent)
     say("the copy is a cluster of its own now. Start it at another address." if writes else UNCHANGED)
 
 

@@ -66,6 +66,10 @@ def test_a_clone_starts_only_when_it_is_detached(tmp_path):
         await offline("detach", clone.directory, "--yes")
         cluster.nodes.append(await clone.start())
         await until(lambda: stored(clone, "first"))
+        detached = clone.server.databases.find("db")
+        await until(lambda: not detached.replication.lineage.is_recovering)
+        assert detached.database.id != c.server.databases.find("db").database.id
+        assert not (clone.directory / "Databases/db/detached").exists()
         await ask(clone, "DELETE", f"{DB}/docs?id=first", None, 204)
         await create(clone, "C", "trial")
         assert clone.state.topology_id != a.state.topology_id and clone.state.server_id != c.state.server_id

@@ -18,7 +18,10 @@ from pathlib import Path
 
 import msgspec
 
+from pynori.runtime.folders import sync_directory
+
 RECORD = "origin.json"
+DETACHED = "detached"  # an empty file: the database is in a detached copy, and has the id of its original
 _SEAL = "origin.seal."
 _DATA = "data.pynori"
 _AT_FDCWD, _STATX_BTIME, _STATX_SIZE_BYTES = -100, 0x800, 256
@@ -69,6 +72,12 @@ def write_mark(folder: Path, group: str = "", *, is_old: bool = False) -> None:
         written.rename(folder / RECORD)
         for each in earlier:
             each.unlink()
+
+
+def mark_as_detached(folder: Path) -> None:
+    """Have the database in a folder take a new id when it is next opened. Raises: OSError."""
+    (folder / DETACHED).touch(0o600)
+    sync_directory(folder)
 
 
 def boot_id(folder: Path) -> str:

@@ -25,7 +25,7 @@ from pynori_core.base import EngineError
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.folder_marks import FolderMark, Origin, read_mark, write_mark
+from pynori.cluster.state.folder_marks import DETACHED, FolderMark, Origin, read_mark, write_mark
 from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DiskFull, PynoriError, Unavailable
@@ -131,7 +131,11 @@ class OldCopies:
         group = group_id(record)
         database.tombstones.hold("check of the id", 0)
         try:
-            if self._receivers(record) and (reason := await self._doubt(database, path, record, is_new)):
+            if (path / DETACHED).exists():
+                database = await self._renewed(database, path, indexes, database.last_etag)
+                await _in_thread((path / DETACHED).unlink, True)
+                log.info("databases", f"database {database.name} has the new id {database.id}", db=database.name)
+            elif self._receivers(record) and (reason := await self._doubt(database, path, record, is_new)):
                 shared = self.shared.get(group, database.last_etag)
                 database = await self._renewed(database, path, indexes, shared)
                 log.warn(
