@@ -119,6 +119,7 @@ class Database:
         self._writer = writer or DocumentWriter(store)
         self._growth_refused: str | None = self._writer.growth_refused
         self._size_refused: str | None = None
+        self._writes_refused: str | None = None
         self.query_memory = QueryMemory()
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
@@ -492,6 +493,14 @@ class Database:
         self._size_refused = reason
         self._tell_refusal()
 
+    def refuse_writes(self, reason: str) -> None:
+        """Raise DiskFull for every later write, deletes too: the files would not keep it. Reads go on."""
+        self.growth_refused = self._writes_refused = reason
+
+    def _check_writable(self) -> None:
+        if self._writes_refused is not None:
+            raise DiskFull(self._writes_refused)
+
     @with_our_errors
     def limit_ages(self, ticks: int) -> None:
         """Revisions do not age beyond this time. 0: no limit."""
@@ -518,6 +527,7 @@ class Database:
     @contextmanager
     def _beyond_size_limit(self) -> Iterator[None]:
         """For one call that hands a batch to the writer."""
+        self._check_writable()
         self._writer.growth_refused = self._growth_refused
         try:
             yield
@@ -536,6 +546,7 @@ class Database:
     def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as one transaction: all of it or nothing. The batch cannot be used again."""
         self.owner.check()
+        self._check_writable()
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         try:
             self._writer.submit(batch, future, self._dispatcher)
@@ -564,6 +575,7 @@ class Database:
         """Delete a document; deleting a missing one succeeds unless a change vector is expected."""
         batch = Batch()
         self.owner.check()
+        self._check_writable()
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.delete(id, expected_change_vector)
@@ -599,6 +611,7 @@ class Database:
 
     def execute(self, batch: Batch) -> list[CommandResult]:
         """As submit, but blocks, without the GIL. For threads, and for programs without an event loop."""
+        self._check_writable()
         try:
             return self._writer.execute(batch)
         except EngineError as error:

@@ -72,11 +72,27 @@ def test_a_database_whose_files_vanish_refuses_documents_and_stays_readable(tmp_
         shutil.rmtree(node.directory / "Databases/db")
         await until(lambda: "vanished-files" in keys_of_problems(node))
         await node.server.disk_watch.look()
-        assert "were deleted or replaced" in (await ask(node, "PUT", f"{DB}/docs?id=b", {}, 507))["Message"]
+        assert "were deleted, truncated or" in (await ask(node, "PUT", f"{DB}/docs?id=b", {}, 507))["Message"]
+        await ask(node, "DELETE", f"{DB}/docs?id=a", None, 507)
+        await ask(node, "POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "DELETE", "Id": "a"}]}, 507)
         assert stored(node, "a") and health.full(node.server)["status"] == "unhealthy"
         await ask(node, "PUT", "/databases/other/docs?id=b", {}, 201)
         await command(node, "database", "delete", "db")
         await until(lambda: not keys_of_problems(node))
+
+    run(tmp_path, steps)
+
+
+def test_a_database_whose_data_file_shrinks_refuses_writes(tmp_path):
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        await create(node, "A")
+        data_file = node.directory / "Databases/db/data.pynori"
+        await until(lambda: any(writer.size_bytes for writer in node.server.file_watch._writers.values()))
+        os.truncate(data_file, data_file.stat().st_size - 1)
+        await until(lambda: "vanished-files" in keys_of_problems(node))
+        await ask(node, "PUT", f"{DB}/docs?id=a", {}, 507)
+        await command(node, "database", "delete", "db")
 
     run(tmp_path, steps)
 

@@ -1,4 +1,4 @@
-"""Notices what no error reports: a disk that has stopped responding, and files that were deleted while they are open.
+"""Notices what no error reports: a disk that has stopped responding, and open files that were deleted or truncated.
 
 A writer that makes no progress may be busy, idle or stuck. So its folder is probed with a small synced write of this
 module's own, and the disk *hangs* once both have stood still for HANG_MS. A node in that state is worse than a dead one
@@ -47,6 +47,7 @@ class _Writer:
     probed_ms: float = 0.0
     hangs: bool = False
     inode: int | None = None  # of the data file; None: not seen yet
+    size_bytes: int = 0  # of the data file, which never shrinks while it is open
     has_vanished: bool = False
 
 
@@ -149,8 +150,9 @@ class FileWatch(Service):
             for opened, writer in watched.items():
                 if writer in gone and self._is_in_use(opened) and not writer.has_vanished:
                     writer.has_vanished = True
-                    opened.database.growth_refused = opened.files_lost = _vanish_text(writer)
-                    log.error("disk", f"database {opened.name} refuses documents: {opened.files_lost}", db=opened.name)
+                    opened.files_lost = _vanish_text(writer)
+                    opened.database.refuse_writes(opened.files_lost)
+                    log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)
 
     def _is_in_use(self, opened: OpenDatabase) -> bool:
         return self._databases.look_up(opened.name.lower())[0] is opened and not self._databases.has_turn(opened.name)
@@ -168,19 +170,23 @@ def probe_disk(folder: Path) -> None:
 
 
 def _vanished(writers: list[_Writer]) -> list[_Writer]:
-    """Return the writers whose folder or data file is gone, or is another one. Only this changes `inode`. Blocks."""
+    """Return the writers whose folder or data file is gone, is another one, or has shrunk. Blocks.
+
+    Only this changes `inode` and `size_bytes`.
+    """
     gone = []
     for writer in writers:
         try:
-            inode = (writer.folder / _DATA_FILE).stat().st_ino
+            status = (writer.folder / _DATA_FILE).stat()
         except FileNotFoundError:
             if writer.inode is not None or not writer.folder.exists():
                 gone.append(writer)
         except OSError:
             continue  # the writer meets and reports errors of the disk
         else:
-            writer.inode = writer.inode or inode
-            if inode != writer.inode:
+            writer.inode = writer.inode or status.st_ino
+            writer.size_bytes = max(writer.size_bytes, status.st_size)
+            if status.st_ino != writer.inode or status.st_size < writer.size_bytes:
                 gone.append(writer)
     return gone
 
@@ -190,4 +196,4 @@ def _hang_text(writer: _Writer) -> str:
 
 
 def _vanish_text(writer: _Writer) -> str:
-    return f"the files in {writer.folder} were deleted or replaced while they were open"
+    return f"the files in {writer.folder} were deleted, truncated or replaced while they were open"
