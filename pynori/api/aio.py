@@ -148,8 +148,7 @@ class AsyncDatabase:
         for attempt in attempts(self.sync.connected, self.session_hooks):
             session = AsyncSession(attempt.session, self._calls)
             try:
-                with attempt.running():
-                    result = await function(session)
+                result = await attempt.run_async(partial(function, session))
             except Exception as error:
                 if await session._in_turn(partial(attempt.has_read_consistently, error)):
                     raise

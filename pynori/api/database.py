@@ -363,8 +363,7 @@ class Database(Closing):
 
         for attempt in attempts(self.connected, self.session_hooks):
             try:
-                with attempt.running():
-                    result = function(attempt.session)
+                result = attempt.run(function)
             except Exception as error:
                 if attempt.has_read_consistently(error):
                     raise

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from typing import TypeVar
 
 from pynori import limits
 from pynori.api.backend import Connected, Running, pause_ms, running_transactions
@@ -11,7 +12,18 @@ from pynori.api.hooks import Hooks
 from pynori.api.session import Session
 from pynori.errors import ConcurrencyError, PynoriError
 
+T = TypeVar("T")
 OWN_CONFLICTS_MAX = 10  # attempts that an independent write of the function itself may fail; each repeats that write
+
+
+def _call_within(transactions: tuple[Running, ...], function: Callable[[], T]) -> T:
+    """This is no context manager, because a KeyboardInterrupt could skip its exit and leave the thread marked."""
+    surrounding = running_transactions.get()
+    try:
+        running_transactions.set(transactions)
+        return function()
+    finally:
+        running_transactions.set(surrounding)
 
 
 class Attempt:
@@ -39,12 +51,18 @@ class Attempt:
             return True
         return self._number == limits.UPDATE_TRIES_MAX - 1
 
-    @contextmanager
-    def running(self) -> Iterator[None]:
-        """Guard reads and refuse writes that go past the session. Tasks inherit this only until the function ends."""
+    def run(self, function: Callable[[Session], T]) -> T:
+        """Call the function. Meanwhile reads are guarded, and writes that go past the session are refused."""
+        try:
+            return _call_within((*running_transactions.get(), self._running), partial(function, self.session))
+        finally:
+            self._running.database = None
+
+    async def run_async(self, function: Callable[[], Awaitable[T]]) -> T:
+        """As `run`. Tasks that the function starts belong to the transaction only until the function ends."""
         token = running_transactions.set((*running_transactions.get(), self._running))
         try:
-            yield
+            return await function()
         finally:
             self._running.database = None
             running_transactions.reset(token)
@@ -53,15 +71,12 @@ class Attempt:
         """False: another write came between, and the function has to run again. Raises: ConcurrencyError at last."""
         if running_transactions.get():
             self._database.note_independent_write(self.session.changes())
-        token = running_transactions.set(())  # a transaction within another one is independent of it
         try:
-            self.session.save()
+            _call_within((), self.session.save)  # a transaction within another one is independent of it
         except ConcurrencyError as conflict:
             if self._gives_up(conflict):
                 raise
             return False
-        finally:
-            running_transactions.reset(token)
         return True
 
     def has_read_consistently(self, error: Exception) -> bool:

@@ -1,5 +1,6 @@
-"""A KeyboardInterrupt in a call that waits for the embedded event loop leaves that loop running."""
+"""A KeyboardInterrupt at any point of a call leaves the embedded database usable."""
 
+import inspect
 import itertools
 import sys
 import threading
@@ -10,15 +11,18 @@ from tests.waiting import wait_until
 
 
 class Interrupter:
-    """A trace function that interrupts `on_loop` at its n-th entry to, or return from, any function."""
+    """A trace function that interrupts a function at the n-th entry to, or return from, any function that it calls."""
 
-    def __init__(self, events: int) -> None:
+    def __init__(self, function, events: int) -> None:
+        self._code = function.__code__
         self._events_left = events
         self._is_inside = False
 
     def __call__(self, frame, event, argument):
-        if frame.f_code is EmbeddedParts.on_loop.__code__:
+        if frame.f_code is self._code:
             self._is_inside = event != "return"
+        elif frame.f_code.co_flags & inspect.CO_GENERATOR:
+            pass  # Python ignores an exception while it finalizes one
         elif self._is_inside and event in ("call", "return"):
             self._events_left -= 1
             if self._events_left < 0:
@@ -32,7 +36,7 @@ def test_an_interrupt_at_any_point_leaves_the_database_usable():
     names = db.indexes()
     tracer = sys.gettrace()
     for events in itertools.count():
-        sys.settrace(Interrupter(events))
+        sys.settrace(Interrupter(EmbeddedParts.on_loop, events))
         try:
             db.indexes()
             break
@@ -45,3 +49,20 @@ def test_an_interrupt_at_any_point_leaves_the_database_usable():
         wait_until(lambda answers=answers: answers == [names])
     assert events > 5
     db.close()
+
+
+def test_an_interrupted_transaction_does_not_refuse_later_writes():
+    with pynori.open("mem://") as db:
+        db.transaction(lambda session: None)
+        tracer = sys.gettrace()
+        for events in itertools.count():
+            sys.settrace(Interrupter(pynori.Database.transaction, events))
+            try:
+                db.transaction(lambda session: None)
+                break
+            except KeyboardInterrupt as error:
+                interrupt = error  # as an interactive shell keeps it, with its frames
+            finally:
+                sys.settrace(tracer)
+            assert db.put("users/1", {"interrupted": repr(interrupt)})
+        assert events > 5
