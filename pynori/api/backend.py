@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from pynori.documents.statistics import DatabaseStatistics
 
 T = TypeVar("T")
+CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
 HANDED_OVER = "the batch is already committed. Start a new batch."
 Rules = dict[str, dict[tuple[str, ...], str]]  # by lower-case collection: fields that are unique together, their index
 Declaration = tuple[str, tuple[str, ...]]  # a collection, and such fields
@@ -415,6 +416,10 @@ class Closable(Protocol):
     def close(self) -> None: ...
 
 
+class PendingCount(Protocol):
+    def settle(self, candidates_max: int) -> int: ...
+
+
 def _close_all(links: SharedWeakSet[Closable]) -> None:
     for link in links.members():
         link.close()
@@ -433,6 +438,7 @@ class Connected(Locked):
         self.users: SharedWeakSet[Any] = SharedWeakSet()  # each has an attribute `read` of the backend
         self.closers = ExitStack()
         self.links: SharedWeakSet[Closable] = SharedWeakSet()  # of subscription workers; they end with the database
+        self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()  # of the pages that the program holds
         self._expires = False
         self._use(backend)
         self.closers.callback(_close_all, self.links)
@@ -449,9 +455,18 @@ class Connected(Locked):
             each.read = backend.reader(self)
 
     def close(self) -> None:
-        if self._finalizer.detach() is not None:
-            _in_use.discard(self)
-            self.closers.close()
+        try:
+            self._settle_totals()
+        finally:
+            if self._finalizer.detach() is not None:
+                _in_use.discard(self)
+                self.closers.close()
+
+    def _settle_totals(self) -> None:
+        candidates_left = CANDIDATES_COUNTED_AT_CLOSE_MAX
+        for count in self.late_counts.members():
+            self.late_counts.discard(count)
+            candidates_left -= count.settle(candidates_left)
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self.backend.location.startswith("mem:"):

@@ -294,3 +294,40 @@ def test_an_update_of_many_treats_each_as_the_first(memory: pynori.Database) -> 
     jobs.delete("d")
     assert jobs.where(J.priority == 1).update(tries=2) == 3 and memory.get("jobs/b").change_vector == version
     assert memory.get("jobs/c") == {"priority": 1, "extra": 0.5, "tries": 2}
+
+
+def test_a_class_reads_a_sibling_that_has_all_its_fields(db: pynori.Database) -> None:
+    class User(pydantic.BaseModel):
+        name: str
+
+    class StoredUser(User):
+        password: str
+
+    class PublicUser(User):
+        pass
+
+    class Admin(User):
+        level: int = 1
+
+    key = db.collection(User).put(StoredUser(name="Ada", password="secret"))
+    public, admins = db.collection(PublicUser, "Users"), db.collection(Admin, "Users")
+    named = public.where(public.fields.name == "Ada")
+    assert [public.get(key)] == list(public) == list(named) == [PublicUser(name="Ada")]
+    assert (named.count(), public.where().count(), admins.where().count()) == (1, 1, 0)
+    assert (named.update(name="Eve"), named.delete(), public.where().delete()) == (0, 0, 0)
+    public.update(key, name="Eve")
+    assert db.collection(User).get(key) == StoredUser(name="Eve", password="secret")
+    with pytest.raises(errors.DocumentDoesNotFit, match="StoredUser"):
+        admins.get(key)
+
+
+def test_a_total_outlives_its_database(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    files = memory.collection("Files")
+    files.put_many([{"name": "a.pdf"}] * 3 + [{"name": "b" * 2_000}])  # too long for the index to rule out
+    monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
+    monkeypatch.setattr("pynori.api.backend.CANDIDATES_COUNTED_AT_CLOSE_MAX", 5)
+    pages = [files.where(files.fields.name.endswith(".pdf")).limit(1).all() for _ in range(2)]
+    memory.close()
+    with pytest.warns(RuntimeWarning, match="upper bound") as warned:
+        assert sorted(page.total for page in pages) == [3, 4]
+    assert len(warned) == 1

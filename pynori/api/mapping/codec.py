@@ -24,7 +24,7 @@ import msgspec
 from pynori.api.document import decode
 from pynori.api.mapping import shapes
 from pynori.api.mapping.equality import let_vectors_compare
-from pynori.api.mapping.relatives import relatives_of
+from pynori.api.mapping.relatives import is_view_of, relatives_of
 from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
@@ -236,6 +236,10 @@ def _union_loader(options: list[Any], takes_none: bool) -> Loader:
     return load
 
 
+def _is_of_another_class(shape: Shape, class_name: str) -> bool:
+    return class_name in relatives_of([shape]) and not is_view_of(shape, class_name)
+
+
 def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
     """`@class` chooses among the classes that the program has defined. Nothing is imported for it."""
     shape = declared[0]
@@ -243,7 +247,7 @@ def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
         name = decode(bytes(members.pop(CLASS)))
         family = [*declared, *(each for base in declared for each in base.family())]
         named = next((each for each in family if each.of.__name__ == name), None)
-        if named is None and (len(declared) > 1 or str(name) in relatives_of(declared)):
+        if named is None and (len(declared) > 1 or _is_of_another_class(shape, str(name))):
             names = dict.fromkeys(member.of.__name__ for member in family)
             raise ValueError(f"`{CLASS}` must be one of {', '.join(names)}, got {name!r}")
         shape = named or shape

@@ -2,6 +2,7 @@
 
 They are the classes that derive from a common base with fields, or share a union with it that the program uses. A name
 in `@class` that is not among them may be a subclass that this program lacks, and is read as the declared class.
+A class is a view of a sibling that has all its fields, as `PublicUser` is of `StoredUser`. It reads such documents.
 """
 
 from __future__ import annotations
@@ -27,10 +28,27 @@ def relatives_of(declared: Iterable[Shape]) -> set[str]:
     """The names of those classes."""
     own = [shape for base in declared for shape in base.family()]
     ancestors = {ancestor for shape in own for ancestor in shape.of.__mro__}
+    related = _families_of(ancestors | _partners_of(ancestors))
+    return {shape.of.__name__ for shape in related} - {shape.of.__name__ for shape in own}
+
+
+def is_view_of(view: Shape, relative: str) -> bool:
+    """Whether a class can read the objects of a relative without inventing a field. Members of a union never can."""
+    ancestors = set(view.of.__mro__)
+    if any(shape.of.__name__ == relative for shape in _families_of(_partners_of(ancestors) - ancestors)):
+        return False
+    siblings = (shape for shape in _families_of(ancestors) if shape.of.__name__ == relative)
+    return any(view.by_name.keys() <= sibling.by_name.keys() for sibling in siblings)
+
+
+def _partners_of(classes: set[type]) -> set[type]:
     with _lock:
-        ancestors |= {partner for ancestor in ancestors for partner in _partners.get(ancestor, ())}
-    bases = (shape for shape in map(_shape_or_none, ancestors) if shape is not None and shape.fields)
-    return {shape.of.__name__ for base in bases for shape in base.family()} - {shape.of.__name__ for shape in own}
+        return {partner for member in classes for partner in _partners.get(member, ())}
+
+
+def _families_of(classes: set[type]) -> list[Shape]:
+    bases = (shape for shape in map(_shape_or_none, classes) if shape is not None and shape.fields)
+    return [shape for base in bases for shape in base.family()]
 
 
 def _shape_or_none(kind: type) -> Shape | None:

@@ -151,12 +151,19 @@ class Matching(Generic[T]):
         return matches
 
     def _is_member(self, row: Row[T]) -> bool:
-        """Whether a document is in the collection, has not expired, and is not of another class."""
+        """Whether a document is in the collection, has not expired, and is not of another class.
+
+        A class reads the documents of the siblings that it is a view of, but it does not write them by condition.
+        """
         documents = self.documents
         is_there = documents.holds(row.stored) or (
             folded(documents.name) == _ALL_DOCUMENTS and not documents.has_expired(row.stored)
         )
-        return is_there and (row.fits or not documents.model.is_foreign(row.stored))
+        if not is_there:
+            return False
+        if self._is_for_write:
+            return not documents.model.is_foreign(row.stored)
+        return row.fits or not documents.model.is_foreign(row.stored) or row.is_valid()
 
     def _confirmed_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
         parts, condition = self._rql_parts, self.condition

@@ -216,8 +216,11 @@ class Selection(Generic[T]):
         query = self._query
         if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
             results.total = query.offset + len(results)
-        elif (certain := matching.certain()) is NEVER and matching.count_in(matching.upper) > limits.BY_QUERY_BATCH:
-            count = LateCount(matching)  # it has to read them all
+            return
+        certain = matching.certain()
+        candidates_to_read = matching.count_in(matching.upper) if certain is NEVER else 0
+        if candidates_to_read > limits.BY_QUERY_BATCH:
+            count = LateCount(matching, candidates_to_read)
             results.count_later(count, count.count_ahead)
         elif certain is matching.upper and not query.order and query.limit and not matching.has_rejected:
             results.total = matching.answer.total_results
