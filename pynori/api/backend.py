@@ -12,7 +12,7 @@ import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -20,7 +20,7 @@ import msgspec
 
 import pynori
 from pynori import limits
-from pynori.api.document import METADATA, Document, body_of, stored_members
+from pynori.api.document import METADATA, Document, body_of, is_due, stored_members
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written
@@ -412,6 +412,10 @@ class Backend(ABC):
     def checkpoint(self) -> None: ...
 
 
+class _Loaded(msgspec.Struct, rename="pascal"):
+    results: list[msgspec.Raw]
+
+
 class Closable(Protocol):
     def close(self) -> None: ...
 
@@ -520,7 +524,12 @@ class Connected(Locked):
             self.declare()
         if self._checks:
             self._check(transaction.commands)
-        return self.backend.write(transaction)
+        try:
+            return self.backend.write(transaction)
+        except ConcurrencyError:
+            if not self._make_room(transaction.commands):
+                raise
+        return self.backend.write(Transaction(transaction.commands, transaction.checks))
 
     def put(self, command: Command) -> Written:
         if running_transactions.get():
@@ -529,7 +538,32 @@ class Connected(Locked):
             self.declare()
         if self._checks:
             self._check([command])
+        try:
+            return self.backend.put(command)
+        except ConcurrencyError:
+            if not self._make_room([command]):
+                raise
         return self.backend.put(command)
+
+    def _make_room(self, commands: Sequence[Command]) -> bool:
+        """Delete the expired documents whose ids some commands expect to be free. Returns whether there were any."""
+        new_ids = (command.id for command in commands if command.expected == "" and not command.is_generated)
+        if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
+            return False
+        texts = msgspec.json.decode(self.backend.ask_latest(Load(ids)), type=_Loaded).results
+        swept = [self.sweep(ReceivedDocument.of(text)) for text in texts if len(text) > len(b"null")]
+        return any(swept)
+
+    def has_expired(self, stored: Stored) -> bool:
+        return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
+
+    def sweep(self, stored: Stored) -> bool:
+        """Delete a document now if it has expired, so that a new one with its id inherits nothing."""
+        if not self.has_expired(stored):
+            return False
+        with suppress(ConcurrencyError):  # the regular sweep or another writer came first
+            self.backend.write(Transaction([Command(stored.id, None, stored.change_vector)]))
+        return True
 
     def _check(self, commands: Sequence[Command]) -> None:
         for (collection, fields), check in self._checks.items():

@@ -285,8 +285,8 @@ class Collection(Generic[T]):
         except ConcurrencyError:
             stored = self._database.backend.read_latest(whole_id)
         try:
-            if stored is None or not Documents(self._database, "", DICTS).holds(stored):  # it has expired
-                return self._put(value, members, whole_id, "" if stored is None else stored.change_vector, None)
+            if stored is None:  # it was deleted meanwhile
+                return self._put(value, members, whole_id, "", None)
         except ConcurrencyError:
             pass
         raise AlreadyExists(f"document '{whole_id}' already exists")
@@ -315,6 +315,8 @@ class Collection(Generic[T]):
             except DuplicateValue as error:
                 # The first broken rule may be another one, by the very document that is to be replaced.
                 owner = self._database.backend.read_latest(error.document_id)
+                if owner is not None and database.sweep(owner):
+                    continue
                 theirs = {} if owner is None else members_of(owner.json)
                 if tuple(error.fields) != fields and not are_alike(
                     database.backend, self.name, fields, theirs, members

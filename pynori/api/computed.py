@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import operator
 from abc import abstractmethod
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.errors import InvalidArgument
 
 if TYPE_CHECKING:
     from pynori.api.querying.paths import FieldPath
+
+_JOINABLE = (list, tuple, set, frozenset, deque, type(None))
 
 
 class Computed:
@@ -25,6 +29,13 @@ class Computed:
     @abstractmethod
     def _under(self, root: FieldPath) -> Computed:
         """The value for the documents of a collection, which may be another one than it was written for."""
+
+    def _source(self, record: Any, root: Origin) -> Source:
+        """Where the value, or each of its items, is in the stored text of the record."""
+        return None
+
+    def __neg__(self) -> Computed:
+        return Applied("-", _subtracted, 0, self)
 
     def __format__(self, specification: str) -> NoReturn:
         raise TypeError(f"{self!r} has no value until an update computes it. To build a string, join its parts with +.")
@@ -77,6 +88,21 @@ class Applied(Computed):
         if isinstance(result, float) and abs(result) == float("inf"):
             raise InvalidArgument(f"the result of {self!r} must be finite, got {result}")
         return result
+
+    def _source(self, record: Any, root: Origin) -> Source:
+        values = [computed(operand, record) for operand in self._operands]
+        is_joined = self._sign in ("+", "appending") and all(isinstance(value, _JOINABLE) for value in values)
+        if not is_joined:
+            return None
+        first, second = (
+            item_sources(source_of(operand, record, root), len(value or ()))
+            for operand, value in zip(self._operands, values, strict=True)
+        )
+        return first + second
+
+
+def source_of(value: object, record: Any, root: Origin) -> Source:
+    return value._source(record, root) if isinstance(value, Computed) else None
 
 
 def computed(value: object, record: Any) -> Any:

@@ -136,7 +136,9 @@ class Database(Closing):
         return None if found is None else found.json
 
     def __contains__(self, id: str) -> bool:
-        return self.backend.head(plain_id(id)) is not None
+        head = self.backend.head(plain_id(id))
+        self._documents.guard([plain_id(id)], [head])
+        return head is not None
 
     def __len__(self) -> int:
         return self.backend.count()

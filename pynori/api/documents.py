@@ -8,16 +8,18 @@ API: a string stays as it is, and everything else gets the prefix.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from functools import cached_property, partial
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from uuid import UUID
+
+import msgspec
 
 from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Command, Connected, Load, running_transactions
 from pynori.api.computed import are_plain
-from pynori.api.document import METADATA, Document, Members, body_of, is_due, members_of, stored_members
-from pynori.api.mapping.merging import merged_members
+from pynori.api.document import METADATA, Document, Members, body_of, members_of, stored_members
+from pynori.api.mapping.merging import Baseline, merged_members
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.models import DICTS, Key, Model
 from pynori.api.names import folded
@@ -115,7 +117,7 @@ class Documents(Generic[T]):
         return not self.has_expired(stored)
 
     def has_expired(self, stored: Stored) -> bool:
-        return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.database.expires()
+        return self.database.has_expired(stored)
 
     def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
         id = key if type(key) is str else self.id_of(key)
@@ -140,6 +142,12 @@ class Documents(Generic[T]):
             for id in self.ids_for(key):
                 other = self.database.backend.read_latest(id)  # it may have expired, or be in another collection
                 reads.setdefault(folded(id), "" if other is None or self.holds(other) else other.change_vector)
+
+    def guard_included(self, included: Mapping[str, msgspec.Raw]) -> None:
+        """The same for the documents that a query has included, by id."""
+        if (reads := self.database.transaction_reads()) is not None:
+            for id, text in included.items():
+                reads.setdefault(folded(id), "" if (stored := received(text)) is None else stored.change_vector)
 
     def required(self, key: Key) -> Stored:
         stored = self.find(key, self.database.backend.read_latest)
@@ -171,6 +179,7 @@ class Documents(Generic[T]):
         answer = fresh_answer(self.database.backend.ask([request])[0], options)
         if running_transactions.get():
             self.database.note_read(*map(ReceivedDocument.of, answer.results))
+            self.guard_included(answer.includes)
         return Results(answer, self.model.read, self.model.kind)
 
     # ---- writes
@@ -197,12 +206,10 @@ class Documents(Generic[T]):
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
         assignments, fields = self.divided(fields)
-        if assignments is not None:
-            change = assignments if change is None else partial(_in_turn, assignments, change)
 
         def attempt() -> tuple[Written, bytes]:
             stored = self.required(key)
-            body = self.changed(stored, change, fields)
+            body = self.with_renewed_defaults(stored, self.changed(stored, change, fields, assignments=assignments))
             command = Command(stored.id, body, stored.change_vector if expected is None else expected)
             return self.database.put(command), body
 
@@ -219,34 +226,44 @@ class Documents(Generic[T]):
         return None, fields
 
     def changed(
-        self, stored: Stored, change: Change | None, fields: Mapping[str, Any], model: Model[Any] | None = None
+        self,
+        stored: Stored,
+        change: Change | None,
+        fields: Mapping[str, Any],
+        model: Model[Any] | None = None,
+        assignments: Assignments | None = None,
     ) -> bytes:
         """The text of a document with fields set and a function applied. All else stays as it is stored."""
         model = model or self.model
         members, metadata = stored_members(stored.json)
         if fields:
             members = model.with_fields(members, fields, stored.id)
+        if assignments is not None:
+            members = assignments.apply(model, members, model.read(stored), stored.id)
         if change is not None:
-            if fields:
+            if fields or assignments is not None:
+                metadata |= members_of(members.pop(METADATA, b"{}"))
                 stored = ReceivedDocument.written(stored, body_of(members | {METADATA: metadata}, stored.collection))
             value = model.read(stored)
-            before, known = model.dump(value), _metadata_of(value)
+            baseline, known = Baseline(members, model.dump(value), value), _metadata_of(value)
             result = _result_of(change, value, model)
-            members = model.with_changes(members, before, result, stored.id, result is not value)
+            members = model.with_changes(baseline, result, stored.id, result is not value)
             if isinstance(result, Document):
                 metadata = merged_members(metadata, known, _metadata_of(result))
         if METADATA in members:
             metadata |= members_of(members.pop(METADATA))
         return body_of(members | {METADATA: metadata}, stored.collection)
 
+    def with_renewed_defaults(self, stored: Stored, body: bytes) -> bytes:
+        """A new text of a document, such that the object which an update returns equals that of the next read."""
+        if not self.model.renews_defaults:
+            return body
+        members, metadata = stored_members(body)
+        return body_of(self.model.with_renewed_defaults(members, stored.id) | {METADATA: metadata}, stored.collection)
+
     def object_of(self, written: Written, body: bytes) -> T:
         """The object of the version that was just written."""
         return self.model.read(ReceivedDocument.written(written, body))
-
-
-def _in_turn(first: Change, second: Change, value: Any) -> object:
-    first(value)
-    return second(value)
 
 
 def _metadata_of(value: Any) -> Members:

@@ -112,7 +112,9 @@ class Attachments(_OfDocument):
 
     def all(self) -> list[Attachment]:
         """Return a description of each attachment."""
-        metadata = decode(bytes(members_of(self._documents.required(self._key).json)[METADATA]))
+        stored = self._documents.required(self._key)
+        self._documents.database.note_read(stored)
+        metadata = decode(bytes(members_of(stored.json)[METADATA]))
         listed = metadata.get("@attachments") or ()
         return [Attachment(each["Name"], each["ContentType"] or "", each["Size"], each["Hash"]) for each in listed]
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from datetime import date, datetime
 from decimal import Decimal
 from functools import cached_property, lru_cache
@@ -20,7 +20,7 @@ import msgspec
 from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, unwritable
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
-from pynori.api.mapping.merging import merged_members
+from pynori.api.mapping.merging import Baseline, with_renewed
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.names import NAMES_CACHED, folded, plural
@@ -104,12 +104,32 @@ class Model(Generic[T]):
                 raise InvalidArgument(f"{METADATA} must be an object, got {members[METADATA]!r:.60}")
         return members
 
-    def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
-        """The stored properties, with what has changed in a value since `dump` gave `before`.
+    def with_changes(self, baseline: Baseline, value: T, id: str, is_new: bool = False) -> Members:
+        """The stored properties, with what has changed in a value since it was read.
 
         is_new: the value is another object than the one that was read.
         """
-        return merged_members(stored, before, self.dump(value))
+        after = self.dump(value)
+        return self.checked(baseline, baseline.merged(after, value), after, value, id, is_new)
+
+    def checked(
+        self, baseline: Baseline, merged: Members, after: Members, value: T, id: str, is_new: bool = False
+    ) -> Members:
+        """The properties to store, given those that are meant to hold a changed value whose `dump` is `after`."""
+        return merged
+
+    def reread(self, members: Members, id: str) -> Members:
+        """The `dump` of the object that some properties are read as."""
+        return members
+
+    @property
+    def renews_defaults(self) -> bool:
+        """Whether `with_renewed_defaults` may add anything."""
+        return False
+
+    def with_renewed_defaults(self, members: Members, id: str, value: T | None = None) -> Members:
+        """Adds the missing fields whose default differs at each read, such as a UUID. value: supplies them."""
+        return members
 
     def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
         """The stored properties with some fields set. Raises: InvalidArgument."""
@@ -206,7 +226,7 @@ class ClassModel(Model[T]):
                 continue
             if field.name in members:
                 try:
-                    values[field.attribute] = _field_loader(field)(bytes(members[field.name]))
+                    values[field.attribute] = field_loader(field)(bytes(members[field.name]))
                 except codec.MISFITS:
                     values[field.attribute] = decode(bytes(members[field.name]))
             elif field.default is not None:
@@ -311,11 +331,30 @@ class ClassModel(Model[T]):
 
         return VectorBatch.of(self.shapes[0]) if len(self.shapes) == 1 else None
 
-    def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
-        after = self.dump(value)
-        merged = merged_members(stored, before, after)
+    def reread(self, members: Members, id: str) -> Members:
+        return self.dump(self._made_of(members, id, _updated(id)))
+
+    @property
+    def renews_defaults(self) -> bool:
+        return any(map(_has_factory, self._family()))
+
+    def with_renewed_defaults(self, members: Members, id: str, value: T | None = None) -> Members:
+        if not self.renews_defaults:
+            return members
+        first = self.reread(members, id) if value is None else self.dump(value)
+        texts = (msgspec.Raw(to_json(version)) for version in (members, first, self.reread(members, id)))
+        return members_of(with_renewed(*texts))
+
+    def checked(
+        self, baseline: Baseline, merged: Members, after: Members, value: T, id: str, is_new: bool = False
+    ) -> Members:
+        stored, before = baseline.stored, baseline.before
         shape = shape_of(type(value)) or self.shapes[0]
-        changed = [each for each in shape.fields if before.get(each.name) != after.get(each.name)]
+        changed = [
+            field
+            for field in shape.fields
+            if before.get(field.name) != after.get(field.name) or stored.get(field.name) != merged.get(field.name)
+        ]
         _drop_other_names(merged, changed)
         made = self._made_of(merged, id, _updated(id))
         for field in (each for each in changed if each != self._id):
@@ -407,7 +446,7 @@ class ClassModel(Model[T]):
                 if others or field.is_custom or not self.is_passive:
                     continue
                 if shape.library != "pydantic":
-                    _field_loader(field)(text)
+                    field_loader(field)(text)
                 elif value is not None and (kind := shapes.sole(field.kind)) in (int, float, bool, Decimal):
                     sys.modules["pydantic"].TypeAdapter(kind).validate_json(text)
             except codec.MISFITS as error:
@@ -430,7 +469,7 @@ class ClassModel(Model[T]):
         has_bytes = self.shapes[0].library == "pydantic" and bytes in shapes.types_within(field.kind)
         if type(value) not in (str, int, bool) and not field.is_custom and not has_bytes:
             with contextlib.suppress(*codec.MISFITS):  # the class itself judges that
-                if loss := loss_of(value, _field_loader(field)(text), field.kind, True):
+                if loss := loss_of(value, field_loader(field)(text), field.kind, True):
                     raise self._lossy(loss._replace(path=field.attribute + loss.path))
         return msgspec.Raw(text)
 
@@ -460,7 +499,7 @@ class ClassModel(Model[T]):
         if self._id is not None and not self._id_is_text and self._id.name in stored:
             members[self._id.name] = text = stored[self._id.name]
             with contextlib.suppress(AttributeError, *codec.MISFITS):  # a frozen object stays as it is
-                setattr(value, self._id.attribute, _field_loader(self._id)(bytes(text)))
+                setattr(value, self._id.attribute, field_loader(self._id)(bytes(text)))
 
     def forget_id(self, value: Any) -> None:
         if self._id is not None and self._id_is_text:
@@ -473,6 +512,8 @@ DICTS: Model[Any] = Model()
 
 def model_of(kind: Any) -> Model[Any]:
     """Raises: InvalidArgument for a class whose fields are not known."""
+    if isinstance(kind, str):
+        raise InvalidArgument(f"expected a class, got the name {kind!r:.60}. For documents as they are, pass dict.")
     if not isinstance(kind, type) and len(shapes.options_of(kind)) < 2:
         raise InvalidArgument(f"collection must be a name or a class, got {kind!r:.60}")
     return DICTS if kind in (dict, Document) else _class_model(kind)
@@ -515,11 +556,20 @@ def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
 _field_loaders: LruCache[int, tuple[FieldShape, codec.Loader]] = LruCache(shapes.CLASSES_CACHED)
 
 
-def _field_loader(field: FieldShape) -> codec.Loader:
+def field_loader(field: FieldShape) -> codec.Loader:
     if (found := _field_loaders.get(id(field))) is None:
         found = field, codec.loader_of(field.kind)
         _field_loaders.put(id(field), found)
     return found[1]
+
+
+@lru_cache(shapes.CLASSES_CACHED)
+def _has_factory(shape: Shape) -> bool:
+    """Whether a field at any depth has a default that is made for each object, and is not an empty container."""
+    nested = filter(None, map(shape_of, shapes.types_within(shape.of)))
+    factories = (field.default for inner in nested for field in inner.fields if field.default is not None)
+    defaults = ((factory(), factory()) for factory in factories)
+    return any(first is not second and (not isinstance(first, Sized) or len(first)) for first, second in defaults)
 
 
 def _updated(id: str) -> str:

@@ -27,6 +27,7 @@ from pynori.api.tracking import Differences, Tracked
 from pynori.errors import InvalidArgument, LimitExceeded, PynoriError
 
 if TYPE_CHECKING:
+    from pynori.api.querying.assignments import Assignments
     from pynori.api.querying.conditions import Condition
     from pynori.api.querying.selection import Selection
 
@@ -195,10 +196,13 @@ class Session:
 
     def _note(self, read: Mapping[str, Stored | None]) -> None:
         self._known.update(read)
-        if not self._guards_reads:
-            self._database.note_read(*filter(None, read.values()))
-        for key, stored in read.items() if self._guards_reads else ():
-            self._first_read.setdefault(key, "" if stored is None else stored.change_vector)
+        if (reads := self._guarded_reads()) is not None:
+            for key, stored in read.items():
+                reads.setdefault(key, "" if stored is None else stored.change_vector)
+
+    def _guarded_reads(self) -> dict[str, str] | None:
+        """Those of its own transaction, or of the one in whose function it is used."""
+        return self._first_read if self._guards_reads else self._database.transaction_reads()
 
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
         return next((each for id in ids if (each := self._object_at(collection, folded(id))) is not None), None)
@@ -248,9 +252,11 @@ class Session:
     def _guard(self, answer: Answer) -> None:
         """Note the included documents. A transaction also notes the version of each result, even of a projection."""
         self._note_included(answer.includes)
-        for version in map(metadata_of, answer.results) if self._guards_reads else ():
+        if (reads := self._guarded_reads()) is None:
+            return
+        for version in map(metadata_of, answer.results):
             if version.id and version.change_vector:
-                self._first_read.setdefault(folded(version.id), version.change_vector)
+                reads.setdefault(folded(version.id), version.change_vector)
 
     def _found(self, collection: Documents[Any], stored: Stored) -> Any:
         self._note({folded(stored.id): stored})
@@ -317,7 +323,10 @@ class Session:
             tracked.expected, tracked.is_generated = "", True
         elif key in self._known and key not in self._deleted:
             stored = self._known[key]
-            tracked.expected = "" if stored is None else stored.change_vector
+            tracked.expected = "" if stored is None or into.has_expired(stored) else stored.change_vector
+        elif self._first_read.get(key) and key not in self._deleted:  # it was read past the session
+            stored = self._database.backend.read_latest(whole_id)
+            tracked.expected = "" if stored is not None and into.has_expired(stored) else None
         return whole_id
 
     def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
@@ -432,8 +441,12 @@ class _Scope:
     def is_deleted(self, id: str) -> bool:
         return folded(id) in self._session._deleted
 
-    def id_of(self, record: object) -> str:
-        return self._session.id_of(record)
+    def assign(self, records: Sequence[object], assignments: Assignments) -> None:
+        tracked = list(map(self._session._required, records))
+        for entry in tracked:  # first, so that a failure changes none of them
+            entry.check(assignments)
+        for entry in tracked:
+            entry.assign(assignments)
 
     def delete(self, record: object) -> None:
         self._session.delete(record)

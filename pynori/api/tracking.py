@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+import copy
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -10,9 +11,13 @@ from pynori.api.backend import Command
 from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
-from pynori.api.mapping.merging import merged_members
+from pynori.api.mapping.merging import Baseline, merged_members
 from pynori.api.records import Stored, Written
 from pynori.api.values import to_json
+from pynori.errors import DocumentDoesNotFit
+
+if TYPE_CHECKING:
+    from pynori.api.querying.assignments import Assignments
 
 Differences = dict[str, tuple[Any, Any]]  # by property, its value before and now; None where it is absent
 
@@ -33,9 +38,19 @@ class Tracked:
         else:
             self.metadata = own_metadata(stored.json)
         self.is_generated = False
-        self._text = None if stored is None else stored.json  # of the stored version
-        self._saved = None if stored is None else self._state()
-        self._saved_value = value
+        self._saved: Members | None = None
+        self._baseline: Baseline | None = None  # the stored version, or what an update by fields has made of it
+        self._baseline_value = value
+        self._stored_metadata: Members = {}
+        self._is_assigned = False  # an update by fields has changed the text, though perhaps not the object
+        if stored is not None:
+            self._note_version(stored.json)
+
+    def _note_version(self, text: bytes) -> None:
+        members, self._stored_metadata = stored_members(text)
+        self._saved, self._is_assigned = self._state(), False
+        before = {name: member for name, member in self._saved.items() if name != METADATA}
+        self._baseline, self._baseline_value = Baseline(members, before, self.value), self.value
 
     def _state(self) -> Members:
         """The JSON text of each property."""
@@ -43,7 +58,7 @@ class Tracked:
 
     @property
     def has_changed(self) -> bool:
-        return self._state() != self._saved
+        return self._is_assigned or self._state() != self._saved
 
     def differences(self) -> Differences:
         before, now = self._saved or {METADATA: msgspec.Raw(b"{}")}, self._state()
@@ -58,16 +73,47 @@ class Tracked:
 
     def command(self) -> Command:
         model = self.collection.model
-        if self._text is None or self._saved is None:
+        if self._saved is None:
             body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
             return Command(self.id, body, self.expected, False, self.is_generated)
-        (members, metadata), before = stored_members(self._text), dict(self._saved)
-        metadata = merged_members(metadata, members_of(before.pop(METADATA)), members_of(to_json(self.metadata)))
-        members = model.with_changes(members, before, self.value, self.id, self.value is not self._saved_value)
-        return Command(self.id, body_of(members | {METADATA: metadata}, self.collection.name), self.expected)
+        known, now = members_of(self._saved[METADATA]), members_of(to_json(self.metadata))
+        members = self._members() | {METADATA: merged_members(self._stored_metadata, known, now)}
+        return Command(self.id, body_of(members, self.collection.name), self.expected)
+
+    def _members(self) -> Members:
+        """The properties to store for the object as it is."""
+        model = self.collection.model
+        if self._baseline is None:
+            return model.dump(self.value)
+        return model.with_changes(self._baseline, self.value, self.id, self.value is not self._baseline_value)
+
+    def _unchecked_members(self) -> Members:
+        """The same, also if the object is not valid, for an update may make it so."""
+        after = self.collection.model.dump(self.value)
+        try:
+            return self._members()
+        except DocumentDoesNotFit:
+            return after if self._baseline is None else self._baseline.merged(after, self.value)
+
+    def check(self, assignments: Assignments) -> None:
+        """Raises: what `assign` would."""
+        assignments.apply(self.collection.model, self._unchecked_members(), copy.copy(self.value), self.id)
+
+    def assign(self, assignments: Assignments) -> None:
+        """Update fields of the object, and of the text that will be stored."""
+        model, earlier = self.collection.model, self._unchecked_members()
+        members = assignments.apply(model, earlier, self.value, self.id)
+        if METADATA in members:
+            self.metadata.update(decode(bytes(members.pop(METADATA))))
+            self.value.pop(METADATA)
+        members = model.with_renewed_defaults(members, self.id, self.value)
+        if self._baseline is not None:
+            self._is_assigned |= members != self._baseline.stored
+            self._baseline, self._baseline_value = Baseline(members, model.dump(self.value), self.value), self.value
 
     def note_saved(self, written: Written, body: bytes | None) -> None:
-        self.expected, self._text = written.change_vector, body
-        self._saved, self._saved_value = self._state(), self.value
+        assert body is not None
+        self.expected = written.change_vector
+        self._note_version(body)
         if isinstance(self.value, Document):
             self.value.note(written)

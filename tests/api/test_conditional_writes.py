@@ -242,3 +242,15 @@ def test_results_are_converted_and_copied(memory: pynori.Database, monkeypatch: 
     assert people.where().limit(1).all().of(ShownPerson) == [ShownPerson("Ada")]
     monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
     assert pickle.loads(pickle.dumps(rows.where(rows.fields.name.endswith("a")).limit(1).all())).total == 3
+
+
+def test_a_missing_key_of_a_typed_mapping_is_none(memory: pynori.Database) -> None:
+    @dataclass
+    class Shelf:
+        counts: dict[str, int]
+
+    shelves = memory.collection(Shelf)
+    shelves.put_many([Shelf({}), Shelf({"tea": 1}), Shelf({"rice": 1})])
+    tea = shelves.fields.counts["tea"]
+    assert [shelves.where(condition).count() for condition in (tea == None, tea != None)] == [2, 1]  # noqa: E711
+    assert shelves.where(tea != None).claim({tea: -(tea + 1)}) == Shelf({"tea": -2})  # noqa: E711

@@ -1,18 +1,31 @@
-"""The new values of an update that are computed from the object, or belong to nested fields."""
+"""The new values of an update that are computed from the object, or belong to nested fields or to a session.
+
+An assigned field is replaced as a whole. What is copied from another field or stays in a list keeps its stored text.
+"""
 
 from __future__ import annotations
 
 import copy
 from collections.abc import Mapping, Sequence
-from typing import Any
+from contextlib import suppress
+from operator import attrgetter
+from typing import Any, NamedTuple
 
-from pynori.api.computed import computed, value_under
+import msgspec
+
+from pynori.api.computed import Computed, computed, source_of, value_under
+from pynori.api.document import METADATA, Members, members_of
+from pynori.api.mapping import codec
 from pynori.api.mapping.converters import converted_field
-from pynori.api.mapping.shapes import set_field, shape_of
-from pynori.api.models import ID_FIELDS
+from pynori.api.mapping.merging import Baseline, merged_text
+from pynori.api.mapping.origins import Origin, Source, is_list, is_object, texts_of_items
+from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of
+from pynori.api.mapping.survival import loss_of
+from pynori.api.models import ID_FIELDS, Model, field_loader
 from pynori.api.querying.fields import Field, path_of
-from pynori.api.querying.paths import FieldPath, Step, key_in
-from pynori.errors import InvalidArgument
+from pynori.api.querying.paths import LISTS, FieldPath, Step, items_of, key_in, stored_name
+from pynori.api.values import to_json
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
 # Those of MongoDB, which a program must not store as fields by mistake.
 _OPERATORS = frozenset(
@@ -36,19 +49,89 @@ _OPERATORS = frozenset(
 )
 
 
+class _Placed(NamedTuple):
+    """A new value in an object. names: the path to it in the document."""
+
+    names: list[str]
+    value: Any
+    source: Source
+    is_given: bool
+
+
 class Assignments:
     """Sets fields in an object. All new values are computed from the object as it was. Raises: InvalidArgument."""
 
     def __init__(self, root: FieldPath, fields: Mapping[Any, Any]) -> None:
         self._values = [(name, _target(root, name), value_under(root, value)) for name, value in fields.items()]
 
-    def __call__(self, record: Any) -> None:
-        values = [_unshared(computed(value, record)) for _, _, value in self._values]
-        for (name, path, _), value in zip(self._values, values, strict=True):
+    def apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
+        """Change an object that has these stored properties, and return those to store for it."""
+        baseline = Baseline(stored, model.dump(record))
+        placed = self._assign(record, baseline.root)
+        after = model.dump(record)
+        merged = baseline.merged(after)
+        try:
+            members = model.checked(baseline, _with_values(merged, after, placed), after, record, id)
+        except DocumentDoesNotFit:  # a field of another type may not read a stored text as the value that was copied
+            placed = [new._replace(source=None) for new in placed]
+            members = model.checked(baseline, _with_values(merged, after, placed), after, record, id)
+        if model.shapes and any(new.is_given and isinstance(new.value, (dict, str, *LISTS)) for new in placed):
+            # What stands for a value of another type is stored as the class makes it.
+            members = _with_values(members, after, placed, model.reread(members, id))
+        return members
+
+    def _assign(self, record: Any, root: Origin) -> list[_Placed]:
+        values = [(_unshared(computed(value, record)), source_of(value, record, root)) for _, _, value in self._values]
+        placed = []
+        for (name, path, given), (value, source) in zip(self._values, values, strict=True):
             if isinstance(record, dict) and isinstance(name, str) and name in record:  # as tables have them, with a dot
-                record[name] = value
+                record[name], names = value, [name]
             else:
-                _assign(record, path.steps, value, path)
+                names = _assign(record, path.steps, value, path)
+            placed.append(_Placed(names, value, source, not isinstance(given, Computed)))
+        return placed
+
+
+def _with_values(members: Members, after: Members, placed: list[_Placed], reread: Members | None = None) -> Members:
+    """Properties in which each assigned one is replaced as a whole. after, reread: texts of the changed object."""
+    for new in placed:
+        text = _text_at(reread if reread is not None and new.is_given else after, new.names)
+        if text is not None:
+            members = _with_text(members, new.names, _carried(new.source, text, isinstance(new.value, set | frozenset)))
+    return members
+
+
+def _text_at(members: Members, names: Sequence[str]) -> msgspec.Raw | None:
+    """None if a serializer has given the value another place."""
+    text: msgspec.Raw | None = members.get(names[0])
+    if text is None or not names[1:]:
+        return text
+    return _text_at(members_of(text), names[1:]) if is_object(text) else None
+
+
+def _with_text(members: Members, names: Sequence[str], text: msgspec.Raw) -> Members:
+    if names[1:]:
+        holder = members.get(names[0])
+        if holder is None or not is_object(holder):  # the class supplies or converts it, and it is unchanged
+            return members
+        text = msgspec.Raw(to_json(_with_text(members_of(holder), names[1:], text)))
+    return members | {names[0]: text}
+
+
+def _carried(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec.Raw:
+    """The text of a value, with the stored text of what was copied into it."""
+    if isinstance(source, Origin):
+        is_carried = is_object(source.stored) or is_list(source.stored) or source.is_read_as_stored
+        return merged_text(source, text) if is_carried else text
+    if source is None or not is_list(text):
+        return text
+    items = texts_of_items(text)
+    if is_set:
+        origins = sorted((item for item in source if isinstance(item, Origin)), key=attrgetter("position"))
+        kept = {bytes(origin.before): origin.stored for origin in origins}
+        wanted = {bytes(item): item for item in items}
+        return msgspec.Raw(to_json([item for key, item in (kept | wanted | kept).items() if key in wanted]))
+    return msgspec.Raw(to_json(list(map(_carried, source, items)))) if len(source) == len(items) else text
 
 
 def _unshared(value: Any) -> Any:
@@ -76,11 +159,14 @@ def _target(root: FieldPath, name: object) -> FieldPath:
         raise InvalidArgument(f"'{path.title}' leads through a list. To change its items, pass a function to update().")
     if path.title in ID_FIELDS and root.kind is not Any:
         raise InvalidArgument("an update cannot change the id. Put the object under a new id and delete the old.")
+    if [step.name for step in path.steps] == [METADATA, "@collection"]:
+        raise InvalidArgument("an update cannot change the collection. Delete the document and put it again.")
     return path
 
 
-def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> None:
-    """A nested object is replaced by a copy, for it may be a default that other objects share."""
+def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> list[str]:
+    """Returns the path in the document. A nested object is replaced by a copy, for it may be a shared default."""
+    names = [stored_name(holder, steps[0])]
     name = key_in(holder, steps[0]) if isinstance(holder, dict) else steps[0].attribute
     shape = shape_of(type(holder))
     if not isinstance(holder, dict) and (shape is None or name not in shape.by_attribute):
@@ -88,9 +174,23 @@ def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> 
     if steps[1:]:
         inner = holder.get(name) if isinstance(holder, dict) else getattr(holder, name)
         inner = {} if inner is None and isinstance(holder, dict) else copy.copy(inner)
-        _assign(inner, steps[1:], value, path)
+        names += _assign(inner, steps[1:], value, path)
         value = inner
     if isinstance(holder, dict):
         holder[name] = value
     elif shape is not None:
-        set_field(holder, name, converted_field(shape.by_attribute[name], value))
+        field = shape.by_attribute[name]
+        value = converted_field(field, value)
+        set_field(holder, name, value if steps[1:] else _as_declared(shape, field, value))
+    return names
+
+
+def _as_declared(shape: Shape, field: FieldShape, value: Any) -> Any:
+    """A value in which dicts and strings that stand for other types have become those."""
+    if field.is_custom or not any(isinstance(item, dict | str) for item in items_of([value])):
+        return value
+    with suppress(*codec.MISFITS):  # the class itself judges that
+        read = field_loader(field)(codec.field_text(shape, field, value))
+        if loss_of(value, read, field.kind, True) is None:
+            return read
+    return value

@@ -8,6 +8,7 @@ from typing import Any, NoReturn, TypeVar, cast
 
 from pynori.api.computed import Applied, Computed
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import is_a, shape_of
 from pynori.api.querying.conditions import (
     Among,
@@ -188,6 +189,8 @@ class Field(Fields, Computed):
     def appending(self, *items: object) -> Computed:
         """The list or set with these items added, for an update: `tags=P.tags.appending("new")`."""
         self._list("appending")
+        if any(isinstance(item, Computed) for item in items):
+            raise InvalidArgument("appending() expects values, got a field. To add that, pass a function to update().")
         return Applied("appending", _appended, self, items)
 
     @_or_nested_field
@@ -207,6 +210,9 @@ class Field(Fields, Computed):
         if self._is_descending and not isinstance(value, NUMBERS):
             raise InvalidArgument(f"-{self._path.title} needs a number, got {value!r:.60}")
         return -value if self._is_descending else value
+
+    def _source(self, record: Any, root: Origin) -> Source:
+        return None if self._is_descending else self._path.source_in(record, root)
 
     # ---- operands
 
@@ -293,6 +299,11 @@ class _Removal(Computed):
         if held is not None and not isinstance(held, LISTS):
             raise InvalidArgument(f"{self!r} cannot be computed from {held!r:.60}")
         return held if held is None else _like(held, [item for item in held if not self._test.accepts(item)])
+
+    def _source(self, record: Any, root: Origin) -> Source:
+        held = self._field._compute(record) or ()
+        pairs = zip(held, item_sources(self._field._source(record, root), len(held)), strict=True)
+        return [source for item, source in pairs if not self._test.accepts(item)]
 
 
 def _appended(held: Any, items: tuple[Any, ...]) -> Any:

@@ -36,6 +36,8 @@ def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
     options = shapes.options_of(shapes.bare(kind))
     if any(shapes.bare(option) is Any for option in options):
         return _untyped(value, path)
+    if value is None and kind is path.kind and path.may_be_missing:
+        return None
     if _fits(value, options) or (path.is_id and _is_short_key(value)):
         return path.as_held(value)
     try:

@@ -18,6 +18,7 @@ import msgspec
 
 from pynori.api.document import Document
 from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.models import ID_FIELDS, no_such_field
 from pynori.api.querying.rql import escaped, name_in_rql, name_of_items
@@ -129,6 +130,11 @@ class FieldPath:
         return Form.OTHER
 
     @cached_property
+    def may_be_missing(self) -> bool:
+        """Whether a valid object can lack it, as it can a key of a mapping."""
+        return any(value is None for values in self.fallbacks if isinstance(values, list) for value in values)
+
+    @cached_property
     def is_address(self) -> bool:
         """Whether its values are URLs or IP addresses, for which a condition may give their strings."""
         return any(kind is not str and shapes.stands_for(kind) is str for kind in self.types)
@@ -185,6 +191,11 @@ class FieldPath:
         """The same as one value, which is a list if the path leads through one."""
         values = self.values_of(record)
         return values[0] if len(values) == 1 and not self.is_fanned_out else values
+
+    def source_in(self, record: Any, root: Origin) -> Source:
+        """Where `value_of` is in the stored text of an object."""
+        sources = _sources(record, root, self.steps)
+        return sources[0] if len(sources) == 1 and not self.is_fanned_out else sources
 
     # ---- longer paths
 
@@ -326,6 +337,23 @@ def _members(holders: Iterable[Any], step: Step) -> list[Any]:
             member = getattr(holder, step.attribute, None)
             members.append(None if member is msgspec.UNSET else member)
     return members
+
+
+def _sources(holder: Any, source: Source, steps: Sequence[Step]) -> list[Source]:
+    if not steps:
+        return [source]
+    if isinstance(holder, LISTS):
+        pairs = zip(holder, item_sources(source, len(holder)), strict=True)
+        return [inner for item, item_source in pairs for inner in _sources(item, item_source, steps)]
+    member = source.members.get(stored_name(holder, steps[0])) if isinstance(source, Origin) else None
+    return _sources(member_of(holder, steps[0]), member, steps[1:])
+
+
+def stored_name(holder: Any, step: Step) -> str:
+    """The name of a field in documents, which depends on the class of its holder."""
+    shape = shape_of(type(holder))
+    field = None if shape is None else shape.by_attribute.get(step.attribute)
+    return step.name if field is None else field.name
 
 
 def member_of(holder: Any, step: Step) -> Any:

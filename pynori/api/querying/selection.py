@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import builtins
-import copy
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
@@ -67,7 +66,7 @@ class Scope(Protocol):
     def guards_reads(self) -> bool: ...
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
     def is_deleted(self, id: str) -> bool: ...
-    def id_of(self, record: object) -> str: ...
+    def assign(self, records: Sequence[object], assignments: Assignments) -> None: ...
     def delete(self, record: object) -> None: ...
 
 
@@ -170,6 +169,8 @@ class Selection(Generic[T]):
         included = included_for(matching, rows, self._query.includes)
         if self._scope is not None:
             self._scope.note_included(included)
+        else:
+            self._documents.guard_included(included)
         return included
 
     def _page(self, matching: Matching[T]) -> list[Row[T]]:
@@ -391,13 +392,13 @@ class Selection(Generic[T]):
         `jobs.where(J.state == "new").order_by(J.created).claim(state="running")`. Without a match, it returns `None`.
         A document that is not valid for the class is skipped with a warning.
         """
-        for change in self._update(values, fields, self._query.limit_of_first, skips_invalid=True):
+        for change in self._update(values, fields, self._query.limit_of_first, is_claim=True):
             claimed: T = change if self._scope is not None else self._documents.model.read(change.version)
             return claimed
         return None
 
     def _update(
-        self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None, skips_invalid: bool = False
+        self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None, is_claim: bool = False
     ) -> Iterable[Any]:
         """The changes, or in a session the changed objects."""
         documents = self._documents
@@ -408,17 +409,13 @@ class Selection(Generic[T]):
         assignments, plain = documents.divided(fields)
         documents.model.check_fields(plain)
         matching = self._matching(writes=True)
-        matching.skips_invalid = skips_invalid
+        matching.skips_invalid = is_claim
         if self._scope is None:
             documents.database.refuse_in_transaction()
-            return self._write(matching, writing.Update(documents, assignments, plain), limit)
-        records, assign = self._tracked(matching, limit), Assignments(documents.root, fields)
-        for record in records:  # on copies first, so that a failure changes none of them
-            changed, before = copy.copy(record), documents.model.dump(record)
-            assign(changed)
-            documents.model.with_changes(before, before, changed, self._scope.id_of(record))
-        for record in records:
-            assign(record)
+            update = writing.Claim if is_claim else writing.Update
+            return self._write(matching, update(documents, assignments, plain), limit)
+        records = self._tracked(matching, limit)
+        self._scope.assign(records, assignments or Assignments(documents.root, fields))
         return records
 
     def _write(self, matching: Matching[T], new_body: writing.NewBody, limit: int | None) -> Iterator[writing.Change]:

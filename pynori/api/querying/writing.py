@@ -62,7 +62,7 @@ class Update:
             if self._texts.items() <= members.items():
                 return stored.json
             return body_of({**members, **self._texts, METADATA: metadata}, stored.collection)
-        body = self._documents.changed(stored, self._change, self._fields)
+        body = self._documents.changed(stored, None, self._fields, assignments=self._change)
         if self._names and not self._texts and body.find(CLASS.encode()) < 0:
             self._learn(members_of(body))
         return stored.json if body == self._documents.changed(stored, None, {}) else body
@@ -70,6 +70,13 @@ class Update:
     def _learn(self, members: Members) -> None:
         if all(name in members for name in self._names):
             self._texts = {name: members[name] for name in self._names}
+
+
+class Claim(Update):
+    """The `NewBody` of an update whose object is returned."""
+
+    def __call__(self, row: Row[Any]) -> bytes:
+        return self._documents.with_renewed_defaults(row.stored, super().__call__(row))
 
 
 def write_matches(

@@ -1,0 +1,86 @@
+"""What a transaction reads past its session is guarded, and what it finds expired is gone."""
+
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+import pynori
+from pynori.api.session import Session
+
+
+@dataclass
+class Account:
+    n: int
+
+
+def included(db: pynori.Database, id: str) -> Any:
+    orders = db.collection("Orders")
+    return orders.where().include(orders.fields.account).all().related(Account, id)
+
+
+READS: dict[str, Callable[[pynori.Database, str], object]] = {
+    "related": included,
+    "included": lambda db, id: db.query("from Orders include account").included,
+    "included by a collection": lambda db, id: db.collection("Orders").query("include account").included,
+    "in": lambda db, id: id in db,
+    "another session": lambda db, id: db.session().get("Accounts", id),
+    "attachments": lambda db, id: db.collection("Accounts").attachments(id).all(),
+    "projection of another session": lambda db, id: db.session().query("Accounts", "select n"),
+}
+
+
+def count_runs(db: pynori.Database, read: Callable[[pynori.Database, str], object]) -> int:
+    runs = []
+
+    def function(session: Session) -> None:
+        runs.append(read(db, "accounts/1"))
+        if len(runs) == 1:
+            with ThreadPoolExecutor(1) as other:
+                other.submit(db.put, "accounts/1", {"n": 10}).result()
+
+    db.transaction(function)
+    return len(runs)
+
+
+def test_reads_past_the_session_are_guarded(db: pynori.Database) -> None:
+    db.put("orders/1", {"account": "accounts/1"})
+    for name, read in READS.items():
+        db.put("accounts/1", {"n": 0})
+        assert count_runs(db, read) == 2, name
+    for name in ("related", "in", "another session"):
+        db.delete("accounts/1")
+        assert count_runs(db, READS[name]) == 2, name
+
+
+def put_if_missing(session: Session, uploads: Any, get: Callable[[str], object]) -> None:
+    if get("uploads/1") is None:
+        session.put({"name": "a", "user": "bob"}, id="uploads/1", collection=uploads)
+
+
+@pytest.mark.parametrize("way", ["insert", "put", "upsert", "session", "transaction", "past the session"])
+def test_a_new_document_has_nothing_of_an_expired_one(db: pynori.Database, way: str) -> None:
+    db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
+    uploads, new = db.collection("Uploads", unique=["name"]), {"name": "a", "user": "bob"}
+    uploads.put({"name": "a"}, id=1)
+    uploads.attachments(1).put("file", b"of ada")
+    uploads.counters(1).increment("tries")
+    uploads.update(1, {"@metadata": {"@expires": "2020-01-01T00:00:00.0000000Z"}})
+    if way == "insert":
+        uploads.insert(new, id=1)
+    elif way == "put":
+        uploads.put(new, id=1, expected_change_vector="")
+    elif way == "upsert":
+        uploads.upsert(new, on="name")
+    elif way == "session":
+        with db.session() as session:
+            put_if_missing(session, uploads, lambda id: session.get(uploads, id))
+    elif way == "transaction":
+        db.transaction(lambda session: put_if_missing(session, uploads, lambda id: session.get(uploads, id)))
+    else:
+        db.transaction(lambda session: put_if_missing(session, uploads, uploads.get))
+    (upload,) = uploads.where()
+    assert upload == new
+    assert (uploads.attachments(upload.id).all(), uploads.counters(upload.id).all()) == ([], {})

@@ -1,0 +1,250 @@
+"""Updates through a narrow class keep what wider documents hold, and give it to no other object."""
+
+import copy
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from decimal import Decimal
+from functools import partial
+from typing import Any
+from uuid import UUID, uuid4
+
+import msgspec
+import pydantic
+import pytest
+from pydantic.alias_generators import to_pascal
+
+import pynori
+from pynori import errors
+
+CITIES = "abc"  # few, so that many objects are equal for the class
+KEY = "orders/1"
+Json = dict[str, Any]
+
+
+@dataclass
+class Address:
+    city: str
+
+
+@dataclass
+class Order:
+    ship: Address
+    bill: Address
+    stops: list[Address]
+    done: list[Address]
+    price: float
+    cost: float
+    count: int
+
+
+class AddressModel(pydantic.BaseModel):
+    city: str
+
+
+class OrderModel(pydantic.BaseModel):
+    ship: AddressModel
+    bill: AddressModel
+    stops: list[AddressModel]
+    done: list[AddressModel]
+    price: float
+    cost: float
+    count: int
+
+
+KINDS = {"dataclass": (Order, Address), "pydantic": (OrderModel, AddressModel)}
+
+
+def stored(db: pynori.Database, id: str = KEY) -> Json:
+    document = msgspec.json.Decoder(float_hook=Decimal).decode(db.get_json(id))
+    del document["@metadata"]
+    return document
+
+
+def wide_order(dice: random.Random) -> Json:
+    def address() -> Json:
+        return {"city": dice.choice(CITIES)} | ({"street": dice.randrange(10**9)} if dice.random() < 0.8 else {})
+
+    lists = {name: [address() for _ in range(dice.randrange(6))] for name in ("stops", "done")}
+    numbers = {name: Decimal(f"1234567890123456{dice.randrange(10)}.89") for name in ("price", "cost")}
+    return {"ship": address(), "bill": address(), **lists, **numbers, "count": 0, "note": "wide"}
+
+
+def random_update(dice: random.Random, P: Any, address: type, old: Json) -> tuple[dict[str, Any], Json]:
+    """The values of an update, and the document after it."""
+    city = dice.choice(CITIES)
+    given, text = address(city=city), {"city": city}
+    choices: list[list[tuple[str, Any, Any]]] = [[("count", P.count + 1, old["count"] + 1)]]
+    for name, other in (("ship", "bill"), ("bill", "ship")):
+        nested = [(f"{name}.city", city, old[name] | text)]
+        whole = [(name, given, text), (name, text | {"junk": 1}, text), (name, P[other], old[other])]
+        choices.append(nested + whole)
+    for name, other in (("stops", "done"), ("done", "stops")):
+        choices.append(
+            [
+                (name, [given], [text]),
+                (name, P[other], old[other]),
+                (name, P[name].appending(given), [*old[name], text]),
+                (name, P[other].removing(given), [item for item in old[other] if item["city"] != city]),
+                (name, P[name].removing(given), [item for item in old[name] if item["city"] != city]),
+                (name, [given] + P[name], [text, *old[name]]),
+                (name, P[name] + P[other], old[name] + old[other]),
+            ]
+        )
+    choices += [[(name, P[other], old[other])] for name, other in (("price", "cost"), ("cost", "price"))]
+    chosen = [dice.choice(options) for options in dice.sample(choices, dice.randint(1, 4))]
+    values = {name: value for name, value, _ in chosen}
+    return values, old | {name.partition(".")[0]: result for name, _, result in chosen}
+
+
+def in_session(db: pynori.Database, orders: Any, updates: list[dict[str, Any]]) -> None:
+    with db.session() as session:
+        for values in updates:
+            session.where(orders).update(values)
+
+
+@pytest.mark.parametrize("library", KINDS)
+def test_updates_by_fields_mean_the_same_in_every_path(memory: pynori.Database, library: str) -> None:
+    kind, address = KINDS[library]
+    orders, dice = memory.collection(kind, "Orders"), random.Random(1)
+    paths: dict[str, Callable[[list[dict[str, Any]]], object]] = {
+        "id": lambda updates: [orders.update(KEY, values) for values in updates],
+        "selection": lambda updates: [orders.where().update(values) for values in updates],
+        "claim": lambda updates: [orders.where().claim(values) for values in updates],
+        "session": partial(in_session, memory, orders),
+        "transaction": lambda updates: memory.transaction(
+            lambda session: [session.where(orders).claim(values) for values in updates]
+        ),
+    }
+    for _ in range(40):
+        expected = original = wide_order(dice)
+        updates = []
+        for _ in range(dice.randint(1, 3)):
+            values, expected = random_update(dice, orders.fields, address, expected)
+            updates.append(values)
+        for name, path in paths.items():
+            memory.put(KEY, original, collection="Orders")
+            path(updates)
+            assert stored(memory) == expected, (name, original, updates)
+
+
+def rearrange(order: Any, seed: int, address: type, read: Callable[[Any, str], Any]) -> None:
+    """Make the same random changes to an object or to its dict."""
+    dice = random.Random(seed)
+    stops, done = read(order, "stops"), read(order, "done")
+    for _ in range(dice.randint(1, 3)):
+        source, target = dice.choice([stops, done]), dice.choice([stops, done])
+        if source:
+            target.insert(dice.randint(0, len(target)), source.pop(dice.randrange(len(source))))
+        if dice.random() < 0.3:
+            target.reverse()
+    if len(stops) > 1 and dice.random() < 0.5:
+        done.append(stops.pop(0))
+        stops.append(address(city=dice.choice(CITIES)))
+
+
+@pytest.mark.parametrize("library", KINDS)
+def test_objects_that_move_keep_their_own_properties(memory: pynori.Database, library: str) -> None:
+    kind, address = KINDS[library]
+    orders, dice = memory.collection(kind, "Orders"), random.Random(2)
+    for seed in range(100):
+        original = wide_order(dice)
+        rearrange(expected := copy.deepcopy(original), seed, dict, dict.get)
+        change = partial(rearrange, seed=seed, address=address, read=getattr)
+        memory.put(KEY, original, collection="Orders")
+        orders.update(KEY, change)
+        assert stored(memory) == expected, (seed, original)
+        memory.put(KEY, original, collection="Orders")
+        with memory.session() as session:
+            change(order := session.get(orders, KEY))
+            order.count = 1
+        assert stored(memory) == expected | {"count": 1}, (seed, original)
+
+
+@pytest.mark.parametrize(
+    ("change", "streets"),
+    [
+        (lambda stops: [*stops[1:], Address("z")], [1, 2, 3, None]),
+        (lambda stops: [*stops[1:], Address("a")], [1, 2, 3, None]),
+        (lambda stops: [Address("b"), *stops], [None, 0, 1, 2, 3]),
+        (lambda stops: [stops[0], replace(stops[1], city="z"), *stops[2:], Address("y")], [0, 1, 2, 3, None]),
+        (lambda stops: [*stops[:3], replace(stops[3], city="z"), Address("y")], [0, 1, 2, 3, None]),
+        (lambda stops: [replace(stop, city="z") for stop in stops], [0, 1, 2, 3]),
+        (lambda stops: copy.deepcopy(stops[1:]), [1, 2, 3]),
+        (lambda stops: copy.deepcopy([*stops[1:], Address("z")]), [1, 2, 3, None]),
+        (lambda stops: copy.deepcopy([stops[0], Address("z"), *stops[2:]]), [0, 1, 2, 3]),
+    ],
+)
+def test_a_new_item_continues_only_the_one_in_whose_place_it_is(
+    memory: pynori.Database, change: Callable[[list[Address]], list[Address]], streets: list[int | None]
+) -> None:
+    stops = [{"city": city, "street": street} for street, city in enumerate("abbb")]
+    original = wide_order(random.Random(1)) | {"stops": stops, "ship": stops[0]}
+    memory.put(KEY, original, collection="Orders")
+    orders = memory.collection(Order)
+    orders.update(KEY, lambda order: replace(order, stops=change(order.stops), ship=replace(order.ship, city="z")))
+    assert [stop.get("street") for stop in stored(memory)["stops"]] == streets
+    assert stored(memory)["ship"] == {"city": "z", "street": 0}
+
+
+@dataclass(frozen=True)
+class Tag:
+    name: str
+
+
+class Post(pydantic.BaseModel, alias_generator=to_pascal):
+    tags: set[Tag]
+    ratio: float
+    exact: Decimal
+    lines: list[dict[str, AddressModel]]
+    homes: list[AddressModel] = []
+
+
+def test_sets_aliases_and_fields_of_other_types(memory: pynori.Database) -> None:
+    tags, home = [{"name": name, "by": name} for name in "qwertz"], {"city": "a", "street": 1}
+    ratio = Decimal("0.12345678901234567890123")
+    memory.put("posts/1", {"Tags": tags, "Ratio": ratio, "Exact": 1, "Lines": [{"home": home}]})
+    posts = memory.collection(Post)
+    P = posts.fields
+    posts.update(1, tags=P.tags.removing(Tag("w")), homes=P.lines.home, exact=P.ratio)
+    posts.update(1, tags=P.tags.appending(Tag("q"), Tag("n")))
+    document = stored(memory, "posts/1")
+    assert document["Tags"] == [tags[0], *tags[2:], {"name": "n"}]
+    assert (document["Homes"], document["Ratio"]) == ([home], ratio)
+    assert float(document["Exact"]) == float(ratio)
+
+
+def test_a_dict_moves_all_digits(db: pynori.Database) -> None:
+    sums, digits = db.collection("Sums"), Decimal("12345678901234567.89")
+    sums.put({"a": digits, "all": [digits, 1]}, id=1)
+    P = sums.fields
+    sums.where().update(b=P.a, a=None, all=P.all.removing(1))
+    assert stored(db, "sums/1") == {"a": None, "b": digits, "all": [digits]}
+    with pytest.raises(errors.InvalidArgument, match="collection"):
+        sums.update(1, {"@metadata.@collection": "Others"})
+
+
+@dataclass
+class Step:
+    token: UUID = field(default_factory=uuid4)
+
+
+@dataclass
+class Job:
+    steps: list[Step]
+    tries: int = 0
+    token: UUID = field(default_factory=uuid4)
+
+
+def test_the_returned_object_equals_the_next_read(memory: pynori.Database) -> None:
+    jobs = memory.collection(Job)
+    for update in (
+        lambda: jobs.where().claim(tries=1),
+        lambda: jobs.where().claim(tries=jobs.fields.tries + 1),
+        lambda: jobs.update(1, tries=1),
+        lambda: memory.transaction(lambda session: session.where(jobs).claim(token=str(UUID(int=1)))),
+        lambda: memory.transaction(lambda session: session.where(jobs).claim(tries=1)),
+    ):
+        memory.put("jobs/1", {"steps": [{"wide": 1}]})
+        assert update() == jobs[1]
+        assert stored(memory, "jobs/1")["steps"][0]["wide"] == 1
