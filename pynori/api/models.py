@@ -122,6 +122,9 @@ class Model(Generic[T]):
         """The `dump` of the object that some properties are read as."""
         return members
 
+    def refresh(self, value: T, members: Members, id: str) -> None:
+        """Set the fields of a value that the class converts or derives when it reads these properties of it."""
+
     @property
     def renews_defaults(self) -> bool:
         """Whether `with_renewed_defaults` may add anything."""
@@ -333,6 +336,15 @@ class ClassModel(Model[T]):
 
     def reread(self, members: Members, id: str) -> Members:
         return self.dump(self._made_of(members, id, _updated(id)))
+
+    def refresh(self, value: T, members: Members, id: str) -> None:
+        read = self._made_of(members, id, _updated(id))
+        if type(read) is not type(value) or (shape := shape_of(type(read))) is None:
+            return
+        for field in (field for field in shape.fields if field.is_stored and field != self._id):
+            wanted = shape.value_of(read, field)
+            if wanted is not msgspec.UNSET and loss_of(shape.value_of(value, field), wanted, Any):
+                shapes.set_field(value, field.attribute, wanted)
 
     @property
     def renews_defaults(self) -> bool:

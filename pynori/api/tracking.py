@@ -107,6 +107,7 @@ class Tracked:
             self.metadata.update(decode(bytes(members.pop(METADATA))))
             self.value.pop(METADATA)
         members = model.with_renewed_defaults(members, self.id, self.value)
+        model.refresh(self.value, members, self.id)
         if self._baseline is not None:
             self._is_assigned |= members != self._baseline.stored
             self._baseline, self._baseline_value = Baseline(members, model.dump(self.value), self.value), self.value

@@ -70,6 +70,7 @@ def test_a_write_waits_for_replicas(nodes: list[str], url: str) -> None:  # noqa
         for write in (
             lambda: jobs.attachments("jobs/2").put("log", b"text"),
             lambda: jobs.where(jobs.fields.number == 2).update(number=2),
+            lambda: jobs.where(jobs.fields.number == 2).claim(number=2),
             lambda: jobs.where(jobs.fields.number == 3).delete(),
             lambda: jobs.delete("jobs/3"),
         ):

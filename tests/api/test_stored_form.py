@@ -192,24 +192,36 @@ class Tag:
     name: str
 
 
-class Post(pydantic.BaseModel, alias_generator=to_pascal):
+@dataclass
+class Note:
     tags: set[Tag]
+
+
+def test_a_set_keeps_its_stored_items(memory: pynori.Database) -> None:
+    tags = [{"name": name, "by": name} for name in "qwertz"]
+    memory.put("notes/1", {"tags": tags})
+    notes = memory.collection(Note)
+    notes.update(1, tags=notes.fields.tags.removing(Tag("w")))
+    notes.update(1, tags=notes.fields.tags.appending(Tag("q"), Tag("n")))
+    assert stored(memory, "notes/1") == {"tags": [tags[0], *tags[2:], {"name": "n"}]}
+
+
+class Post(pydantic.BaseModel, alias_generator=to_pascal):
     ratio: float
     exact: Decimal
     lines: list[dict[str, AddressModel]]
     homes: list[AddressModel] = []
 
 
-def test_sets_aliases_and_fields_of_other_types(memory: pynori.Database) -> None:
-    tags, home = [{"name": name, "by": name} for name in "qwertz"], {"city": "a", "street": 1}
+@pytest.mark.filterwarnings("ignore:Pydantic serializer")  # about the float in a Decimal field
+def test_aliases_and_fields_of_other_types(memory: pynori.Database) -> None:
+    home = {"city": "a", "street": 1}
     ratio = Decimal("0.12345678901234567890123")
-    memory.put("posts/1", {"Tags": tags, "Ratio": ratio, "Exact": 1, "Lines": [{"home": home}]})
+    memory.put("posts/1", {"Ratio": ratio, "Exact": 1, "Lines": [{"home": home}]})
     posts = memory.collection(Post)
     P = posts.fields
-    posts.update(1, tags=P.tags.removing(Tag("w")), homes=P.lines.home, exact=P.ratio)
-    posts.update(1, tags=P.tags.appending(Tag("q"), Tag("n")))
+    posts.update(1, homes=P.lines.home, exact=P.ratio)
     document = stored(memory, "posts/1")
-    assert document["Tags"] == [tags[0], *tags[2:], {"name": "n"}]
     assert (document["Homes"], document["Ratio"]) == ([home], ratio)
     assert float(document["Exact"]) == float(ratio)
 

@@ -162,10 +162,10 @@ def _pair_equal(new: dict[int, msgspec.Raw], old: dict[int, Origin], is_end: boo
         groups.setdefault(bytes(text), ([], []))[0].append(at)
     for at, origin in old.items():
         groups.setdefault(bytes(origin.before), ([], []))[1].append(at)
-    for now, earlier in groups.values():
-        common = sorted({*now} & {*earlier})
-        is_in_place = new.keys() == old.keys() and len(common) == min(len(now), len(earlier))
-        yield from zip(common, common, strict=True) if is_in_place else zip(now, earlier, strict=False)
+    for current, earlier in groups.values():
+        common = sorted({*current} & {*earlier})
+        is_in_place = new.keys() == old.keys() and len(common) == min(len(current), len(earlier))
+        yield from zip(common, common, strict=True) if is_in_place else zip(current, earlier, strict=False)
 
 
 def _pair_changed(new: dict[int, msgspec.Raw], old: dict[int, Origin], is_end: bool) -> Iterator[tuple[int, int]]:

@@ -19,7 +19,7 @@ from pynori.api.mapping import codec
 from pynori.api.mapping.converters import converted_field
 from pynori.api.mapping.merging import Baseline, merged_text
 from pynori.api.mapping.origins import Origin, Source, is_list, is_object, texts_of_items
-from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of
+from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of, types_within
 from pynori.api.mapping.survival import loss_of
 from pynori.api.models import ID_FIELDS, Model, field_loader
 from pynori.api.querying.fields import Field, path_of
@@ -70,11 +70,19 @@ class Assignments:
         placed = self._assign(record, baseline.root)
         after = model.dump(record)
         merged = baseline.merged(after)
+
+        def checked(values: list[_Placed]) -> Members:
+            return model.checked(baseline, _with_values(merged, after, values), after, record, id)
+
         try:
-            members = model.checked(baseline, _with_values(merged, after, placed), after, record, id)
+            members = checked(placed)
         except DocumentDoesNotFit:  # a field of another type may not read a stored text as the value that was copied
-            placed = [new._replace(source=None) for new in placed]
-            members = model.checked(baseline, _with_values(merged, after, placed), after, record, id)
+            copies, placed = placed, [new._replace(source=None) for new in placed]
+            members = checked(placed)
+            for index, new in enumerate(copies):
+                with suppress(DocumentDoesNotFit):
+                    members = checked([*placed[:index], new, *placed[index + 1 :]])
+                    placed[index] = new
         if model.shapes and any(new.is_given and isinstance(new.value, (dict, str, *LISTS)) for new in placed):
             # What stands for a value of another type is stored as the class makes it.
             members = _with_values(members, after, placed, model.reread(members, id))
@@ -186,8 +194,9 @@ def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> 
 
 
 def _as_declared(shape: Shape, field: FieldShape, value: Any) -> Any:
-    """A value in which dicts and strings that stand for other types have become those."""
-    if field.is_custom or not any(isinstance(item, dict | str) for item in items_of([value])):
+    """A value in which the dicts that stand for objects have become those."""
+    has_dicts = any(isinstance(item, dict) for item in items_of([value]))
+    if field.is_custom or not has_dicts or not any(map(shape_of, types_within(field.kind))):
         return value
     with suppress(*codec.MISFITS):  # the class itself judges that
         read = field_loader(field)(codec.field_text(shape, field, value))

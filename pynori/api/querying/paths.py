@@ -458,6 +458,8 @@ def _reading_of(shape: Shape, attribute: str) -> Reading:
         is_read_by_name = field.name == attribute and (config.get("populate_by_name") or config.get("validate_by_name"))
         if any(not isinstance(choice, str) for choice in choices) or not (field.name in choices or is_read_by_name):
             return Reading.UNKNOWN
+        if _respells_nested_classes(config, field):
+            return Reading.UNKNOWN
         validators = [*code.field_validators.values(), *code.validators.values()]
         annotations += repr(info.metadata)
         has_code = has_code or any({attribute, "*"} & set(validator.info.fields) for validator in validators)
@@ -467,6 +469,16 @@ def _reading_of(shape: Shape, attribute: str) -> Reading:
     if not has_code and not any(sign in annotations for sign in signs):
         return Reading.PLAIN
     return Reading.UNKNOWN if is_respelt or "Serializer" in annotations else Reading.NORMALIZING
+
+
+def _respells_nested_classes(config: Mapping[str, Any], field: FieldShape) -> bool:
+    """Whether pydantic may apply aliases or validators to a dataclass or a TypedDict within the field of a model."""
+    for shape in filter(None, map(shape_of, shapes.types_within(field.kind))):
+        has_settings = hasattr(shape.of, "__pydantic_fields__") or hasattr(shape.of, "__pydantic_config__")
+        declarations = repr([(inner.kind, getattr(shape.of, inner.attribute, None)) for inner in shape.fields])
+        if shape.library != "pydantic" and (config.get("alias_generator") or has_settings or "alias=" in declarations):
+            return True
+    return False
 
 
 def _other_names_of(shape: Shape, attribute: str) -> set[str]:

@@ -393,6 +393,8 @@ class Selection(Generic[T]):
         A document that is not valid for the class is skipped with a warning.
         """
         for change in self._update(values, fields, self._query.limit_of_first, is_claim=True):
+            if self._scope is None:  # a repeated call may have changed nothing
+                self._documents.database.backend.await_replicas()
             claimed: T = change if self._scope is not None else self._documents.model.read(change.version)
             return claimed
         return None
