@@ -52,6 +52,7 @@ RESTORE_IDENTITIES_STEP: Final = 256  # proposed at once
 RESTORE_FUTURE_MS_MAX: Final = 300_000  # a backup that is dated further ahead was made with a wrong clock
 RESTORE_PROGRESS_MS: Final = 500  # between two reports of a restore
 RESTORE_STEP_SIZE_BYTES: Final = 8 * MIB  # rows of one transaction
+COMPACTION_WAIT_MS: Final = 60_000  # for the running operations of a database, which the end of a compaction cancels
 COMPACTION_ROUNDS_MAX: Final = 16  # after this many rounds of catching up it finishes in any case
 CLOSE_POLL_MS: Final = 5  # a closing database looks for its last reader
 

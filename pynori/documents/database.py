@@ -235,14 +235,18 @@ class Database:
         return temporary_file(memory_bytes_max, self._directory, encrypted=self.options.key is not None)
 
     async def close_compacted(
-        self, target: Path, before_switch: Callable[[], None], compacting: Callable[[Compaction], None]
+        self,
+        target: Path,
+        before_switch: Callable[[], None],
+        compacting: Callable[[Compaction], None],
+        after_copy: Callable[[], Awaitable[None]] | None = None,
     ) -> int:
         """Write the database anew into `target`, which must not exist yet, and close it; returns the number of rows.
 
         Reads and writes go on while the content is copied. `before_switch` is called before they are refused for the
         last few rows; it may raise to stop the compaction. `compacting` gets the engine's side, with its counters and
         `cancel`. An error before `before_switch` leaves the database open, a later one leaves it closed. Its own files
-        are good in both cases.
+        are good in both cases. `after_copy` may put off the switch.
         """
         made = functools.partial(
             Compaction, self._store, str(target), self.options.node_tag,
@@ -259,6 +263,8 @@ class Database:
         try:
             compacting(compaction)
             await _in_thread(compaction.copy)
+            if after_copy is not None:
+                await after_copy()
             for _ in range(limits.COMPACTION_ROUNDS_MAX):
                 if await _in_thread(compaction.catch_up) < limits.COMPACTION_LAST_ROWS:
                     break

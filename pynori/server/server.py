@@ -115,7 +115,7 @@ class Server:
         state.power_cut.is_trusted = settings.trust_power_cuts
         self.tasks = Tasks()
         self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
-        self.operations = Operations(clock)
+        self.operations = Operations(clock, has_history=directory is not None and not directory.is_new)
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.nodes = Nodes(state)
         self.seeds = Seeds(state, self.nodes, settings.seed_nodes or ())

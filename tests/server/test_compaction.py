@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from pynori import limits
 from pynori.errors import DatabaseClosed, DatabaseLoadFailure, OperationFailed
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import IN_MEMORY, compact
 from pynori.server.server import Server
+from tests.waiting import until
 
 WithServer = Callable[..., None]
 
@@ -116,3 +118,56 @@ def test_tombstones_stay_while_somebody_needs_them(with_server: WithServer) -> N
         assert database.statistics().tombstones == 1
 
     with_server(steps, False)
+
+
+def test_a_compaction_waits_for_an_operation_and_keeps_its_result(with_server: WithServer, tmp_path: Path) -> None:
+    async def steps(server: Server) -> None:
+        await server.databases.create({"DatabaseName": "shop"}, 1)
+        before = server.databases.find("shop")
+        before.indexes.is_paused = True
+        patch = before.operations.start(before.operations.next_id(), "Patch", "")
+        looks = []
+        before.operations.is_busy = lambda: looks.append(1) or before.operations.running() > 0
+        compacting = asyncio.create_task(compact(server.databases, "shop", begin(server)))
+        await until(lambda: len(looks) > 2)
+        await put(server, ["c/1"])
+        assert not patch.killed.is_set()
+        patch.complete({})
+        await compacting
+        after = server.databases.find("shop")
+        assert after is not before and after.database.get("c/1") is not None and after.indexes.is_paused
+        assert after.operations.state(patch.id)["Status"] == "Completed" and after.operations.next_id() > patch.id
+
+    with_server(steps, False)
+
+
+def test_an_operation_that_outlasts_the_wait_is_canceled(with_server: WithServer, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "COMPACTION_WAIT_MS", 0)
+
+    async def steps(server: Server) -> None:
+        await server.databases.create({"DatabaseName": "shop"}, 1)
+        operations = server.databases.find("shop").operations
+        patch = operations.start(operations.next_id(), "Patch", "")
+        patch.progress = {"Processed": 7}
+        await compact(server.databases, "shop", begin(server))
+        assert patch.killed.is_set()
+        patch.fail(DatabaseClosed("closed"))
+        state = server.databases.find("shop").operations.state(patch.id)
+        assert (state["Status"], state["Progress"]) == ("Canceled", {"Processed": 7})
+
+    with_server(steps, False)
+
+
+def test_no_id_of_an_operation_is_used_again_after_a_restart(with_server: WithServer) -> None:
+    ids = []
+
+    async def steps(server: Server) -> None:
+        if not ids:
+            await server.databases.create({"DatabaseName": "shop"}, 1)
+            await until(lambda: not server.state.files.is_unmade("shop"))
+        ids.append((server.operations.next_id(), server.databases.find("shop").operations.next_id()))
+
+    for _ in range(3):
+        with_server(steps, False)
+    assert ids[0] == (1, 1)
+    assert all(len(set(of_one_list)) == 3 for of_one_list in zip(*ids, strict=True))

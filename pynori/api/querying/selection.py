@@ -31,7 +31,7 @@ from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, prefix_of
-from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery
+from pynori.errors import ConcurrencyError, InvalidArgument, InvalidQuery, PynoriError
 
 T = TypeVar("T")
 
@@ -380,7 +380,14 @@ class Selection(Generic[T]):
 
     def _count_of(self, changes: Iterable[Any]) -> int:
         """Make the changes. A call that is repeated after a timeout has none left, and waits for the replicas again."""
-        count = builtins.sum(1 for _ in changes)
+        count = 0
+        try:
+            for _ in changes:
+                count += 1
+        except PynoriError as error:
+            if count:
+                error.add_note(f"At least {count} documents were written before this error, and stay written.")
+            raise
         if self._scope is None:
             self._documents.database.backend.await_replicas()
         return count

@@ -199,7 +199,7 @@ async def _move_journals(databases: Databases, name: str, root: Path | None) -> 
         found = databases.find(name)
         if (directory := found.database.directory) is None:
             raise OperationFailed("the database is in memory, so it has no journals on a disk")
-        databases.withdraw(found.name)
+        databases.withdraw(found)
         try:
             await found.close()
             await asyncio.to_thread(move_journals, directory, root)

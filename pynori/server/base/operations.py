@@ -10,7 +10,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 from pynori import limits
 from pynori.errors import InvalidArgument, OperationCanceled, OperationFailed, Overloaded, PynoriError
@@ -139,14 +139,24 @@ class Operation:
         }
 
 
+class RememberedOperations(NamedTuple):
+    last_id: int
+    running: dict[int, Operation]
+    ended: OrderedDict[int, tuple[float, Operation]]
+
+
 class Operations(Part):
     """The operations of one database, or of the server."""
 
-    def __init__(self, clock: Clock, on_change: OnChange | None = None) -> None:
+    def __init__(self, clock: Clock, on_change: OnChange | None = None, has_history: bool = False) -> None:
+        """has_history: a client may still ask for an operation of an earlier run, and must not get another one's state.
+
+        The ids then continue from the time in milliseconds, which needs no write.
+        """
         self._on_change = on_change
         self._clock = clock
         self._owner = OwningThread("the list of operations")
-        self._last_id = 0
+        self._last_id = int(clock.now().timestamp() * 1_000) if has_history else 0
         self._running: dict[int, Operation] = {}
         # Ended ones, oldest first, with the moment of their end in milliseconds.
         self._ended: OrderedDict[int, tuple[float, Operation]] = OrderedDict()
@@ -205,13 +215,13 @@ class Operations(Part):
     def is_busy(self) -> bool:
         return self.running() > 0
 
-    def remember(self) -> tuple[int, OrderedDict[int, tuple[float, Operation]]]:
+    def remember(self) -> RememberedOperations:
         """Clients may hold an id that they have not used yet, or still ask for a result."""
         self._sweep()
-        return self._last_id, self._ended
+        return RememberedOperations(self._last_id, self._running, self._ended)
 
-    def recall(self, remembered: tuple[int, OrderedDict[int, tuple[float, Operation]]]) -> None:
-        self._last_id, self._ended = remembered
+    def recall(self, remembered: RememberedOperations) -> None:
+        self._last_id, self._running, self._ended = remembered
 
     async def close(self) -> None:
         """Ask every operation to end. Whoever runs it ends it, soon afterwards."""

@@ -9,18 +9,21 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from pynori_core.base import EngineError
 from pynori_core.tools import Compaction
 
+from pynori import limits
 from pynori.errors import OperationFailed, PynoriError, from_engine
 from pynori.runtime.replacement import replace_files
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 
+OPERATIONS_POLL_MS = 20
 IN_MEMORY = (
     "Unable to cast object of type 'PureMemoryStorageEnvironmentOptions' to type 'DirectoryStorageEnvironmentOptions'"
 )
@@ -36,8 +39,8 @@ def check_compactable(found: OpenDatabase) -> Path:
 async def compact(databases: OpenDatabases, name: str, operation: Operation) -> None:
     """Write the files of a database anew, without its free space; the operation tells how that goes.
 
-    Reads and writes go on until the last rows are brought over. Then the database is refused as one that is being
-    opened, streams end, the folders change their names in one step, and the new files are opened.
+    Reads and writes go on until the last rows are brought over. Then new requests wait, streams end, the folders change
+    their names in one step, and the new files are opened.
     """
     try:
         async with databases.turn(name):
@@ -61,7 +64,7 @@ async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Ope
         nonlocal switched
         operation.check_killed()
         switched = True
-        databases.withdraw(found.name)
+        databases.withdraw(found)
 
     watch: list[asyncio.Task[None]] = []
 
@@ -69,7 +72,8 @@ async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Ope
         watch.append(loop.create_task(_cancel_when_killed(operation, compaction)))
 
     try:
-        rows = await found.database.close_compacted(target, before_switch, compacting)
+        after_copy = partial(_wait_for_operations, found, operation)
+        rows = await found.database.close_compacted(target, before_switch, compacting, after_copy)
         await loop.run_in_executor(None, replace_files, directory, target)
     finally:
         for task in watch:
@@ -83,6 +87,14 @@ async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Ope
         "Message": f"Compacted {rows} rows", "Processed": True,
         "SizeBeforeCompactionInMb": before_bytes >> 20, "SizeAfterCompactionInMb": after_bytes >> 20,
     }  # fmt: skip
+
+
+async def _wait_for_operations(found: OpenDatabase, compaction: Operation) -> None:
+    """Give the operations of the database time to end, because the switch cancels them."""
+    for _ in range(limits.COMPACTION_WAIT_MS // OPERATIONS_POLL_MS):
+        if not found.operations.is_busy() or compaction.killed.is_set():
+            return
+        await asyncio.sleep(OPERATIONS_POLL_MS / 1_000)
 
 
 async def _cancel_when_killed(operation: Operation, compaction: Compaction) -> None:

@@ -195,8 +195,7 @@ class OpenDatabases:
 
     async def unload(self, opened: OpenDatabase) -> None:
         """Close a database until the next request for it."""
-        self.unloaded[opened.name.lower()] = opened.remember()
-        self.withdraw(opened.name)
+        self.withdraw(opened)
         try:
             await opened.close()
         except (EngineError, PynoriError) as error:
@@ -207,9 +206,11 @@ class OpenDatabases:
         """Let a database that is not open wait for its first request."""
         return self.unloaded.setdefault(name.lower(), UnloadedDatabase(self._state.records.group_id(name)))
 
-    def withdraw(self, name: str) -> None:
-        """Refuse a database as one that is being opened, until it is opened again."""
-        self._open.pop(name.lower(), None)
+    def withdraw(self, opened: OpenDatabase) -> None:
+        """Let new requests wait until a database is opened again, which then goes on with what it remembers."""
+        key = opened.name.lower()
+        self.unloaded[key] = opened.remember()
+        self._open.pop(key, None)
 
     def forget_failure(self, name: str) -> None:
         """Let a database be opened again that could not be opened, or has failed."""

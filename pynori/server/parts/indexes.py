@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
@@ -19,6 +19,17 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
 from pynori.server.process import open_files
+
+
+class RememberedIndex(NamedTuple):
+    last_query: datetime | None
+    queried_ms: float
+    is_paused: bool
+
+
+class RememberedIndexes(NamedTuple):
+    is_paused: bool
+    by_name: dict[str, RememberedIndex]
 
 
 class DatabaseIndexes(Indexes, Part):
@@ -57,14 +68,20 @@ class DatabaseIndexes(Indexes, Part):
         """A pause counts too: it holds until the server restarts."""
         return self.is_paused or self._turn.locked() or any(each.is_paused or each.has_work() for each in self.all())
 
-    def remember(self) -> dict[str, tuple[datetime | None, float]]:
-        """When each index was asked last, so that automatic ones still grow idle."""
-        return {each.name: (each.last_query, each.queried_ms) for each in self.all()}
+    def remember(self) -> RememberedIndexes:
+        """Pauses, and when each index was asked last, so that automatic ones still grow idle."""
+        by_name = {
+            index.name: RememberedIndex(index.last_query, index.queried_ms, index.is_paused) for index in self.all()
+        }
+        return RememberedIndexes(self.is_paused, by_name)
 
-    def recall(self, remembered: dict[str, tuple[datetime | None, float]]) -> None:
-        for each in self.all():
-            if each.name in remembered:
-                each.last_query, each.queried_ms = remembered[each.name]
+    def recall(self, remembered: RememberedIndexes) -> None:
+        self.is_paused = remembered.is_paused
+        for index in self.all():
+            if (earlier := remembered.by_name.get(index.name)) is not None:
+                index.last_query, index.queried_ms = earlier.last_query, earlier.queried_ms
+                if earlier.is_paused:
+                    self.pause(index)
 
     def _check_room(self, names: list[str]) -> None:
         new = [name for name in names if self.get(name) is None]

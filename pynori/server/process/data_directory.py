@@ -28,11 +28,12 @@ AUDIT = "Audit"  # the folder of a secured server's audit log, unless a setting 
 class DataDirectory:
     """A data directory that this process holds. `release` when the server has stopped."""
 
-    __slots__ = ("_lock", "path")
+    __slots__ = ("_lock", "is_new", "path")
 
     def __init__(self, path: Path, lock: int) -> None:
         self.path = path
         self._lock = lock
+        self.is_new = not self.system.exists()  # no server has run on it
 
     @classmethod
     def acquire(cls, path: Path) -> DataDirectory:

@@ -119,7 +119,7 @@ class Supervision(Service):
         id, stamp = group["DatabaseTopologyIdBase64"], int(group["Stamp"]["Index"])
         opened, failure = self._databases.look_up(key)
         unloaded = self._databases.unloaded.get(key)
-        if unloaded is not None:
+        if unloaded is not None and not self._databases.has_turn(key):
             state, reason = (FAILED, "its node has too few open files") if unloaded.lacks_files else (IDLE, "")
             return InstanceReport(id, state, reason, stamp=stamp)
         if opened is None:
