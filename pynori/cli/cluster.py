@@ -37,7 +37,9 @@ def status(url: str) -> None:
     show(f"node {known['NodeTag']}, {known['CurrentState']} of term {known['CurrentTerm']}; leader {leader}")
     voters = len(topology["Members"])
     live = sum(tag == known["NodeTag"] or _is_live(reached.get(tag)) for tag in topology["Members"])
-    show(f"quorum {known['Quorum']} of {voters} members: {_spare(live - known['Quorum'], voters - live)}")
+    is_leaderless = not known["Leader"] and known["CurrentState"] != "Passive"
+    margin = _spare(live - known["Quorum"], voters - live, is_leaderless)
+    show(f"quorum {known['Quorum']} of {voters} members: {margin}")
     for role in ("Members", "Promotables", "Watchers"):
         for tag, address in topology[role].items():
             connected = "this one" if tag == known["NodeTag"] else _reached(reached.get(tag))
@@ -201,9 +203,11 @@ def _is_live(status: Any) -> bool:
     return bool(status and (status.get("Connected") or (gossip and gossip["State"] == "Alive" and gossip["ReachedBy"])))
 
 
-def _spare(spare: int, down: int) -> str:
+def _spare(spare: int, down: int, is_leaderless: bool) -> str:
     if spare < 0:
         return f"{down} not reached, so there is no majority"
+    if is_leaderless:
+        return f"{down} not reached; there is no leader, so decisions have stopped. If this lasts, run: pynori alerts"
     if down:
         return f"{down} not reached; " + (f"{spare} more may fail" if spare else "one more failure stops decisions")
     return f"{spare} of them may fail" if spare else "one failure stops decisions"

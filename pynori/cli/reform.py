@@ -83,13 +83,14 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
     writes = yes and not dry_run
     with _planned(directory, ()) as (store, plan):
         disabled = plan_detachment(store, plan, SystemRand())
+        if writes:  # first, so that no interruption leaves a copy that starts with the ids of its original
+            for data_file in directory.glob("Databases/*/data.pynori"):
+                mark_as_detached(data_file.parent)
         _report(plan, asyncio.run(_reform_shards(directory, (), plan, writes)), "nodes that are forgotten")
         if disabled:
             show(f"tasks that are disabled: {', '.join(disabled)}")
         if writes:
             store.write(plan.round, clears_log=True)
-            for data_file in directory.glob("Databases/*/data.pynori"):
-                mark_as_detached(data_file.parent)
     say("the copy is a cluster of its own now. Start it at another address." if writes else UNCHANGED)
 
 

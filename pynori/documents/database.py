@@ -503,6 +503,10 @@ class Database:
         """Raise DiskFull for every later write, deletes too: the files would not keep it. Reads go on."""
         self.growth_refused = self._writes_refused = reason
 
+    def accept_writes(self) -> None:
+        """Undo `refuse_writes`."""
+        self.growth_refused = self._writes_refused = None
+
     def _check_writable(self) -> None:
         if self._writes_refused is not None:
             raise DiskFull(self._writes_refused)

@@ -18,7 +18,8 @@ from pynori.server.services.disk_watch import DiskSpace
 
 def live(server: Server) -> tuple[int, bytes]:
     """Status and body of `/livez`."""
-    if server.is_running and server.state.driver.failure is None:
+    # After a restart, nothing could be saved of a state whose files have vanished.
+    if server.is_running and (server.state.driver.failure is None or server.state.has_lost_files):
         return 200, b"OK"
     return 503, b"UNAVAILABLE"
 

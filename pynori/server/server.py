@@ -233,6 +233,8 @@ class Server:
             self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.cluster, self.disk_watch
         )
         self.channels["shards"] = self.kv.accept
+        if self.file_watch is not None:
+            self.file_watch.shards = self.kv
         if self.renewal is not None:
             self.renewal.on_known = self.kv.reconnect
 

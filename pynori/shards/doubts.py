@@ -12,7 +12,7 @@ from functools import partial
 
 from pynori_core.shards import Group, Peer
 
-from pynori.cluster.consensus.vote_guard import VoteGuard
+from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, VoteGuard
 from pynori.errors import PynoriError
 from pynori.shards.log_view import LogView
 from pynori.shards.messages import AskLogs, Logs, Wake
@@ -113,7 +113,7 @@ class Doubts:
             guard.look(node.id, members | {node.id}, now)
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:
-                self._roles.end_silence(group, 0 if guard.floor is None else guard.floor.term)
+                self._roles.end_silence(group, _forgotten_term(group, guard))
             if guard.floor is not None and not group.is_member and shard not in self._named:
                 guard.end()
             if not guard.is_active:
@@ -124,3 +124,10 @@ class Doubts:
             self.is_stored = False
             node.disk.batch.delete(NODE_STORE, DOUBT_KEY)
             self._engine.touch(None)
+
+
+def _forgotten_term(group: Group, guard: VoteGuard) -> int:
+    """Return the last term in which this node may have voted. If nobody has told it, that is any within reach."""
+    if guard.floor is not None:
+        return guard.floor.term
+    return group.term + UNCONFIRMED_TERMS if group.term and group.is_member and not group.is_halted else 0

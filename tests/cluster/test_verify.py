@@ -141,7 +141,7 @@ def test_a_node_that_is_down_is_neither_compared_nor_spare(tmp_path: Path) -> No
         await until(lambda: not a.state.away())
         assert "3 members: 1 of them may fail" in await status(a)
         await cluster.stop(c)
-        await until(lambda: a.state.away() == ["C"])
+        await until(lambda: a.state.away() == ["C"] and a.state.leader_tag in ("A", "B"))
         assert "1 not reached; one more failure stops decisions" in await status(a)
         done = await verify(a)
         assert done.exit_code == 7 and "node C was not compared" in done.output

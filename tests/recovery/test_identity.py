@@ -9,12 +9,16 @@ from click.testing import CliRunner
 from pynori import limits
 from pynori.cli.main import cli
 from pynori.cluster.model import topology
+from pynori.cluster.state import folder_marks
+from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.errors import CannotStart
+from pynori.security.key_ring import is_encrypted
 from pynori.server.services.addresses import Addresses
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import Node, make_leader, run
 from tests.recovery.test_slips import keys_of_problems
 from tests.recovery.test_together import DB, command, create, stored
+from tests.security.test_encrypted_server import MASTER
 from tests.waiting import until
 
 
@@ -108,13 +112,48 @@ def test_a_node_that_is_re_formed_beside_a_majority_does_not_end_it(tmp_path):
         await offline("reform", c.directory, "--yes", "--force")
         await c.start()
         await until(lambda: all("split-cluster/C" in keys_of_problems(node) for node in (a, b)), 30)
+        await a.stop()
+        await until(lambda: not (b.state.driver.is_leader or b.state.driver.hears_leader))
+        await b.stop()
+        await b.start()
+        await until(lambda: b.state.rivals() == ["C"])  # without a leader, and without node A
+        await a.start()
+        await until(lambda: a.state.rivals() == ["C"] and b.state.leader_tag)
         await create(b, "AB", "later")
-        assert stored(a, "first") and stored(b, "first")
+        await until(lambda: stored(a, "first") and stored(b, "first"))
 
     run(tmp_path, steps)
 
 
-def test_a_removed_node_keeps_its_last_state(tmp_path):
+def test_without_a_leader_a_notice_of_removal_is_believed_only_if_no_majority_is_left():
+    voters = {1, 2, 3}
+    notices = RemovalNotices(patience_s=2)
+    assert not notices.believes(3, 0, voters, {1}, now=0)
+    assert not notices.believes(3, 0, voters, {1, 2}, now=10)
+    assert notices.believes(3, 0, voters, {1, 3}, now=11)
+    notices = RemovalNotices(patience_s=2)
+    assert not notices.believes(3, 0, voters, voters, now=0)
+    assert notices.believes(2, 0, voters, voters, now=0)
+
+
+def test_a_detachment_that_is_interrupted_leaves_no_database_with_the_id_of_its_original(tmp_path, monkeypatch):
+    def interrupted(folder):
+        raise KeyboardInterrupt
+
+    async def steps(cluster):
+        node = await cluster.add()
+        await create(node, "A")
+        before = node.state.topology_id
+        await node.stop()
+        monkeypatch.setattr(folder_marks, "mark_as_detached", interrupted)
+        await asyncio.to_thread(CliRunner().invoke, cli, ["cluster", "detach", str(node.directory), "--yes"])
+        await node.start()
+        assert node.state.topology_id == before
+
+    run(tmp_path, steps)
+
+
+def test_a_removed_node_keeps_its_last_state(tmp_path, certificates):
     """Its cluster can be made again from it, if the removal was the mistake."""
 
     async def steps(cluster):
@@ -129,6 +168,13 @@ def test_a_removed_node_keeps_its_last_state(tmp_path):
         assert "lost-state" not in keys_of_problems(b)
         await cluster.stop(a)
         await b.stop()
+        (key := tmp_path / "master.key").write_text(MASTER.text())
+        secured = Node(
+            shutil.copytree(b.directory, tmp_path / "secured"), certificates.settings | {"master_key_path": key}
+        )
+        await secured.start()
+        await secured.stop()
+        assert is_encrypted(secured.directory / "System.removed")
         shutil.rmtree(b.directory / "System")
         (b.directory / "System.removed").rename(b.directory / "System")
         await offline("reform", b.directory, "--yes")

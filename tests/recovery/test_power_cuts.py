@@ -1,15 +1,18 @@
 """After a power cut, two nodes of three serve documents and keys soon and rewrite nothing, but notice a rollback."""
 
 import asyncio
+import math
 import shutil
 from types import SimpleNamespace
 
 import pytest
 
 from pynori import limits
-from pynori.cluster.state import folder_marks
+from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
+from pynori.cluster.state import cluster_state, folder_marks
 from pynori.cluster.state.high_water import HighWater
 from pynori.runtime.problems import Severity
+from pynori.server import health
 from pynori.server.databases import old_copies
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
@@ -17,7 +20,7 @@ from tests.cluster.test_old_copies import are_equal, roll_back, take_copy, told
 from tests.kv_service import in_process
 from tests.recovery.test_identity import with_a_document
 from tests.recovery.test_slips import keys_of_problems
-from tests.recovery.test_together import DB, stored
+from tests.recovery.test_together import DB, command, stored
 from tests.waiting import until
 
 
@@ -59,6 +62,7 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
         await until(lambda: stored(a, "first") and stored(b, "first") and a.state.leader_tag, 60)
         await until(lambda: a.kv.is_ready() and b.kv.is_ready(), 60)
         assert await b.get(keys) == keys
+        assert all(status.term > UNCONFIRMED_TERMS for node in (a, b) for status in node.statuses() if status.term)
         assert [id_at(a), id_at(b)] == ids and "old-copy" not in keys_of_problems(a) | keys_of_problems(b)
         await a.server.databases.find("db").database.put("meanwhile", b"{}")
         await until(lambda: stored(b, "meanwhile"))
@@ -68,6 +72,33 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
         assert [id_at(a), id_at(b)] == ids and not c.state.driver.is_forked
 
     in_process.run(tmp_path, steps)
+
+
+def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, monkeypatch):
+    """The two that are up say that they wait, and that they agree once they have stopped waiting."""
+    hello = cluster_state.ClusterState._hello
+    monkeypatch.setattr(
+        cluster_state.ClusterState, "_hello", lambda state: hello(state) | {"level": 3 if state.node_tag == "C" else 4}
+    )
+
+    async def steps(cluster):
+        a, b, c = await with_a_document(cluster)
+        await cluster.stop(c)
+        await asyncio.gather(a.stop(), b.stop())
+        reboot_machines(monkeypatch)
+        await asyncio.gather(a.start(), b.start())
+        await until(lambda: a.state.driver.transport.calls_from(b.state.driver.node_id))
+        await until(lambda: a.state.away() == ["C"] and a.server.databases.files.copies.checking)
+        assert a.state.power_cut_wait_ms() == math.inf and health.ready(a.server)[0] == 503
+        assert "decisions have stopped" in await command(a, "cluster", "status")
+
+        await asyncio.gather(a.stop(), b.stop())
+        monkeypatch.setattr(limits, "REBOOT_PEERS_WAIT_MS", 0)
+        await asyncio.gather(a.start(), b.start())
+        await until(lambda: all("Node C may have later" in str(node.server.databases.problems()) for node in (a, b)))
+        assert a.state.driver.resume_voting() and a.state.driver.term > UNCONFIRMED_TERMS
+
+    run(tmp_path, steps)
 
 
 def test_a_rollback_is_noticed_in_a_power_cut_and_waits_for_space(tmp_path, monkeypatch):

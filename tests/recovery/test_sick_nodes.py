@@ -1,6 +1,7 @@
 """A node whose disk hangs, whose files vanish or whose log is not read says so, and is no worse than a dead one."""
 
 import asyncio
+import contextlib
 import logging
 import os
 import shutil
@@ -10,11 +11,13 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.consensus.store import Store
+from pynori.errors import PynoriError, StorageFailed
 from pynori.runtime import log_output
 from pynori.server import health
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
+from tests.kv_service import in_process
 from tests.recovery.test_slips import keys_of_problems, write_apart
 from tests.recovery.test_together import DB, command, create, stored
 from tests.waiting import until, wait_until
@@ -81,6 +84,32 @@ def test_a_database_whose_files_vanish_refuses_documents_and_stays_readable(tmp_
         await until(lambda: not keys_of_problems(node))
 
     run(tmp_path, steps)
+
+
+def test_a_node_whose_state_or_shards_vanish_acknowledges_nothing_and_stays_readable(tmp_path):
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        await create(node, "A")
+        await ask(node, "PUT", f"{DB}/docs?id=a", {}, 201)
+        await node.put({b"key": b"value"})
+        shutil.rmtree(node.directory / "Shards")
+        await until(lambda: "vanished-files/shards" in keys_of_problems(node) and node.kv._writes_refused)
+        assert health.ready(node.server)[0] == 503
+        with pytest.raises(PynoriError, match="were deleted"):
+            await node.put({b"key": b"lost"})
+        assert await node.get([b"key"]) == {b"key": b"value"}
+
+        shutil.rmtree(node.directory / "System")
+        await until(lambda: "vanished-files" in keys_of_problems(node))
+        with pytest.raises(StorageFailed, match="were deleted"):
+            await node.state.compare_exchange.put("db", "key", 0, b"1")
+        await ask(node, "GET", f"{DB}/docs?id=a")
+        await command(node, "export", "--database", "db", "--output", str(tmp_path / "saved.ravendbdump"))
+        assert health.live(node.server)[0] == 200 and health.ready(node.server)[0] == 503
+        with contextlib.suppress(StorageFailed):  # of the last checkpoint
+            await cluster.stop(node)
+
+    in_process.run(tmp_path, steps)
 
 
 def test_a_database_whose_data_file_shrinks_refuses_writes(tmp_path):

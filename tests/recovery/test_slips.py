@@ -20,6 +20,7 @@ from pynori.cli.main import cli
 from pynori.cluster.commands import levels
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.state import cluster_state
+from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import OperationFailed, Unavailable
 from pynori.http.handlers import maintenance as handlers
 from pynori.server.databases.removal import Removal
@@ -90,7 +91,7 @@ def test_a_connected_node_that_misses_one_question_still_hands_over(tmp_path):
         a, b = await cluster.of(2)
         await create(a, "AB")
         miss_next(b, "identity")
-        assert await a.server.nodes.responding() == ["A", "B"]
+        assert (await RollCall.take(a.state)).live == ["A", "B"]
         miss_next(b, "copy")
         assert "given up" not in await command(a, "database", "remove-node", "db", "B")
         assert "node A has all that it had" in await command(a, "cluster", "decisions")
@@ -155,8 +156,13 @@ def test_the_files_of_a_silent_node_keep_its_writes(tmp_path, monkeypatch):
         assert "which stay in its files" in await command(a, "database", "remove-node", "db", "C")
         await c.start()
         await until(lambda: "unsent-writes" in keys_of_problems(c))
+        await until(lambda: c.state.files.deleted_here("db") is None)
+        await c.stop()
+        await c.start()
+        assert "unsent-writes" in keys_of_problems(c)
         await command(a, "database", "add-node", "db", "C")
         await until(lambda: stored(b, "own") and "unsent-writes" not in keys_of_problems(c), 60)
+        assert not c.server.databases.files.has_unsent_writes("db")
 
     run(tmp_path, steps)
 
@@ -210,6 +216,16 @@ def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monke
         await a.state.driver.propose("database.remove_instance", fields)
         await propose_removal(golden["applied"])
         assert "C" not in roles(b, "Members") and b.state.used_level == levels.LEVEL
+
+        node = golden["newcomer"]["node"]
+        addition = topology.addition("D", node["id"], node["url"], node["role"], level=3)
+        assert json.loads(addition.context) == golden["newcomer"]
+        a.state.driver.propose_change(addition)
+        await a.state.decisions.suspend(False)
+        assert "D" not in topology.nodes(a.state.topology)
+        fields = golden["database.delete"] | {"expected_index": a.topology()["Stamp"]["Index"]}
+        await a.state.driver.propose("database.delete", fields, 3)
+        assert not a.state.records.has("db")
 
         older = await cluster.add()
         del older.server.channels["identity"]

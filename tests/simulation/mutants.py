@@ -190,7 +190,7 @@ GUARDS = {
         "if False:",
     ),
     "the only node of a database is removed unasked": one(
-        "pynori.server.databases.databases", "if is_whole and keeps_database:", "if False:"
+        "pynori.server.databases.databases", "if keeps_database:", "if False:"
     ),
     "a clone starts beside its original": one(
         "pynori.server.services.addresses", "if await self._has_this_node(url):", "if False:"

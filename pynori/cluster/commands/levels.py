@@ -5,9 +5,16 @@ from __future__ import annotations
 from typing import Final
 
 from pynori.cluster.commands.view import View
+from pynori.errors import OperationFailed
 
 LEVEL: Final = 4
 KEY: Final = "level"  # in the table `cluster`
+
+
+def check_newcomer(used_level: int, level: int, url: str) -> None:
+    """Raise OperationFailed if the node at `url`, which has `level`, could not apply the cluster's log."""
+    if level < used_level:
+        raise OperationFailed(f"the node at {url} runs an older version than this cluster. Upgrade it first.")
 
 
 def note_level(view: View) -> None:

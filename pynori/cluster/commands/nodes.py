@@ -27,6 +27,8 @@ def put_node(view: View, fields: Fields, index: int) -> None:
 
 def check_membership(view: View, change: MembershipChange) -> None:
     """Raise OperationFailed if the guard of a change does not hold any more. Raft's membership then stays as it is."""
+    if (newcomer := topology.newcomer_of(change)) is not None:
+        levels.check_newcomer(view.get("cluster", levels.KEY) or 0, *newcomer)
     if (guarded := topology.guard_of(change)) is not None:
         tag, leaves, guard = guarded
         removals.check_majority(view.get(*topology.KEY), tag, guard.live)

@@ -37,6 +37,18 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     levels.note_level(view)
 
 
+def delete_database(view: View, fields: Fields, index: int) -> bool:
+    """Delete a database because all its nodes were named, and return whether there was one. Raises: RaftConcurrency.
+
+    fields: as for `databases.delete`; expected_index: in the stamp of the topology that had just these nodes.
+    """
+    record = view.get("records", fields["name"].lower())
+    if record is not None and record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
+        raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since its nodes were read")
+    levels.note_level(view)
+    return databases.delete(view, fields, index)
+
+
 def check_majority(known: Mapping[str, Any], tag: str, live: Iterable[str]) -> None:
     """Raise OperationFailed unless the `live` nodes are a majority of the members that vote once `tag` does not."""
     voters = topology.urls(known, topology.MEMBER).keys()
@@ -49,7 +61,7 @@ def check_majority(known: Mapping[str, Any], tag: str, live: Iterable[str]) -> N
     if len(staying) - len(silent) < topology.quorum(len(staying)):
         raise OperationFailed(
             f"without node {tag} the cluster would have no majority, because node {', '.join(silent)} does not "
-            "respond. Start, remove or replace that node first."
+            "respond or cannot vote. Start, repair, remove or replace that node first."
         )
 
 

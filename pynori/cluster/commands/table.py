@@ -92,6 +92,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("database.topology", 1, databases.change_topology),
         Command("database.delete", 1, databases.delete_alone),
         Command("database.delete", 2, databases.delete),
+        Command("database.delete", 3, removals.delete_database),
         Command("database.deleted", 1, instance_files.database_removed),
         Command("database.deleted", 2, instance_files.instance_removed),
         Command("database.remove_instance", 1, removals.remove_instance),

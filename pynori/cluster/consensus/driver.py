@@ -32,7 +32,7 @@ from pynori.cluster.consensus.state_transfer import StateReceiver, StateSender
 from pynori.cluster.consensus.storage_orders import StorageOrders, stored_by
 from pynori.cluster.consensus.store import Changed, Loaded, Round, Store
 from pynori.cluster.consensus.transport import Transport
-from pynori.cluster.consensus.vote_guard import READ_CONTEXT, VoteGuard
+from pynori.cluster.consensus.vote_guard import READ_CONTEXT, UNCONFIRMED_TERMS, VoteGuard
 from pynori.cluster.raft.describe import Level, Sentence
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.raft.node import RaftNode, Status
@@ -55,10 +55,6 @@ from pynori.runtime import log
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
-
-# Skipped by a node that votes although nobody has confirmed its files. New entries then differ by their terms from any
-# that it has forgotten, so that a node which has those can tell.
-UNCONFIRMED_TERMS = 1_000
 
 
 class Leaders:
@@ -414,7 +410,7 @@ class Driver:
         except (MessageRefused, ProposalDropped):
             return  # from a node that is no member any more, or a proposal that its sender will miss
         except InvariantBroken as error:
-            self._fail(error)
+            self.fail(error)
             return
         if message.source == self._node.leader:
             self._ticked_at = self._loop.time()
@@ -492,7 +488,7 @@ class Driver:
             await self._loop.run_in_executor(self._executor, self._store.write, work)
             self.rounds_written += 1
         except Exception as error:
-            self._fail(error)
+            self.fail(error)
             return
         self._log.append(work.entries)
         if work.before is not None:
@@ -637,7 +633,10 @@ class Driver:
         """Take this node's files as they are, whatever it may have forgotten; returns whether it was not voting."""
         if not self.guard.is_active:
             return False
+        is_unconfirmed = self.guard.is_silent
         self.guard.end()
+        if is_unconfirmed and not self._node.leader:
+            self._skip_to_term(self._node.term + UNCONFIRMED_TERMS)
         self.on_doubt()
         return True
 
@@ -687,7 +686,7 @@ class Driver:
             tables = tuple(self._state_machine.tables)
             loaded = await self._loop.run_in_executor(self._executor, self._store.load, tables)
         except Exception as error:
-            self._fail(error)
+            self.fail(error)
             return
         changed = self._state_machine.replace(loaded)
         self._log.restart(replace(snapshot, data=b""))
@@ -702,7 +701,8 @@ class Driver:
 
     # ------------------------------------------------------------ the end
 
-    def _fail(self, error: Exception) -> None:
+    def fail(self, error: Exception) -> None:
+        """Take no part any more, because the state cannot be stored."""
         self._failure = error
         log.error("cluster", f"writing the cluster's state failed: {error}", error=error)
         self._proposals.fail(from_engine(error) if isinstance(error, EngineError) else StorageFailed(str(error)))

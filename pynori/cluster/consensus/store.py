@@ -125,8 +125,7 @@ class Store:
         """Copy the state into the folder `System.removed`, in place of an earlier copy."""
         if self._directory is None:
             return
-        kept = self._directory.with_name(f"{self._directory.name}.removed")
-        unfinished = kept.with_name(f".{kept.name}")
+        kept, unfinished = _folders_of_copy(self._directory)
         shutil.rmtree(unfinished, ignore_errors=True)
         try:
             _copy_trees(self._env, unfinished, self._key)
@@ -345,6 +344,19 @@ def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Ke
     replace_files(directory, copy)
     if copy.exists():
         shutil.rmtree(copy)
+
+
+def encrypt_kept_copy(directory: Path, key: Key) -> None:
+    """Encrypt what `Store.keep_copy` has left beside a closed store, if anything."""
+    kept, unfinished = _folders_of_copy(directory)
+    shutil.rmtree(unfinished, ignore_errors=True)
+    if kept.exists():
+        encrypt_store(kept, key)
+
+
+def _folders_of_copy(directory: Path) -> tuple[Path, Path]:
+    """Return the folder of a removed node's last state, and the one in which that is built."""
+    return directory.with_name(f"{directory.name}.removed"), directory.with_name(f".{directory.name}.removed")
 
 
 def _copy_store(directory: Path, copy: Path, key: Key) -> None:

@@ -22,6 +22,9 @@ from pynori.cluster.raft.storage import Storage
 from pynori.cluster.raft.types import Message, MessageKind
 
 READ_CONTEXT = b"floor"
+# Skipped by a node that votes although nobody has confirmed its files. New entries then differ by their terms from any
+# that it has forgotten, so that a node which has those can tell.
+UNCONFIRMED_TERMS = 1_000
 _ACKNOWLEDGEMENTS = (MessageKind.APPEND_RESPONSE, MessageKind.HEARTBEAT_RESPONSE)
 
 

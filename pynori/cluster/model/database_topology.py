@@ -177,7 +177,10 @@ def add(topology: Mapping[str, Any], tag: str, asked_mentor: str | None = None, 
 
 
 def remove(topology: Mapping[str, Any], tag: str, shrinks: bool = True) -> Topology:
-    """Without the instance on `tag`; a Rehab takes the place of the last Member. shrinks: the factor follows."""
+    """Without the instance on `tag`; a Rehab takes the place of the last Member. shrinks: the factor follows.
+
+    Commands of all levels apply this, so it leaves the fields alone that nodes below level 4 do not know.
+    """
     if tag not in instances(topology):
         raise InvalidArgument(f"node '{tag}' has no instance of the database")
     changed = _without(topology, tag)
@@ -186,7 +189,7 @@ def remove(topology: Mapping[str, Any], tag: str, shrinks: bool = True) -> Topol
         changed["ReplicationFactor"] = max(1, min(topology["ReplicationFactor"] - 1, len(left)))
     if left and not changed["Members"]:
         # Somebody has to answer; of what there is, a former Member has the most.
-        changed = promote(changed, left[0] if not changed["Rehabs"] else changed["Rehabs"][0])
+        changed = _as_member(changed, left[0] if not changed["Rehabs"] else changed["Rehabs"][0])
     return changed
 
 
@@ -194,7 +197,8 @@ def hand_over(topology: Mapping[str, Any], tag: str, keeper: str, shrinks: bool)
     """Return the topology without the instance on `tag`. Raises OperationFailed unless `keeper` has a complete copy."""
     if keeper == tag or keeper not in complete_copies(topology):
         raise OperationFailed(f"node {keeper} has no complete copy of the database, so the one on node {tag} must stay")
-    return remove(promote(topology, keeper) if topology["Members"] == [tag] else topology, tag, shrinks)
+    changed = remove(promote(topology, keeper) if topology["Members"] == [tag] else topology, tag, shrinks)
+    return not_leaving(changed, tag)
 
 
 def leave(topology: Mapping[str, Any], tag: str, keeps_files: bool, shrinks: bool) -> Topology:
@@ -212,10 +216,11 @@ def stay(topology: Mapping[str, Any], tag: str, before: Mapping[str, Any]) -> To
         changed = promote(topology, tag)
         return {**changed, "Members": ordered(changed["Members"], before["Members"])}
     status, reason = before["PromotablesStatus"].get(tag, WAITING), before["DemotionReasons"].get(tag, "")
-    return _not_leaving(set_status(topology, tag, status, reason), tag)
+    return not_leaving(set_status(topology, tag, status, reason), tag)
 
 
-def _not_leaving(topology: Mapping[str, Any], tag: str) -> Topology:
+def not_leaving(topology: Mapping[str, Any], tag: str) -> Topology:
+    """Return the topology without the terms of a removal of `tag`, and without any that are out of date."""
     return with_field(topology, "Leaving", {other: terms for other, terms in leaving(topology).items() if other != tag})
 
 
@@ -225,6 +230,10 @@ def promote(topology: Mapping[str, Any], tag: str) -> Topology:
         return dict(topology)
     if tag not in instances(topology):
         raise InvalidArgument(f"node '{tag}' has no instance of the database")
+    return not_leaving(_as_member(topology, tag), tag)
+
+
+def _as_member(topology: Mapping[str, Any], tag: str) -> Topology:
     changed = _without(topology, tag)
     changed["Members"] = ordered([*topology["Members"], tag], topology["PriorityOrder"])
     return changed
@@ -236,7 +245,7 @@ def demote(topology: Mapping[str, Any], tag: str, reason: str) -> Topology:
         raise InvalidArgument(f"node '{tag}' is not a member of the database")
     if len(topology["Members"]) == 1:
         raise InvalidArgument(f"node '{tag}' is the last member of the database")
-    changed = _without(topology, tag)
+    changed = _without(not_leaving(topology, tag), tag)
     changed["Rehabs"] = [*topology["Rehabs"], tag]
     changed["DemotionReasons"] = {**changed["DemotionReasons"], tag: reason}
     return changed
@@ -246,7 +255,7 @@ def retire(topology: Mapping[str, Any], tag: str) -> Topology:
     """A Member that is one too many: clients and siblings leave it, while it hands over what it has."""
     if is_retired(topology, tag):
         return dict(topology)
-    changed = _not_leaving(topology, tag) if tag in topology["Rehabs"] else demote(topology, tag, "")
+    changed = not_leaving(topology, tag) if tag in topology["Rehabs"] else demote(topology, tag, "")
     return set_status(changed, tag, RETIRED, "there are enough members; it is removed once it has sent everything")
 
 
@@ -307,7 +316,7 @@ def _tags(asked: Mapping[str, Any], field: str) -> list[str]:
 
 
 def _without(topology: Mapping[str, Any], tag: str) -> Topology:
-    changed = _not_leaving(topology, tag)
+    changed = dict(topology)
     for field in ROLES:
         changed[field] = [each for each in topology[field] if each != tag]
     for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):

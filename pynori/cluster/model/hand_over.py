@@ -11,7 +11,7 @@ has unsent writes, and its node keeps the files if they hold more than the keepe
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,7 +19,7 @@ import msgspec
 
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, PynoriError
 
 
 class CopyReport(msgspec.Struct, frozen=True):
@@ -31,6 +31,7 @@ class CopyReport(msgspec.Struct, frozen=True):
     is_sealed: bool = False  # it is retired, and no write of a client can follow `vector`
     is_damaged: bool = False
     last_vectors: dict[str, str] = {}  # of the leader: what each instance had at its last report, by tag
+    is_recovering: bool = False  # its files may be an old copy, and it has not been fed since
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +94,10 @@ class Survey:
         """Return whether another instance may rely on this one."""
         return self.vector(tag) is not None and not self.reports[tag].is_damaged
 
+    def is_complete(self, tag: str) -> bool:
+        """Return whether the instance is sound, and lacks at most what replication has yet to bring."""
+        return self.is_sound(tag) and not self.reports[tag].is_recovering
+
     def has_all(self, tag: str, vector: str) -> bool:
         """Return whether the instance on `tag` has everything that a change vector counts."""
         return change_vectors.covers(change_vectors.read(self.vector(tag) or ""), change_vectors.read(vector))
@@ -105,6 +110,12 @@ class Survey:
         if paused & {groups.ALL_NODES, tag} or (receivers and paused.issuperset(receivers)):
             return "its replication is paused"
         return ""
+
+
+def note_departures(error: PynoriError, tags: Iterable[str], names: Iterable[str]) -> None:
+    """Add to the error of a command that these nodes have left these groups before it failed."""
+    done = f"Node {', '.join(sorted(tags))} has left the group of {', '.join(sorted(names))} already."
+    error.args = (f"{error.message.rstrip('.')}. {done}",)
 
 
 def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool) -> Wait | Retire | Delete:
@@ -127,8 +138,11 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     standstill = "" if covering else survey.standstill(tag, keepers)
     if is_retired and covering and own.is_sealed and survey.is_current(tag) and survey.is_current(covering[0]):
         return Delete(covering[0], None if own.is_damaged else survey.vector(covering[0]))
+    complete = covering or [keeper for keeper in keepers if survey.is_complete(keeper)]
+    if not complete:
+        return _beside_old_copies(survey, tag, keepers, standstill)
     if terms.force and (standstill or (is_late and is_retired)):
-        return Delete(keepers[0], None, f"the writes to {survey.name} that only node {tag} has")
+        return Delete(complete[0], None, f"the writes to {survey.name} that only node {tag} has")
     unsent = f"node {tag} has writes to {survey.name} that no other member has"
     if standstill:
         raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
@@ -140,6 +154,17 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
 
 def _staying(tags: list[str], tag: str, terms: Terms) -> list[str]:
     return [other for other in tags if other != tag and other not in terms.with_others]
+
+
+def _beside_old_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
+    """The members that stay may lack any amount of what the instance has, so not even force lets it go."""
+    refusal = (
+        f"node {tag} has the only complete copy of {survey.name}, "
+        f"because node {', '.join(keepers)} was started from an old copy and has not caught up"
+    )
+    if standstill:
+        raise LastCopy(f"{refusal}, and {standstill}")
+    return Wait(refusal)
 
 
 def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
@@ -164,9 +189,10 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
     holders = _staying(groups.complete_copies(topology), tag, terms)
     sound = [holder for holder in holders if survey.is_sound(holder)]
     deletes_blindly = terms.force and not terms.keeps_files
-    if not holders or (deletes_blindly and not sound and tag not in topology["Promotables"]):
+    complete = [holder for holder in holders if survey.is_complete(holder)]
+    if not holders or (deletes_blindly and not complete and tag not in topology["Promotables"]):
         raise _last_copy(survey, tag, terms)
-    keeper = (sound or holders)[0]
+    keeper = (complete or sound or holders)[0]
     loss = f"any writes to {name} that node {tag} has not sent"
     if deletes_blindly:
         return Delete(keeper, None, loss)

@@ -41,6 +41,7 @@ class _Context(msgspec.Struct, omit_defaults=True):
     node: Node | None  # None: it leaves
     leaves_groups: bool = False  # when it leaves: its instances go from the records. (An earlier version kept them.)
     guard: Guard | None = None  # from level 4 on
+    level: int | None = None  # of a node that joins, from level 4 on
 
 
 def first(tag: str, node_id: int, url: str) -> dict[str, Any]:
@@ -93,10 +94,12 @@ def check_tag(tag: str) -> str:
     return tag
 
 
-def addition(tag: str, node_id: int, url: str, role: str, guard: Guard | None = None) -> MembershipChange:
+def addition(
+    tag: str, node_id: int, url: str, role: str, guard: Guard | None = None, level: int | None = None
+) -> MembershipChange:
     """The change by which a node joins, or gets another role or address."""
     kind = ChangeKind.ADD_VOTER if role == MEMBER else ChangeKind.ADD_LEARNER
-    context = _Context(tag, {"id": node_id, "url": url, "role": role}, guard=guard)
+    context = _Context(tag, {"id": node_id, "url": url, "role": role}, guard=guard, level=level)
     return MembershipChange((NodeChange(kind, node_id),), context=msgspec.json.encode(context))
 
 
@@ -110,6 +113,14 @@ def guard_of(change: MembershipChange) -> tuple[str, bool, Guard] | None:
     """Return the tag that a change is about, whether that node leaves, and the change's guard; None without one."""
     context = msgspec.json.decode(change.context, type=_Context) if change.context else None
     return None if context is None or context.guard is None else (context.tag, context.node is None, context.guard)
+
+
+def newcomer_of(change: MembershipChange) -> tuple[int, str] | None:
+    """Return the level and the address of the node that joins by a change; None if the change names no level."""
+    context = msgspec.json.decode(change.context, type=_Context) if change.context else None
+    if context is None or context.level is None or context.node is None:
+        return None
+    return context.level, context.node["url"]
 
 
 def changed(topology: Mapping[str, Any], change: MembershipChange, index: int) -> tuple[dict[str, Any], str]:

@@ -35,6 +35,7 @@ from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
+from pynori.cluster.state.peer_notes import PeerNotes, read_notes, write_notes
 from pynori.cluster.state.power_cuts import PowerCut
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
@@ -120,6 +121,9 @@ class ClusterState(Replica):
         self._tasks = Tasks()
         self._levels: dict[int, object] = {}  # of the other nodes, by raft id, as each has last said
         self._directory: Path | None = None
+        self._notes = PeerNotes(driver.node_id)
+        self.disk_hangs = False  # that of this state
+        self.has_lost_files = False  # those of this state, while they were open
         self.origin = Origin.SAME  # of its files, at the start
         self.power_cut = PowerCut()
         self._marking = asyncio.Lock()
@@ -146,6 +150,10 @@ class ClusterState(Replica):
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
         state = cls(store, loaded, clock, rand, election_ms, probe_ms, operation_ms)
         state._directory = directory
+        if directory is not None:
+            state._notes = await asyncio.get_running_loop().run_in_executor(
+                None, read_notes, directory, state.driver.node_id
+            )
         await state._read_mark()
         state._take_part()
         if state.driver.membership.members() == {state.driver.node_id}:
@@ -207,6 +215,9 @@ class ClusterState(Replica):
         driver.transport.on_removed = self._told_removed
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
+        if self._notes.node_id != driver.node_id:
+            self._notes = PeerNotes(driver.node_id)
+        self._notices.known_rivals = self._notes.rivals
         driver.transport.on_report = lambda payload: self.on_report(payload)
         driver.transport.tls = self.tls
         driver.transport.introduce(self._hello)
@@ -232,6 +243,12 @@ class ClusterState(Replica):
             "voters": self._voters(),
             "rebooted": self._has_just_rebooted(),
         }
+
+    @property
+    def can_vote(self) -> bool:
+        """Whether this node knows of nothing that keeps it from storing entries and voting."""
+        driver = self.driver
+        return driver.failure is None and not (driver.is_forked or driver.guard.is_active or self.disk_hangs)
 
     def _has_just_rebooted(self) -> bool:
         return self.origin is Origin.REBOOTED and not self.driver.guard.is_certain and not self.driver.leaders.has_any
@@ -296,7 +313,9 @@ class ClusterState(Replica):
         """Another node opens a channel for Raft. Raises: Forbidden when it is not of this cluster."""
         channel = self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
         if isinstance(node_id := hello.get("id"), int):
-            self._levels[node_id] = hello.get("level", 1)
+            self._levels[node_id] = level = hello.get("level", 1)
+            if isinstance(level, int):
+                self._note_level(node_id, level)
         with contextlib.suppress(msgspec.ValidationError):  # earlier versions do not tell it
             told = msgspec.convert(hello, _Position)
             if not topology.is_removed(self.topology, told.id):
@@ -306,7 +325,32 @@ class ClusterState(Replica):
                     self._hear_of_reboot(told.id)
         return channel
 
+    def _note_level(self, node_id: int, level: int) -> None:
+        told = self._notes.levels | {node_id: level}
+        kept = {peer: told[peer] for peer in told if not topology.is_removed(self.topology, peer)}
+        self._note(msgspec.structs.replace(self._notes, levels=kept))
+
+    def _note(self, notes: PeerNotes) -> None:
+        if notes != self._notes:
+            self._notes = notes
+            self._tasks.start("notes about the other nodes", self._write_notes())
+
+    async def _write_notes(self) -> None:
+        async with self._marking:
+            if self._directory is not None:
+                try:
+                    await asyncio.get_running_loop().run_in_executor(None, write_notes, self._directory, self._notes)
+                except OSError as error:
+                    log.warn("cluster", f"what this node knows of the others cannot be stored: {error}")
+
+    def _were_all_upgraded(self) -> bool:
+        """Return whether each other node had level 4 when it last spoke, also before this start."""
+        others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
+        return all(max(self.used_level, self._notes.levels.get(node_id, 0)) >= levels.LEVEL for node_id in others)
+
     def _hear_of_reboot(self, node_id: int) -> None:
+        if not self._were_all_upgraded():
+            return  # an older node would not reveal a rollback when it returns
         driver = self.driver
         self.power_cut.hear(node_id, driver.node_id, driver.membership.voters, asyncio.get_running_loop().time())
         driver.guard.until = min(driver.guard.until, self.power_cut.ends_doubt_at)
@@ -383,9 +427,12 @@ class ClusterState(Replica):
             return [Problem("old-copy", text, advice, severity=Severity.CRITICAL)]
         if not driver.guard.is_active:
             return []
-        cause = (
-            "was rolled back to a copy of its files" if driver.guard.is_certain else "may have booted from a snapshot"
-        )
+        if not driver.guard.is_certain:
+            cause = "may have booted from a snapshot"
+        elif self.origin is Origin.COPIED:
+            cause = "runs on files that were moved or copied and may be old"
+        else:
+            cause = "was rolled back to a copy of its files"
         return [
             Problem(
                 "old-copy",
@@ -434,8 +481,11 @@ class ClusterState(Replica):
     def _told_removed(self, sender: int) -> None:
         driver = self.driver
         live_leader = driver.leader_id if driver.is_leader or driver.hears_leader else 0
-        if self._notices.believes(sender, live_leader, asyncio.get_running_loop().time()):
+        reached = {driver.node_id, *filter(self.is_connected, driver.membership.voters)}
+        now = asyncio.get_running_loop().time()
+        if self._notices.believes(sender, live_leader, driver.membership.voters, reached, now):
             self._removed()
+        self._note(msgspec.structs.replace(self._notes, rivals=self._notices.known_rivals))
 
     def rivals(self) -> list[str]:
         """Return the tags of the nodes that have re-formed this cluster, although it has a leader."""

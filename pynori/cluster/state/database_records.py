@@ -170,20 +170,25 @@ class DatabaseRecords:
         promoted = database_topology.promote(before, step.keeper)
         await self.replace_topology(name, before, database_topology.leave(promoted, tag, False, shrinks))
         await self.delete(name, True, [tag])
-        await self.change_topology(name, lambda known: {**known, "ReplicationFactor": changed["ReplicationFactor"]})
+        factor = {"ReplicationFactor": changed["ReplicationFactor"]}
+        await self.change_topology(name, lambda known: database_topology.not_leaving(known, tag) | factor)
 
     async def delete(
         self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,
-        keeps_permissions: bool = False,
+        keeps_permissions: bool = False, expected_index: int | None = None,
     ) -> tuple[int, bool]:  # fmt: skip
         """Delete a database, or its instances on some nodes; returns the raft index and whether there was any.
 
         hard: the files go too, but on the nodes `spared`. Each node removes its own files, see `InstanceFiles`.
         keeps_permissions: certificates go on naming it, for the next attempt after a failed creation or restore.
+        expected_index: raise RaftConcurrency unless the topology has this stamp; checked if all nodes have level 4.
         """
-        fields = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
+        fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
         fields |= {"keeps_permissions": True} if keeps_permissions else {}
-        index, found = await self._replica.driver.propose("database.delete", fields, 2)
+        version = 2
+        if expected_index is not None and await self._supports(levels.LEVEL):
+            version, fields["expected_index"] = 3, expected_index
+        index, found = await self._replica.driver.propose("database.delete", fields, version)
         await self.purge()
         return index, bool(found)
 

@@ -22,6 +22,8 @@ class Identity(msgspec.Struct, frozen=True):
     node: str = ""  # its tag
     url: str = ""
     level: int = 0
+    can_vote: bool = True  # it knows of nothing that keeps it from storing entries and voting
+    applied: int | None = None  # its raft index
 
     @property
     def is_told(self) -> bool:

@@ -14,16 +14,15 @@ from typing import Any, Protocol
 from pynori import limits
 from pynori.cluster.commands import levels, removals
 from pynori.cluster.model import shard_table, topology
-from pynori.cluster.model.hand_over import Terms
+from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.raft.membership import MembershipChange
-from pynori.cluster.state import ClusterState
-from pynori.cluster.state.identity import identify
-from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected, lacks_operation
+from pynori.cluster.state import ClusterState, identity
+from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
+from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
 from pynori.runtime import log
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.net.channel import Channel, ChannelClosed
-from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
 
 OPERATION = "join"
@@ -95,18 +94,29 @@ class Nodes:
             await self._tell_address()
         if shard_table.NODES in state.tables["cluster"]:
             await self._require_shard_commands(url)
-        if state.used_level and (newcomer := await identify(url, state.tls)) and newcomer.level < state.used_level:
-            raise OperationFailed(f"the node at {url} runs an older version than this cluster. Upgrade it first.")
+        level = await self._level_at(url)
+        levels.check_newcomer(state.used_level, level, url)
         if self.admit is not None:
             await self.admit(url)
         node_id = await self._invite(url, tag)
         role = topology.WATCHER if is_watcher else topology.PROMOTABLE
         await self._change(
-            topology.addition(tag, node_id, url, role),
+            topology.addition(tag, node_id, url, role, level=level),
             lambda: topology.nodes(state.topology).get(tag, {}).get("id") == node_id,
+            lambda: levels.check_newcomer(state.used_level, level, url),
         )
         log.info("cluster", f"node {tag} at {url} has joined as {role.lower()}")
         return tag
+
+    async def _level_at(self, url: str) -> int:
+        """Return the level of a node, 0 if it is too old to tell. Raises as `ask_node` if it does not respond."""
+        try:
+            response = await ask_node(url, identity.OPERATION, {}, self._state.tls)
+        except ChannelClosed as error:
+            if not lacks_operation(error):
+                raise
+            return 0
+        return level if isinstance(level := response.get("level"), int) else 0
 
     async def _require_shard_commands(self, url: str) -> None:
         """The log has commands that would stop an older node."""
@@ -142,34 +152,47 @@ class Nodes:
             await self.preview_removal(tag, force=force, is_lost=is_lost)
             await state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
             return await self.wait_for_removal(tag)
-        live = await self._live_without(tag)
-        losses = await self.vacate(tag, Terms(force=force, is_lost=is_lost), self._silent(live), False)
-        is_own = node["id"] == state.driver.node_id
-        guard = topology.Guard(live, sorted(losses) if force else [])
-
-        def check() -> None:
-            removals.check_majority(state.topology, tag, live)
-            removals.check_vacated(state.tables["records"].values(), tag, guard.given_up)
-
-        def is_removed() -> bool:
-            # This node may be told of its own removal before it has applied it.
-            return not topology.tag_of(state.topology, node["id"]) or (is_own and state.was_removed)
-
-        await self._change(topology.removal(tag, node["id"], await self._if_supported(guard)), is_removed, check)
+        terms, call = Terms(force=force, is_lost=is_lost), await self._roll_call(tag)
+        await self.vacate(tag, terms, call.silent, True)  # a refusal, which may be tried again and again, logs no entry
+        await call.prove_majority(tag)
+        held = self._databases_on(tag)
+        try:
+            losses = await self.vacate(tag, terms, call.silent, False)
+            await self._leave(tag, node["id"], topology.Guard(call.live, sorted(losses) if force else []))
+        except PynoriError as error:
+            if not state.was_removed and (gone := held - self._databases_on(tag)):
+                note_departures(error, [tag], gone)
+            raise
         log.info("cluster", f"node {tag} was removed")
         for name, loss in losses.items():
             log.warn("cluster", f"the removal of node {tag} has given up {loss}", db=name)
             on_loss(loss)
         return 0
 
+    async def _leave(self, tag: str, node_id: int, guard: topology.Guard) -> None:
+        """Take a node that has handed over its instances out of the membership."""
+        state = self._state
+        is_own = node_id == state.driver.node_id
+
+        def check() -> None:
+            removals.check_majority(state.topology, tag, guard.live)
+            removals.check_vacated(state.tables["records"].values(), tag, guard.given_up)
+
+        def is_removed() -> bool:
+            # This node may be told of its own removal before it has applied it.
+            return not topology.tag_of(state.topology, node_id) or (is_own and state.was_removed)
+
+        await self._change(topology.removal(tag, node_id, await self._if_supported(guard)), is_removed, check)
+
     async def preview_removal(self, tag: str, *, force: bool = False, is_lost: bool = False) -> dict[str, str]:
         """Return what `remove` would give up now, by database. Raises OperationFailed if it would refuse."""
         self._node(tag)
-        live = await self._live_without(tag)
-        return await self.vacate(tag, Terms(force=force, is_lost=is_lost), self._silent(live), True)
+        call = await self._roll_call(tag)
+        return await self.vacate(tag, Terms(force=force, is_lost=is_lost), call.silent, True)
 
-    def _silent(self, live: list[str]) -> frozenset[str]:
-        return frozenset(topology.nodes(self._state.topology)) - frozenset(live)
+    def _databases_on(self, tag: str) -> set[str]:
+        records = self._state.records
+        return {name for name in records.names() if tag in records.instances(name)}
 
     async def keep(self, tag: str) -> None:
         """Stop draining a node."""
@@ -196,7 +219,11 @@ class Nodes:
         node = self._node(tag)
         if node["role"] == role or (role == topology.PROMOTABLE and node["role"] == topology.MEMBER):
             return
-        guard = topology.Guard(await self._live_without(tag)) if role == topology.WATCHER else None
+        guard = None
+        if role == topology.WATCHER:
+            call = await self._roll_call(tag)
+            await call.prove_majority(tag)
+            guard = topology.Guard(call.live)
         ends = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
         await self._change(
             topology.addition(tag, node["id"], node["url"], role, await self._if_supported(guard)),
@@ -207,29 +234,13 @@ class Nodes:
     async def preview_demotion(self, tag: str) -> None:
         """Raise OperationFailed if the node could not become a watcher now."""
         self._node(tag)
-        await self._live_without(tag)
+        await self._roll_call(tag)
 
-    async def responding(self) -> list[str]:
-        """Return the tags of the nodes that respond at their addresses now, with this one."""
-        state = self._state
-
-        async def responds(tag: str, node: topology.Node) -> bool:
-            if node["id"] == state.driver.node_id:
-                return True
-            identity = await ask_while_connected(
-                lambda: identify(node["url"], only_nodes(state.tls)), lambda: tag in state.away()
-            )
-            return identity is not None and (identity.id == node["id"] or not identity.is_told)
-
-        nodes = topology.nodes(state.topology)
-        responses = await asyncio.gather(*map(responds, nodes.keys(), nodes.values()))
-        return [tag for tag, has_responded in zip(nodes, responses, strict=True) if has_responded]
-
-    async def _live_without(self, tag: str) -> list[str]:
-        """Return the nodes that respond. Raises OperationFailed unless they are a majority without `tag`."""
-        live = await self.responding()
-        removals.check_majority(self._state.topology, tag, live)
-        return live
+    async def _roll_call(self, leaving: str) -> RollCall:
+        """Ask all nodes. Raises OperationFailed unless those that can vote are a majority without `leaving`."""
+        call = await RollCall.take(self._state)
+        call.check_majority(leaving)
+        return call
 
     async def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
         """An older node would ignore the guard, and apply a change that the others refuse."""

@@ -8,7 +8,7 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import ROLES, instances, mentor
-from pynori.cluster.model.hand_over import Terms
+from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
 from pynori.errors import (
     ConcurrencyError,
@@ -374,7 +374,14 @@ async def modify_topology(request: Request) -> Response:
     wanted = instances(database_topology.given(before, asked, nodes))
     if dropped := [tag for tag in instances(before) if tag not in wanted]:
         await request.server.databases.remove_instances(name, dropped, Terms(keeps_files=True))
-    raft_index = await state.records.change_topology(name, lambda known: database_topology.given(known, asked, nodes))
+    try:
+        raft_index = await state.records.change_topology(
+            name, lambda known: database_topology.given(known, asked, nodes)
+        )
+    except PynoriError as error:
+        if dropped:
+            note_departures(error, dropped, [name])
+        raise
     return changed_topology(request, name, raft_index, [])
 
 

@@ -103,15 +103,16 @@ class CopyReports:
         stamp = record["Topology"]["Stamp"]["Index"]
         opened, failure = databases.look_up(key)
         is_replaced = self._state.files.deleted_here(key) is not None  # the files are those of an earlier instance
-        vector, is_sealed, is_opening = None, False, False
+        vector, is_sealed, is_opening, is_recovering = None, False, False, False
         if opened is not None and opened.group_id == group and not is_replaced:
-            is_sealed = opened.is_sealed
+            is_sealed, lineage = opened.has_final_vector, opened.replication.lineage
+            is_recovering = lineage.is_recovering or lineage.is_set_back
             vector = None if opened.database.failure is not None else opened.database.change_vector
         elif record["Disabled"] and not databases.has_turn(key) and not databases.is_closing and not is_replaced:
             is_sealed = database_topology.is_retired(record["Topology"], self._state.node_tag)
             async with databases.turn(key):
-                vector = await databases.files.read_vector(record["DatabaseName"])
+                vector, is_recovering = await databases.files.read_standing(record["DatabaseName"])
         else:
             is_opening = failure is None
         is_damaged = self.is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
-        return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors)
+        return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering)

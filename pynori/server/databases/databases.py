@@ -27,6 +27,7 @@ from pynori.errors import (
     InvalidArgument,
     OperationFailed,
     PynoriError,
+    RaftConcurrency,
     Unavailable,
     from_engine,
 )
@@ -204,23 +205,32 @@ class Databases(OpenDatabases):
             wanted.append(record["DatabaseName"])
         raft_index = -1 if spared else self._state.raft_index
         for name in wanted:
-            if nodes is None or self._goes_with(name, nodes, keeps_database):
+            if nodes is None:
                 raft_index = max(raft_index, await self._delete(name, hard))
-            else:
+                continue
+            if not await self._delete_with(name, nodes, hard, keeps_database):
                 for loss in await self.remove_instances(name, nodes, Terms(keeps_files=not hard, force=force)):
                     on_loss(loss)
-                raft_index = self._state.raft_index
+            raft_index = self._state.raft_index
         return raft_index
 
-    def _goes_with(self, name: str, nodes: list[str], keeps_database: bool) -> bool:
-        """Return whether the removal from these nodes deletes the database. Raises OperationFailed if it must not."""
+    async def _delete_with(self, name: str, nodes: list[str], hard: bool, keeps_database: bool) -> bool:
+        """Delete the database if it has no other nodes, and return whether it is gone. Raises: OperationFailed."""
         records = self._state.records
-        if not records.has(name) or records.restoring_on(name):
-            return True
-        is_whole = set(records.instances(name)) <= set(nodes)
-        if is_whole and keeps_database:
-            raise OperationFailed(f"node {', '.join(records.instances(name))} has the only copy of {name}")
-        return is_whole
+        for _ in range(limits.RECORD_UPDATE_TRIES_MAX):
+            if not records.has(name):
+                return True
+            if records.restoring_on(name):
+                await self._delete(name, hard)
+                return True
+            if not set(records.instances(name)) <= set(nodes):
+                return False
+            if keeps_database:
+                raise OperationFailed(f"node {', '.join(records.instances(name))} has the only copy of {name}")
+            with contextlib.suppress(RaftConcurrency):
+                await self._delete(name, hard, records.shared(name)["Topology"]["Stamp"]["Index"])
+                return True
+        raise OperationFailed(f"the topology of {name} keeps changing. Try again.")
 
     async def preview_removal(self, name: str, nodes: list[str], terms: Terms) -> list[str]:
         """Return what `remove_instances` would give up now. Raises OperationFailed if it would refuse."""
@@ -235,7 +245,7 @@ class Databases(OpenDatabases):
         terms = replace(terms, with_others=frozenset(nodes))
         return list(filter(None, [await self.removal.remove(name, tag, terms) for tag in nodes]))
 
-    async def _delete(self, name: str, hard: bool) -> int:
+    async def _delete(self, name: str, hard: bool, expected_index: int | None = None) -> int:
         """Delete one database, with the files of this node. `Instances` takes this node off the note."""
         if self._state.records.restoring_on(name):
             hard = True  # no later database may take over half of the files
@@ -245,7 +255,7 @@ class Databases(OpenDatabases):
             records, tag = self._state.records, self._state.node_tag
             was_here = records.has(name) and records.is_here(name)
             spared = [tag] if self.files.in_memory else []
-            raft_index, found = await records.delete(name, hard, None, spared)
+            raft_index, found = await records.delete(name, hard, None, spared, expected_index=expected_index)
             if not found or not was_here:
                 return raft_index
             database = await self.close(name)

@@ -16,9 +16,11 @@ from pynori_core.documents import DocumentStore
 
 from pynori.cluster.model import change_vectors
 from pynori.cluster.state import ClusterState
+from pynori.cluster.state.folder_marks import Origin, read_mark
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
+from pynori.replication.lineage import Lineage
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.folders import finish_removal, leftovers, remove_folder, sync_directory
@@ -26,6 +28,8 @@ from pynori.runtime.rand import Rand
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
+
+_UNSENT = "unsent"  # an empty file
 
 
 class DatabaseFiles:
@@ -72,6 +76,8 @@ class DatabaseFiles:
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
         was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
         if path is not None and (path.exists() or not (may_make or was_forgotten)):
+            if self.has_unsent_writes(name):
+                (path / _UNSENT).unlink()
             return await self.copies.checked(await self._open(name, path), self.index_path(name), may_make)
         database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         try:
@@ -130,16 +136,40 @@ class DatabaseFiles:
 
     async def read_vector(self, name: str) -> str | None:
         """Return the change vector of a closed database: "" without files, None if they cannot be read."""
+        vector, _ = await self.read_standing(name)
+        return vector
+
+    async def read_standing(self, name: str) -> tuple[str | None, bool]:
+        """Return the change vector as `read_vector` does, and whether the files are an old copy that awaits feeding."""
         if (path := self.path(name)) is None or not path.exists():
-            return ""
+            return "", False
         try:
             database = await self._open(name, path)
-            vector = database.change_vector
-            await database.close()
+            try:
+                vector, is_recovering = database.change_vector, Lineage(database).is_recovering
+            finally:
+                await database.close()
         except (EngineError, PynoriError, OSError) as error:
             log.warn("databases", f"the closed instance of {name} cannot be read: {error}", db=name)
-            return None
-        return vector
+            return None, False
+        mark = await asyncio.get_running_loop().run_in_executor(None, read_mark, path)
+        return vector, is_recovering or mark.origin is Origin.COPIED
+
+    def has_unsent_writes(self, name: str) -> bool:
+        """Return whether the folder of a deleted instance was kept for writes that the members lack."""
+        path = self.path(name)
+        return path is not None and (path / _UNSENT).exists()
+
+    async def note_unsent_writes(self, name: str) -> None:
+        """Mark a folder for `has_unsent_writes`, until it is opened as an instance again. Raises: OSError."""
+        path = self.path(name)
+        assert path is not None
+
+        def mark() -> None:
+            (path / _UNSENT).touch(0o600)
+            sync_directory(path)
+
+        await asyncio.get_running_loop().run_in_executor(None, mark)
 
     async def put_aside(self, name: str) -> Path:
         """Rename the folder of a closed database, so that a new instance does not take it over. Return its new path."""

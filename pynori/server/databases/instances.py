@@ -154,6 +154,7 @@ class Instances:
             self._databases.leave_unloaded(name).lacks_files = True
             return
         is_new = self._state.files.is_unmade(name)
+        self._kept = {kept for kept in self._kept if kept.lower() != name.lower()}
         await self._databases.open(name, may_make=is_new)
         if is_new and self._databases.look_up(name.lower())[0] is not None:
             self.note_creation(name)
@@ -197,6 +198,8 @@ class Instances:
             log.error(
                 "databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name
             )
+            with contextlib.suppress(OSError):  # the problem then lasts until the process ends
+                await self._files.note_unsent_writes(name)
 
     def problems(self) -> list[Problem]:
         """Name the deleted instances whose files have writes that their databases lack, until one is back or gone."""
@@ -227,6 +230,8 @@ class Instances:
             # The cluster may have no leader yet, since other nodes start at the same time.
             self._tasks.start(f"deletion of {name}", self.follow(name.lower()))
         await self._files.sweep()
+        elsewhere = (name for name in self._state.records.names() if not self._state.records.is_here(name))
+        self._kept.update(filter(self._files.has_unsent_writes, elsewhere))
         gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
 
         async def open_one(name: str) -> None:

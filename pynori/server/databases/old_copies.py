@@ -49,6 +49,7 @@ class OldCopies:
 
     def __init__(self, state: ClusterState, clock: Clock, rand: Rand) -> None:
         self.is_closing = False
+        self.checking: set[str] = set()  # the groups whose instances are not served until `checked` returns
         self.shared: dict[str, int] = {}  # by group: an instance that was found to be set back while it was served
         # The groups of which this node has had files since its start.
         self.held = {state.records.group_id(name) for name in state.records.names() if state.records.is_here(name)}
@@ -130,6 +131,7 @@ class OldCopies:
         record = records.shared(database.name)
         group = group_id(record)
         database.tombstones.hold("check of the id", 0)
+        self.checking.add(group)
         try:
             if (path / DETACHED).exists():
                 database = await self._renewed(database, path, indexes, database.last_etag)
@@ -148,6 +150,8 @@ class OldCopies:
         except BaseException:
             await database.close()
             raise
+        finally:
+            self.checking.discard(group)
         database.tombstones.release("check of the id")
         return database
 

@@ -5,6 +5,7 @@ A new part is a subclass of `Part`, and one line in `parts/assembly.py`; if it n
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -70,6 +71,7 @@ class OpenDatabase:
         self.is_retired = self.is_sealed = database_topology.is_retired(record["Topology"], state.node_tag)
         self.disk_failure = ""  # why clients should use another instance for the time being
         self.files_lost = ""  # why it takes no documents any more
+        self._last_write: asyncio.Future[Any] | None = None  # of a retired instance in memory
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
@@ -116,6 +118,8 @@ class OpenDatabase:
         self.is_retired = database_topology.is_retired(record["Topology"], self._state.node_tag)
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
+        if self.database.directory is None:
+            self._seal_in_memory()
         self._unfollowed = []
         for part in self._parts:
             try:
@@ -128,6 +132,21 @@ class OpenDatabase:
             self.database.tombstones.hold(UNFOLLOWED, 0)  # nobody knows who has yet to hear of deletions
         else:
             self.database.tombstones.release(UNFOLLOWED)
+
+    def _seal_in_memory(self) -> None:
+        """Refuse the later writes of requests that are running, such as bulk inserts, while the instance is retired."""
+        if self.is_retired and self._last_write is None:
+            with contextlib.suppress(PynoriError):  # a database that has failed writes nothing
+                self._last_write = self.database.submit_accepted(self.database.batch())
+                self.database.refuse_writes(f"database '{self.name}' is being removed from node {self._state.node_tag}")
+        elif not self.is_retired and self._last_write is not None:
+            self._last_write = None
+            self.database.accept_writes()
+
+    @property
+    def has_final_vector(self) -> bool:
+        """Whether the instance is sealed, and has finished the writes that came before."""
+        return self.is_sealed and (self._last_write is None or self._last_write.done())
 
     def problems(self) -> list[Problem]:
         """What does not work in this database."""

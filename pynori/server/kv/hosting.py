@@ -214,8 +214,7 @@ class Hosting:
         elif origin is Origin.REBOOTED:
             waited_ms = self._around.clock.monotonic_ms() - self._around.started_ms  # for the cluster's state
             wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.power_cut_wait_ms())
-            if wait_ms > 0:
-                self.host.doubt(wait_ms)
+            self.host.doubt(max(0.0, wait_ms))  # also one that ends at once makes the shards skip terms
 
     def _doubt_stored(self) -> None:
         if self.folder is not None:

@@ -71,6 +71,7 @@ class KvService(Service):
         self._failure: Problem | None = None  # why the host is not open
         self._refusal: Problem | None = None  # why this node is not registered
         self._writes_refused = ""
+        self.files_lost = ""  # why it stores no puts until the next start; set by `FileWatch`
         self._earlier_leader_changes = 0  # of hosts that were closed
         self._changed = asyncio.Event()
         self._may_register = asyncio.Event()
@@ -132,6 +133,11 @@ class KvService(Service):
         if self._hosting is None or self._hosting.is_outdated:
             raise Unavailable("the shards of this node are not open yet")
         return self._hosting.links.accept(hello)
+
+    @property
+    def folder(self) -> Path | None:
+        """The folder of the shards while they are open."""
+        return None if self._hosting is None else self._hosting.folder
 
     def reconnect(self) -> None:
         """This node has another certificate for its peers."""
@@ -286,6 +292,7 @@ class KvService(Service):
                 f"the disk of node {self.table.name(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
                 "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
             )
+        reason = self.files_lost or reason
         if reason != self._writes_refused:
             self._writes_refused = reason
             hosting.host.refuse_writes(reason)
@@ -316,7 +323,7 @@ class KvService(Service):
             advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
             found.append(Problem("shards-left", _HAS_LEFT, advice))
         found += self._claim.problems()
-        if self._writes_refused:
+        if self._writes_refused and not self.files_lost:
             advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
             found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))
         return found + health.problems(self._around, self._hosting) + self.schedules.problems()

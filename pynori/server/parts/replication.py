@@ -108,7 +108,14 @@ class DatabaseReplication(Replication, Part):
             found.append(Problem("old-copy", text, "It is about to get a new id."))
         elif self.lineage.is_renewed:
             text = f"this instance may have been rolled back to an old copy, and has the new id {self._database.id}"
-            if self.lineage.is_recovering:
+            awaited = sorted(self._holders - self._fed_by)
+            if self.lineage.is_recovering and self._fed_by and awaited and set(awaited) <= set(self._state.away()):
+                advice = (
+                    f"It has caught up with the members that are up. Node {', '.join(awaited)} may have later changes: "
+                    "start, remove or replace it."
+                )
+                found.append(Problem("old-copy", text, advice, severity=Severity.HINT))
+            elif self.lineage.is_recovering:
                 advice = "It lacks recent changes until another member has fed it. Make sure that one can reach it."
                 found.append(Problem("old-copy", text, advice))
             else:

@@ -10,7 +10,7 @@ from pathlib import Path
 from pynori_core.base import EngineError
 from pynori_core.storage import Env
 
-from pynori.cluster.consensus.store import encrypt_store
+from pynori.cluster.consensus.store import encrypt_kept_copy, encrypt_store
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
 from pynori.runtime import log
@@ -59,6 +59,10 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
         ring.note_system(is_encrypted=True)
     if directory.system.exists() and not is_encrypted(directory.system):
         raise CannotStart(f"{directory.system} is not encrypted, so it does not belong to {path}")
+    try:
+        encrypt_kept_copy(directory.system, ring.system)
+    except (EngineError, OSError) as error:  # the server does not need it, and the next start tries again
+        log.error("security", f"{directory.system}.removed cannot be encrypted, and is still in the clear: {error}")
     return ring
 
 

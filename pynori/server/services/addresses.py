@@ -71,7 +71,9 @@ class Addresses(Service):
         self._hear_of_moves(hello)
 
         def respond() -> None:
-            answer_with(channel, self._state.driver.transport.hello())
+            state = self._state
+            standing = {"can_vote": state.can_vote, "applied": state.raft_index}
+            answer_with(channel, state.driver.transport.hello() | standing)
 
         channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
         return channel

@@ -82,7 +82,7 @@ class ClusterService(Service):
     def problems(self) -> list[Problem]:
         driver = self._state.driver
         found = [Problem("majority", NO_MAJORITY, database=ALL_DATABASES)] if driver.is_cut_off else []
-        if driver.failure is not None:
+        if driver.failure is not None and not self._state.has_lost_files:  # `FileWatch` reports that
             advice = "Free disk space; the node then recovers." if lacks_space(driver.failure) else "Restart the node."
             text = f"the cluster's state cannot be changed on this node: {driver.failure}"
             found.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))

@@ -69,7 +69,8 @@ class DatabaseService(Service):
     def is_ready(self) -> bool:
         """One database that cannot be opened must not take the others out of service."""
         databases = self._databases
-        return bool(databases.open_databases() or databases.unloaded or not databases.failures())
+        has_unserved = bool(databases.failures() or databases.files.copies.checking)
+        return bool(databases.open_databases() or databases.unloaded or not has_unserved)
 
     def problems(self) -> list[Problem]:
         return self._databases.problems() + open_files.problems()

@@ -15,10 +15,11 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Protocol
 
 from pynori import limits
 from pynori.cluster.state import ClusterState
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, StorageFailed
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.journal_folders import journal_folder
@@ -51,8 +52,18 @@ class _Writer:
     has_vanished: bool = False
 
 
+class ShardFiles(Protocol):
+    """The key-value service, as far as its files are watched."""
+
+    files_lost: str  # why it stores no puts any more
+
+    @property
+    def folder(self) -> Path | None:
+        """The folder of its shards while they are open."""
+
+
 class FileWatch(Service):
-    """Watches the folders of the cluster's state and of the open databases. Belongs to one event loop."""
+    """Watches the folders of the cluster's state, the open databases and the shards. Belongs to one event loop."""
 
     def __init__(self, system: Path, databases: Databases, state: ClusterState, clock: Clock) -> None:
         self._databases = databases
@@ -60,10 +71,14 @@ class FileWatch(Service):
         self._clock = clock
         self._system = _Writer(system, 0, 0, clock.monotonic_ms())
         self._writers: dict[OpenDatabase, _Writer] = {}
+        self.shards: ShardFiles | None = None
+        self._shards: _Writer | None = None
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="pynori-disk-probe")
 
     def is_ready(self) -> bool:
-        return not self._system.has_vanished and not self._hanging()
+        return not (
+            self._system.has_vanished or self._hanging() or (self.shards is not None and self.shards.files_lost)
+        )
 
     def _hanging(self) -> list[_Writer]:
         return [writer for writer in (self._system, *self._writers.values()) if writer.hangs]
@@ -76,6 +91,11 @@ class FileWatch(Service):
         if self._system.has_vanished:
             advice = "The next start would forget the cluster. Back up the databases, then replace or restore the node."
             problems.append(Problem("vanished-files", _vanish_text(self._system), advice, severity=Severity.CRITICAL))
+        if self.shards is not None and self.shards.files_lost:
+            advice = "Take a snapshot of the keys at once, unless other nodes have them. Then restart the node."
+            problems.append(
+                Problem("vanished-files/shards", self.shards.files_lost, advice, severity=Severity.CRITICAL)
+            )
         advice = "It can still be read. Back it up at once, or run `pynori database repair`."
         return problems + [
             Problem("vanished-files", _vanish_text(writer), advice, severity=Severity.CRITICAL, database=opened.name)
@@ -120,6 +140,7 @@ class FileWatch(Service):
             stuck = writer if writer.hangs else self._system if self._system.hangs else None
             has_siblings = self._state.records.has(opened.name) and len(self._state.records.instances(opened.name)) > 1
             opened.disk_failure = _hang_text(stuck) if stuck is not None and has_siblings else ""
+        self._state.disk_hangs = self._system.hangs
         if self._hanging() and driver.is_leader:
             driver.step_down()
 
@@ -145,14 +166,26 @@ class FileWatch(Service):
             watched = {opened: writer for opened, writer in self._writers.items() if self._is_in_use(opened)}
             gone = await loop.run_in_executor(None, _vanished, [self._system, *watched.values()])
             if self._system in gone and not self._state.driver.failure and not self._system.has_vanished:
-                self._system.has_vanished = True
-                log.error("disk", _vanish_text(self._system))
+                self._system.has_vanished = self._state.has_lost_files = True
+                self._state.driver.fail(StorageFailed(_vanish_text(self._system)))
             for opened, writer in watched.items():
                 if writer in gone and self._is_in_use(opened) and not writer.has_vanished:
                     writer.has_vanished = True
                     opened.files_lost = _vanish_text(writer)
                     opened.database.refuse_writes(opened.files_lost)
                     log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)
+            if self.shards is not None and not self.shards.files_lost:
+                await self._look_at_shards(self.shards)
+
+    async def _look_at_shards(self, shards: ShardFiles) -> None:
+        if (folder := shards.folder) is None:
+            return
+        if self._shards is None or self._shards.folder != folder:
+            self._shards = _Writer(folder, 0, 0, self._clock.monotonic_ms())
+        gone = await asyncio.get_running_loop().run_in_executor(None, _vanished, [self._shards])
+        if gone and shards.folder == folder:
+            shards.files_lost = _vanish_text(self._shards)
+            log.error("disk", f"this node stores no puts: {shards.files_lost}")
 
     def _is_in_use(self, opened: OpenDatabase) -> bool:
         return self._databases.look_up(opened.name.lower())[0] is opened and not self._databases.has_turn(opened.name)

@@ -127,7 +127,7 @@ class Supervision(Service):
             return InstanceReport(id, OPENING if failure is None else FAILED, reason, stamp=stamp)
         if self._state.files.deleted_here(key) is not None:
             return InstanceReport(id, OPENING, "", stamp=stamp)  # these are the files of an earlier instance
-        if opened.is_retired and not opened.is_sealed:
+        if opened.is_retired and not opened.has_final_vector:
             return InstanceReport(id, OPENING, "", stamp=stamp)  # writes that have begun may still follow
         database = opened.database
         broken = database.failure
@@ -136,7 +136,7 @@ class Supervision(Service):
             state, reason = FAILED, str(broken)[: limits.REPORT_REASON_SIZE_MAX]
         elif sickness := opened.disk_failure or opened.files_lost:
             state, reason = FAILED, sickness[: limits.REPORT_REASON_SIZE_MAX]
-        elif database.growth_refused is not None:
+        elif database.growth_refused is not None and not opened.is_retired:
             state, reason = FULL, "its disk is full"
         last_etag = database.last_etag
         stale = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
