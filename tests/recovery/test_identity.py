@@ -125,6 +125,19 @@ def test_a_node_that_is_re_formed_beside_a_majority_does_not_end_it(tmp_path):
     run(tmp_path, steps)
 
 
+def test_a_node_that_starts_beside_a_re_formed_one_follows_the_peer_that_has_run_on(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await asyncio.gather(a.stop(), c.stop())
+        await offline("reform", c.directory, "--yes", "--force")
+        b.state._notices._patience_s = 120  # alone, it would give up after that
+        await c.start()
+        await a.start()
+        await until(lambda: a.state.rivals() == ["C"] and a.state.leader_tag)
+
+    run(tmp_path, steps)
+
+
 def test_without_a_leader_a_notice_of_removal_is_believed_only_if_no_majority_is_left():
     voters = {1, 2, 3}
     notices = RemovalNotices(patience_s=2)

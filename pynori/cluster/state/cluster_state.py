@@ -480,12 +480,29 @@ class ClusterState(Replica):
 
     def _told_removed(self, sender: int) -> None:
         driver = self.driver
+        if not self._notices.has_any and not self.has_run_on:
+            self._notices.came_before_leader = True
+            self._tasks.start("question about a removal", self._leave_unless_a_peer_has_run_on(sender))
         live_leader = driver.leader_id if driver.is_leader or driver.hears_leader else 0
         reached = {driver.node_id, *filter(self.is_connected, driver.membership.voters)}
         now = asyncio.get_running_loop().time()
         if self._notices.believes(sender, live_leader, driver.membership.voters, reached, now):
             self._removed()
         self._note(msgspec.structs.replace(self._notes, rivals=self._notices.known_rivals))
+
+    @property
+    def has_run_on(self) -> bool:
+        """Whether this node has had a leader before anybody told it of its removal. See `removal_notices.py`."""
+        return bool(self._notices.known_rivals) or (
+            self.driver.leaders.has_any and not self._notices.came_before_leader
+        )
+
+    async def _leave_unless_a_peer_has_run_on(self, sender: int) -> None:
+        driver, nodes = self.driver, topology.nodes(self.topology).values()
+        peers = {node["id"]: node["url"] for node in nodes if node["id"] not in (driver.node_id, sender)}
+        identities = await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in peers.values()))
+        if self.driver is driver and not any(peer and peer.id in peers and peer.has_run_on for peer in identities):
+            await self._turn_passive()
 
     def rivals(self) -> list[str]:
         """Return the tags of the nodes that have re-formed this cluster, although it has a leader."""

@@ -24,6 +24,7 @@ class Identity(msgspec.Struct, frozen=True):
     level: int = 0
     can_vote: bool = True  # it knows of nothing that keeps it from storing entries and voting
     applied: int | None = None  # its raft index
+    has_run_on: bool = False  # see `removal_notices.py`
 
     @property
     def is_told(self) -> bool:

@@ -3,7 +3,11 @@
 The sender may have been re-formed by mistake. A node whose leader is alive would hear of a real removal from that
 leader, or lose it within an election. So a peer that goes on saying so beside a live leader is a *rival*, and is never
 believed. Without a leader, a node believes once the voters that have not said so cannot elect one: at once if they are
-too few, and after a wait if too few of them can be reached. Times are seconds of the event loop.
+too few, and after a wait if too few of them can be reached.
+
+Nodes that all start after a re-formation are the majority that was given up, and must not form again. So one that is
+told before it has known a leader asks its peers, and believes unless one of them has *run on*: it had a leader when
+it was first told. Times are seconds of the event loop.
 """
 
 from __future__ import annotations
@@ -22,6 +26,12 @@ class RemovalNotices:
         self._first_at: dict[int, float] = {}  # by raft id of the sender
         self._last_at: dict[int, float] = {}
         self.known_rivals: frozenset[int] = frozenset()  # also those of earlier runs
+        self.came_before_leader = False  # the first notice did, since the start
+
+    @property
+    def has_any(self) -> bool:
+        """Whether a notice has come since the start."""
+        return bool(self._first_at)
 
     def believes(self, sender: int, live_leader: int, voters: Set[int], reached: Set[int], now: float) -> bool:
         """Take a notice, and return whether this node is to leave.

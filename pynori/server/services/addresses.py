@@ -72,7 +72,7 @@ class Addresses(Service):
 
         def respond() -> None:
             state = self._state
-            standing = {"can_vote": state.can_vote, "applied": state.raft_index}
+            standing = {"can_vote": state.can_vote, "applied": state.raft_index, "has_run_on": state.has_run_on}
             answer_with(channel, state.driver.transport.hello() | standing)
 
         channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
