@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from functools import cached_property, lru_cache
@@ -354,6 +354,8 @@ class ClassModel(Model[T]):
         if not self.renews_defaults:
             return members
         first = self.reread(members, id) if value is None else self.dump(value)
+        if first.items() <= members.items():
+            return members
         texts = (msgspec.Raw(to_json(version)) for version in (members, first, self.reread(members, id)))
         return members_of(with_renewed(*texts))
 
@@ -577,11 +579,10 @@ def field_loader(field: FieldShape) -> codec.Loader:
 
 @lru_cache(shapes.CLASSES_CACHED)
 def _has_factory(shape: Shape) -> bool:
-    """Whether a field at any depth has a default that is made for each object, and is not an empty container."""
+    """Whether a field at any depth has a default that may differ between objects. No factory is called for this."""
     nested = filter(None, map(shape_of, shapes.types_within(shape.of)))
-    factories = (field.default for inner in nested for field in inner.fields if field.default is not None)
-    defaults = ((factory(), factory()) for factory in factories)
-    return any(first is not second and (not isinstance(first, Sized) or len(first)) for first, second in defaults)
+    factories = (inner.factory_of(field) for inner in nested for field in inner.fields)
+    return any(factory not in (None, list, dict, set, frozenset, tuple) for factory in factories)
 
 
 def _updated(id: str) -> str:

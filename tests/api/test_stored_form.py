@@ -260,3 +260,13 @@ def test_the_returned_object_equals_the_next_read(memory: pynori.Database) -> No
         memory.put("jobs/1", {"steps": [{"wide": 1}]})
         assert update() == jobs[1]
         assert stored(memory, "jobs/1")["steps"][0]["wide"] == 1
+
+
+def test_an_update_calls_no_factory_of_a_stored_field(memory: pynori.Database) -> None:
+    @dataclass
+    class Invoice:
+        number: int = field(default_factory=iter([1]).__next__)
+        is_paid: bool = False
+
+    invoices = memory.collection(Invoice)
+    assert invoices.update(invoices.put(Invoice()), is_paid=True) == Invoice(1, True)

@@ -54,6 +54,12 @@ class Shape:
             if shape := shape_of(each):
                 yield from shape.family()
 
+    def factory_of(self, field: FieldShape) -> Any:
+        """The function that makes the default of a field for each object, or None."""
+        if self.library == "pydantic":
+            return self.of.model_fields[field.attribute].default_factory
+        return None if getattr(field.default, "func", None) is _constant else field.default
+
     def value_of(self, record: Any, field: FieldShape) -> Any:
         """UNSET for a field without a value."""
         if self.library == "typed dict":
@@ -126,7 +132,11 @@ def _default(value: Any, factory: Any) -> Callable[[], Any] | None:
     if callable(factory):
         return typing.cast("Callable[[], Any]", factory)
     is_missing = value is dataclasses.MISSING or value is msgspec.NODEFAULT or type(value).__name__ == "_Nothing"
-    return None if is_missing or value is msgspec.UNSET else lambda: value
+    return None if is_missing or value is msgspec.UNSET else partial(_constant, value)
+
+
+def _constant(value: Any) -> Any:
+    return value
 
 
 def _of_pydantic(model: Any) -> Shape:
