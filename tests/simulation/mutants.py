@@ -180,7 +180,7 @@ GUARDS = {
     "a node leaves without a hand-over": Mutant(
         "pynori.cluster.state.nodes",
         (
-            ("self._silent(live), False)", "self._silent(live), True)"),
+            ("call.silent, False)", "call.silent, True)"),
             ("sorted(losses) if force else []", "state.records.names()"),
         ),
     ),
