@@ -199,6 +199,42 @@ function guard() {
   }
 }
 
+// ---- built-in objects that data can reach
+
+// `groups[key][name] = value` changes an object that all calls share when the key is "__proto__" or "constructor". What a
+// call reaches in these two ways is put back when it ends. Libraries may still extend the built-in objects by name.
+const { ownKeys, deleteProperty, getPrototypeOf, getOwnPropertyDescriptor, defineProperty: try_to_define } = Reflect;
+const { setPrototypeOf } = Object, OBJECT = Object;
+let reached = null;   // a linked list of objects, each with its properties as they were
+
+function reach(object) {
+  if (call === null || object === null) return object;
+  for (let link = reached; link !== null; link = link.next) if (link.object === object) return object;
+  const properties = { __proto__: null };
+  for (const key of ownKeys(object)) properties[key] = setPrototypeOf(getOwnPropertyDescriptor(object, key), null);
+  reached = { object, properties, next: reached };
+  return object;
+}
+
+function put_back() {
+  for (; reached !== null; reached = reached.next) {
+    const { object, properties } = reached;
+    for (const key of ownKeys(object)) if (!(key in properties)) deleteProperty(object, key);
+    for (const key of ownKeys(properties)) try_to_define(object, key, properties[key]);
+  }
+}
+
+defineProperty(Object.prototype, '__proto__', { get() { return reach(getPrototypeOf(OBJECT(this))); } });
+defineProperty(Object.prototype, 'constructor', {
+  get() {
+    reach(OBJECT.prototype);
+    return reach(OBJECT);
+  },
+  set(value) {
+    defineProperty(this, 'constructor', { __proto__: null, value, writable: true, enumerable: true, configurable: true });
+  },
+});
+
 // ---- what scripts call
 
 function id(document) {
@@ -748,6 +784,7 @@ function run_many(text) {
       results[place + 1] = answer.slice(answer.indexOf(':') + 1);
       room -= answer.length;
       call.ids.clear();
+      if (reached !== null) put_back();
     }
   } catch {
     // The call is made again on its own, and tells its error then.
@@ -825,6 +862,7 @@ return function host(operation, text) {
     return given_up ? GIVEN_UP : readable(failure(error));
   } finally {
     call = exact = null;
+    if (reached !== null) put_back();
   }
 };
 })()

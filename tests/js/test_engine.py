@@ -202,3 +202,45 @@ def test_contexts_are_bounded() -> None:
         for n in range(5):
             assert patch(engine, f"this.n = {n}")["document"] == {"n": n}
     assert len(engine._idle) == 3
+
+
+GROUPING = """
+    const groups = {};
+    for (const path of this.paths)
+        path.slice(0, -1).reduce((holder, key) => holder[key] ??= {}, groups)[path.at(-1)] = 9;
+    this.seen = [this.discount ?? 0, typeof Object.keys, typeof {}.toString, {}.constructor === Object];
+"""
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        ["__proto__", "discount"],
+        ["__proto__", "toString"],
+        ["__proto__", "constructor"],
+        ["__proto__", "get"],
+        ["constructor", "keys"],
+        ["constructor", "prototype", "discount"],
+    ],
+)
+def test_a_key_in_one_document_does_not_reach_the_next(engine: ScriptEngine, path: list[str]) -> None:
+    untouched = [0, "function", "function", True]
+    patch(engine, GROUPING, {"paths": [path]})
+    assert patch(engine, GROUPING, {"paths": []})["document"]["seen"] == untouched
+    documents = [json.dumps({"paths": paths, "@metadata": {"@id": "a/1"}}) for paths in ([path], [])]
+    (lines,) = engine.run(Program("patch", (GROUPING,)), [ProgramCall("run_many", "\n".join(["", "{}", *documents]))])
+    assert json.loads(lines.splitlines()[2])["seen"] == untouched
+
+
+def test_scripts_may_use_prototypes(engine: ScriptEngine) -> None:
+    script = """
+        Array.prototype.sum ??= function () { return this.reduce((a, b) => a + b); };
+        function Pet() {}
+        Pet.prototype = { legs: 4 };
+        Pet.prototype.constructor = Pet;
+        const dog = {};
+        dog.__proto__ = Pet.prototype;
+        const is_text = 'a'.__proto__ === String.prototype;
+        this.seen = [[1, 2].sum(), dog.legs, dog.constructor === Pet, is_text, Object.keys(dog)];
+    """
+    assert [patch(engine, script)["document"]["seen"] for _ in range(2)] == [[3, 4, True, True, []]] * 2

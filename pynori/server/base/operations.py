@@ -97,7 +97,7 @@ class Operation:
     def check_killed(self) -> None:
         """Raises: OperationCanceled when somebody has asked the operation to end."""
         if self.killed.is_set():
-            raise OperationCanceled(f"operation {self.id} was killed on request")
+            raise OperationCanceled(f"operation {self.id} was killed on request, or because its database was closed")
 
     def _end(self, status: str, result: dict[str, Any], error: BaseException | None = None) -> None:
         if self.status == "InProgress":

@@ -85,7 +85,7 @@ class OpenDatabase:
         parts.add(ReplicationHealth(database, self.replication, clock))
         parts.add(ReplicationStandby(database, record, state, self.replication))
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
-        has_history = not state.files.is_unmade(self.name)
+        has_history = database.last_etag > 0 or not state.files.is_unmade(self.name)
         self.operations = parts.add(Operations(clock, self.changes.operation_changed, has_history))
         self.backups = parts.add(DatabaseBackups(database, state))
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, ClusterSubscriptions(state, self.name)))
