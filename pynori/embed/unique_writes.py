@@ -68,7 +68,7 @@ class UniqueWriter:
         self._reader = _ValueReader({})
         self._timeout_ms = timeout_ms
         self._claiming = threading.Lock()  # from the check of values to their write; guards the last two attributes
-        self._lock = threading.Lock()  # guards _etag
+        self._lock = threading.Lock()  # guards _etag, and the replacement of _reader
         self._etag = -1  # all writes up to it are noted
         self._stores: dict[str, object] = {}  # by index: the files that were current, which a reset replaces
         self._later: dict[str, dict[Value, str | None]] = {}  # by index: values, and the lower-case ids that wrote them
@@ -103,7 +103,9 @@ class UniqueWriter:
         None: nothing is written, and `write` has to decide. Raises: EngineError.
         """
         if (reader := self._reader).source is not rules:
-            reader = self._reader = _ValueReader(rules)
+            reader = _ValueReader(rules)
+            with self._lock:
+                self._reader = reader
         if reader.read is None:
             return None
         try:

@@ -170,4 +170,4 @@ def test_no_id_of_an_operation_is_used_again_after_a_restart(with_server: WithSe
     for _ in range(3):
         with_server(steps, False)
     assert ids[0] == (1, 1)
-    assert all(len(set(of_one_list)) == 3 for of_one_list in zip(*ids, strict=True))
+    assert all(first < second < third for first, second, third in zip(*ids, strict=True))
