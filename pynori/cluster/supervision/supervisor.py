@@ -19,7 +19,8 @@ group at a time:
    lately. Then the leader's link is broken, and clients may well reach the node. Rules 1 to 3 do not take such a node
    to be silent. That holds for as long as the replacement period, or the rehab period if that is longer, since its disk
    may fill meanwhile and nobody learns of it. It does not hold for an instance that had told that it cannot serve.
-7. When the target of a move has become a Member, the source is retired and deleted as in rule 5, in any group.
+7. When the target of a move has become a Member, the source is retired and deleted as in rule 5, in any group. It is
+   called back if the group loses another instance first.
 8. An instance that an operator removes is deleted when one Member has what it had, if the node that was asked has not
    done so. No other rule takes it back, but rule 1.
 9. A Member that was not heard of for the takeover period is listed as silent, so the others run its tasks. It gets them
@@ -153,6 +154,8 @@ class _Group:
         if self.topology["DynamicNodesDistribution"] and not groups.moves(self.topology):
             self.replace_the_lost()
             self.retire_a_surplus()
+        else:
+            self.recall_the_needed()
         self.delete_the_retired()
         self.finish_removals()
         self.change.topology = self.topology
@@ -374,8 +377,23 @@ class _Group:
         if len(fresh) > factor:
             self.done(groups.retire(self.topology, fresh[-1]), "Retire", fresh[-1], "there are enough members")
         elif len(fresh) == factor and self.topology["Promotables"] and not groups.leaving(self.topology):
-            # It was to become what another one already is; it got its documents from a Member and has none alone.
-            self.delete(self.topology["Promotables"][-1], "there are enough members")
+            self.drop_a_promotable(self.topology["Promotables"][-1])
+
+    def drop_a_promotable(self, tag: str) -> None:
+        """It was to become what another one already is. A client may have written to it, so it hands over if it can."""
+        if self.silent_ms(tag) > limits.REPORT_FRESH_MS or self.loss(tag) is not None:
+            self.delete(tag, "there are enough members")
+        else:
+            retired = groups.leave(self.topology, tag, keeps_files=False, shrinks=False)
+            self.done(retired, "Retire", tag, "there are enough members")
+
+    def recall_the_needed(self) -> None:
+        """The source of a move would stay retired for good if another instance is removed before it has gone."""
+        there = groups.instances(self.topology)
+        retired = [tag for tag in there if self.is_retired(tag) and tag not in groups.leaving(self.topology)]
+        fresh = [tag for tag in retired if self.is_fresh(tag)]
+        if fresh and len(there) - len(retired) < self.topology["ReplicationFactor"]:
+            self.done(groups.recall(self.topology, fresh[0]), "Recall", fresh[0], "it is needed again")
 
     def delete_the_retired(self) -> None:
         """All of them must have known of the retirement when they told what they have: until then clients may come."""
