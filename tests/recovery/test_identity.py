@@ -103,6 +103,31 @@ def test_a_clone_that_cannot_ask_its_original_is_refused_by_the_others(tmp_path,
     run(tmp_path, steps)
 
 
+def test_an_original_does_not_run_beside_a_clone_that_has_taken_its_place(tmp_path):
+    """It would acknowledge writes that nobody takes from it. Once the clone is stopped, the writes of both are kept."""
+
+    async def steps(cluster):
+        a, b, c = nodes = await with_a_document(cluster)
+        await c.stop()
+        clone = Node(shutil.copytree(c.directory, tmp_path / "clone"), {})
+        cluster.nodes.append(await clone.start())
+        await until(lambda: have_their_addresses([a, b, clone]) and stored(clone, "first"))
+        await ask(clone, "PUT", f"{DB}/docs?id=of-the-clone", {}, 201)
+        await until(lambda: stored(a, "of-the-clone"))
+        with pytest.raises(CannotStart, match=f"node C is running at {clone.server.url}"):
+            await c.start()
+        assert "clone/C" in keys_of_problems(clone)
+
+        await cluster.stop(clone)
+        await c.start()
+        await until(lambda: stored(c, "first"))
+        await ask(c, "PUT", f"{DB}/docs?id=of-the-original", {}, 201)
+        await until(lambda: all(stored(node, id) for node in nodes for id in ("of-the-clone", "of-the-original")))
+        await until(lambda: have_their_addresses(nodes))
+
+    run(tmp_path, steps)
+
+
 def test_a_node_that_is_re_formed_beside_a_majority_does_not_end_it(tmp_path):
     async def steps(cluster):
         a, b, c = await with_a_document(cluster)

@@ -25,6 +25,7 @@ class Identity(msgspec.Struct, frozen=True):
     can_vote: bool = True  # it knows of nothing that keeps it from storing entries and voting
     applied: int | None = None  # its raft index
     has_run_on: bool = False  # see `removal_notices.py`
+    asker_at: str | None = None  # the address from which the node that `starts_as` names is connected to this one
 
     @property
     def is_told(self) -> bool:

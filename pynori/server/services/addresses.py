@@ -24,7 +24,9 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
 
 COPY_REPORTED_MS = 300_000  # after the last sign of a copy
+PEERS_ASKED_MS = 1_000  # at a start, for the address from which this node is connected already
 DETACH = "To use a copy as a test system, stop it and run: pynori cluster detach DIRECTORY"
+_SECOND_SERVER = "a server was started on a copy of this node's data directory, or on its original, and was refused"
 
 
 class Addresses(Service):
@@ -40,18 +42,41 @@ class Addresses(Service):
     # ------------------------------------------------------------ copies
 
     async def refuse_to_be_a_copy(self, own_url: str) -> None:
-        """Raise CannotStart if this node responds at its registered address. Call it before listening."""
+        """Raise CannotStart if this node runs elsewhere already. Call it before listening."""
         state = self._state
         nodes = topology.nodes(state.topology)
         if len(nodes) < 2 or (tag := topology.tag_of(state.topology, state.driver.node_id)) == "":
             return
-        url = nodes[tag]["url"]
-        if state.origin is Origin.SAME and url == own_url.rstrip("/"):
-            return  # the lock of the data directory has shown that no other process uses these files
-        if await self._has_this_node(url):
+        url, own_url = nodes[tag]["url"], own_url.rstrip("/")
+        # The lock of the data directory has shown that no other process uses these very files.
+        is_in_place = state.origin is Origin.SAME and url == own_url
+        if not is_in_place and await self._has_this_node(url):
             raise CannotStart(
                 f"the data directory is a copy of that of node {tag}, which is running at {url}. {DETACH}"
             )
+
+        for elsewhere in sorted(await self._addresses_known_to_peers() - {url, own_url}):
+            if await self._has_this_node(elsewhere):
+                raise CannotStart(
+                    f"node {tag} is running at {elsewhere}, on a copy of this data directory or on its original. "
+                    f"If this server is the real node {tag}, stop that one and start this one again. {DETACH}"
+                )
+
+    async def _addresses_known_to_peers(self) -> set[str]:
+        """Return the addresses from which this node is connected to others: a copy may have taken its place."""
+        state, addresses = self._state, set[str]()
+        hello: dict[str, object] = {"topology": state.topology_id, "starts_as": state.driver.node_id}
+
+        async def ask(url: str) -> None:
+            identity = await identify(url, state.tls, hello)
+            if identity is not None and identity.asker_at:
+                addresses.add(identity.asker_at)
+
+        peers = [node["url"] for node in topology.nodes(state.topology).values() if node["id"] != state.driver.node_id]
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(PEERS_ASKED_MS / 1_000):
+                await asyncio.gather(*map(ask, peers))
+        return addresses
 
     async def _has_this_node(self, url: str) -> bool:
         state = self._state
@@ -67,13 +92,16 @@ class Addresses(Service):
         """Open the channel on which somebody asks who this node is."""
         if hello.get("starts_as") == self._state.driver.node_id:
             self._copy_started_ms = self._clock.monotonic_ms()
-            log.warn("cluster", "a server was started on a copy of this node's data directory, and was refused")
+            log.warn("cluster", _SECOND_SERVER)
         self._hear_of_moves(hello)
 
         def respond() -> None:
-            state = self._state
+            state, asker = self._state, hello.get("starts_as")
             standing = {"can_vote": state.can_vote, "applied": state.raft_index, "has_run_on": state.has_run_on}
-            answer_with(channel, state.driver.transport.hello() | standing)
+            response = state.driver.transport.hello() | standing
+            if isinstance(asker, int) and hello.get("topology") == state.topology_id:
+                response["asker_at"] = state.driver.transport.calls_from(asker)
+            answer_with(channel, response)
 
         channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
         return channel
@@ -81,8 +109,8 @@ class Addresses(Service):
     def problems(self) -> list[Problem]:
         state, problems = self._state, []
         if self._copy_started_ms is not None and self._clock.monotonic_ms() - self._copy_started_ms < COPY_REPORTED_MS:
-            text = "a server was started on a copy of this node's data directory, and was refused"
-            problems.append(Problem(f"clone/{state.node_tag}", text, DETACH))
+            advice = f"If this server is the copy, stop it and start the original. {DETACH}"
+            problems.append(Problem(f"clone/{state.node_tag}", _SECOND_SERVER, advice))
         for node_id, url in state.driver.transport.copies().items():
             tag = topology.tag_of(state.topology, node_id)
             problems.append(Problem(f"clone/{tag}", f"a copy of node {tag} runs at {url}, and is refused", DETACH))
