@@ -17,6 +17,7 @@ JUMPS_S = (-86_400.0, -60.0, -1.0, 0.5, 60.0, 86_400.0)
 YEAR_S = 365 * 86_400.0
 LASTS_S = (0.05, 0.5, 2.0, 5.0)
 SIDE_S = (4.0,)  # enough for an election and some writes
+BLOCKED_S = (3.0,)  # enough for a removal, or for a start
 LOOK_S = 0.000_5
 
 
@@ -73,6 +74,13 @@ class Faults:
     def separate(self, ones: set[str], others: set[str]) -> Callable[[], None]:
         """Cut the ways between two sets of machines, and return what frees them."""
         return self._cut({way for one in ones for other in others for way in ((one, other), (other, one))})
+
+    def block_replication(self, node: Node) -> None:
+        """For some seconds a node sends no documents, while it takes part in the cluster as usual."""
+        world = self._world
+        world.network.blocked[node.name] += 1
+        world.note(node.name, "its replication is blocked")
+        self._mend_later(lambda: world.network.blocked.subtract([node.name]), BLOCKED_S)
 
     # ---- kinds
 

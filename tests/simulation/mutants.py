@@ -193,7 +193,7 @@ GUARDS = {
         "pynori.server.databases.databases", "if keeps_database:", "if False:"
     ),
     "a clone starts beside its original": one(
-        "pynori.server.services.addresses", "if await self._has_this_node(url):", "if False:"
+        "pynori.server.services.addresses", "if not is_in_place and await self._has_this_node(url):", "if False:"
     ),
     "a clone is taken for a node that has moved": one(
         "pynori.cluster.consensus.channels", "if original in (None, url):", "if True:"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
@@ -19,6 +19,7 @@ from tests.simulation.loop import NodeLoop, Time
 CONNECT_AGAIN_S = 1.0  # after a request for a connection that got no answer
 RETRANSMIT_S = 0.3  # at most, until what waited is sent again after the way is free
 _END, _RESET = "end", "reset"  # instead of bytes
+_REPLICATION = b"\r\nPynori-Operation: replication\r\n"  # in the request that opens such a link
 
 
 class Network:
@@ -30,6 +31,7 @@ class Network:
         self.late_share = 0.02
         self.cuts: set[tuple[str, str]] = set()  # ways from one host to another on which nothing passes
         self.dark: set[str] = set()  # hosts without power
+        self.blocked: Counter[str] = Counter()  # hosts whose outgoing replication links break when they are used
         self.connections: list[Connection] = []
         self.time = time
         self._chance = chance
@@ -111,10 +113,7 @@ class Network:
         if not found:
             return "nothing"
         one = self._chance.choice(found)
-        for each in (one, one.peer):
-            each.is_hanging = True
-            if not hangs:
-                each.loop.arrive(lambda each=each: each.lose(ConnectionResetError("the connection was reset")))
+        one.interrupt(hangs)
         return f"{one.loop.name} to {one.host}"
 
     def note(self, text: str) -> None:
@@ -135,6 +134,7 @@ class Connection(asyncio.Transport):
         self.is_lost = False  # this side's process knows it no more
         self.is_waiting = False  # for the way to be free
         self.is_hanging = False
+        self._is_replication = False  # this side has opened it as a replication link
         self._network = network
         self._closing = False
         self._ended = False
@@ -151,6 +151,7 @@ class Connection(asyncio.Transport):
         if self._closing or self.is_lost or not data:
             return
         data = bytes(data)
+        self._is_replication = self._is_replication or _REPLICATION in data
         self._waiting_bytes += len(data)
         self.send(data)
         if self._waiting_bytes > self._high and not self._is_full:
@@ -215,12 +216,22 @@ class Connection(asyncio.Transport):
             self._pumping = True
             self._network.time.after(self._network.delay(), self.pump)
 
+    def interrupt(self, hangs: bool) -> None:
+        """Deliver nothing more in either direction, and tell both sides unless it `hangs`."""
+        for side in (self, self.peer):
+            side.is_hanging = True
+            if not hangs:
+                side.loop.arrive(lambda side=side: side.lose(ConnectionResetError("the connection was reset")))
+
     def pump(self) -> None:
         """Deliver the next message."""
         self._pumping = False
         if not self.queue or self.is_hanging:
             return
         network = self._network
+        if self._is_replication and network.blocked[self.loop.name]:
+            self.interrupt(hangs=False)
+            return
         if network.is_cut(self.loop.name, self.host):
             self.is_waiting = True
             return

@@ -26,14 +26,14 @@ if TYPE_CHECKING:
 RESPONSE_S = 45.0
 BUSY_WRITES_MAX = 40
 BUSY_PAUSE_S = 0.01  # between two of them, at most
-CUT_OFF_S = 3.0
+LAST_WRITE_SHARE = 0.3  # of the deletions of instances, which meet a write at the worst time
 FIRST_DOCUMENT = "first"  # every instance has it before the first command, so no override can name it
 COMMANDS = {
     "remove instance": 5.0, "remove instances at once": 2.0, "add instance again": 6.0, "repair": 2.0,
     "repair everywhere": 1.0, "promote instance": 1.0, "pause": 1.5, "resume": 1.5, "drain": 0.7, "undrain": 1.0,
     "spread": 1.0, "remove from cluster": 1.5, "add to cluster": 2.0, "demote": 0.5, "remove beside a dead node": 0.7,
     "remove a paused instance": 4.0, "remove a busy instance": 3.0, "remove a busy node": 1.5,
-    "remove a silent instance": 2.0, "remove a cut-off instance": 3.0,
+    "remove a silent instance": 2.0, "remove a cut-off instance": 3.0, "remove a cut-off node": 1.5,
 }  # fmt: skip
 
 
@@ -54,10 +54,11 @@ class Operator:
             "remove instance": lambda node, db: self._remove_instance(node, self._any_tag()),
             "remove instances at once": lambda node, db: self._at_every_node(self._remove_own_instance),
             "remove a paused instance": lambda node, db: self._remove_paused_instance(node),
-            "remove a busy instance": lambda node, db: self._while_busy(node, self._remove_own_instance(node)),
+            "remove a busy instance": lambda node, db: self._remove_busy_instance(node),
             "remove a busy node": lambda node, db: self._remove_busy_node(node),
             "remove a silent instance": lambda node, db: self._remove_silent_instance(node),
-            "remove a cut-off instance": lambda node, db: self._remove_cut_off_instance(),
+            "remove a cut-off instance": lambda node, db: self._while_cut_off(node, self._remove_busy_instance(node)),
+            "remove a cut-off node": lambda node, db: self._while_cut_off(node, self._remove_busy_node(node)),
             "add instance again": lambda node, db: self._of_database(node, "PUT", "node", node=self._any_tag()),
             "repair": lambda node, db: self._repair(node),
             "repair everywhere": lambda node, db: self._at_every_node(self._repair),
@@ -161,39 +162,35 @@ class Operator:
             self._world.clients.start(node, "insert", self._world.db)
         await given
 
+    async def _remove_busy_instance(self, node: Node) -> None:
+        await self._while_busy(node, self._remove_own_instance(node))
+
     async def _remove_busy_node(self, node: Node) -> None:
         asked = self._chance.choice(self._world.nodes)
         await self._while_busy(node, self._change_nodes(asked, "DELETE", "node", node.tag))
 
     async def _remove_silent_instance(self, node: Node) -> None:
-        """A node takes a write that it cannot send, and dies before it has reported that."""
+        """A node takes a write and dies before it has reported that. It hears of its removal before it can send."""
         world, tag = self._world, node.tag
         others = [other for other in world.nodes if other is not node and other.is_member]
         if not others or node.find(world.db) is None:
             return
-        mend = world.faults.separate({node.name}, {other.name for other in world.nodes} - {node.name})
-        world.clients.start(node, "insert", world.db)
+        self._write_without_sending(node)
         await asyncio.sleep(0.05)
         if node.is_started:
             node.crash(False)
-        mend()
         await self._remove_instance(self._chance.choice(others), tag)
         node.want_up()
 
-    async def _remove_cut_off_instance(self) -> None:
-        """A busy instance reaches no other one, while the leader, which has none, hears them all."""
-        world, leader = self._world, self._leader()
-        if leader is None:
-            return
-        holders = [node for node in world.nodes if node is not leader and node.find(world.db) is not None]
-        if len(holders) < 2:
-            return
-        if leader.find(world.db) is not None:
-            await self._remove_own_instance(leader)
-        leaving = holders.pop(self._chance.randrange(len(holders)))
-        mend = world.faults.separate({leaving.name}, {node.name for node in holders})
-        world.time.after(CUT_OFF_S, mend)
-        await self._while_busy(leaving, self._remove_instance(leader, leaving.tag))
+    async def _while_cut_off(self, node: Node, command: Awaitable[Any]) -> None:
+        """Give a command while a node responds to the others, but cannot send them its writes."""
+        self._world.faults.block_replication(node)
+        await command
+
+    def _write_without_sending(self, node: Node) -> None:
+        if node.is_member and not self._world.is_quiet:
+            self._world.faults.block_replication(node)
+            self._world.clients.start(node, "insert", self._world.db)
 
     async def _repair(self, node: Node) -> None:
         await self._of_database(node, "POST", "repair", force=str(self._forces()).lower())
@@ -238,14 +235,21 @@ class Operator:
     # ---- what the commands have named
 
     def noting_losses(self) -> Any:
-        """Return `Removal._delete`, with a note of the node whose writes it is about to give up."""
+        """Return `Removal._delete`, with a note of the node whose writes it is about to give up.
+
+        A client may also write to that node now, after the last report that the removal has seen.
+        """
         plain = Removal._delete
 
         async def delete(removal: Removal, survey: Survey, tag: str, terms: Terms, step: Delete) -> None:
             url = topology.urls(removal._state.topology).get(tag)
-            if step.loss:
-                named = self.forced if terms.force else self._unconfirmed
-                named.update(node.name for node in self._world.nodes if node.url == url)
+            for node in self._world.nodes:
+                if node.url != url:
+                    continue
+                if step.loss:
+                    (self.forced if terms.force else self._unconfirmed).add(node.name)
+                if self._world.plan.is_operated and self._chance.random() < LAST_WRITE_SHARE:
+                    self._world.time.after(0.0, partial(self._write_without_sending, node))
             await plain(removal, survey, tag, terms, step)
 
         return delete

@@ -16,7 +16,12 @@ FAULTS = (
 DISK_FAULTS = ("hanging sync", "full disk")  # in the runs of an operator
 MISHAPS = ("hanging disk", "clone", "clone behind a firewall", "emptied node", "reboot without one node")
 # These commands of the operator come with a fault.
-WITH_FAULTS = ("remove beside a dead node", "remove a silent instance", "remove a cut-off instance")
+WITH_FAULTS = (
+    "remove beside a dead node",
+    "remove a silent instance",
+    "remove a cut-off instance",
+    "remove a cut-off node",
+)
 UNION = """
 const seen = new Set();
 for (const doc of docs) for (const n of doc.n) seen.add(n);
