@@ -23,7 +23,22 @@ from pynori.runtime.rand import SystemRand
 if TYPE_CHECKING:
     from pynori.drill.run import Drill, Outcome
 
-FAULTS = ("kill", "freeze", "partition", "one-way", "slow-link", "clock", "full-disk", "old-copy", "clone", "rebalance")
+FAULTS = (
+    "kill",
+    "freeze",
+    "partition",
+    "one-way",
+    "slow-link",
+    "clock",
+    "full-disk",
+    "old-copy",
+    "clone",
+    "rebalance",
+    "hanging-sync",
+    "reboot",
+    "lost-disk",
+    "slips",
+)
 WORKLOADS = ("documents", "subscriptions", "keys")
 _PID_IN_NAMESPACE = "PYNORI_DRILL_NAMESPACE"  # names the process that has unshared its mounts
 PROBLEMS_SHOWN_MAX = 5
@@ -53,7 +68,7 @@ def command(
     It touches no other server, and needs no privileges. The exit code is 7 if a check fails.
 
     \b
-    pynori drill                                    each fault once, in about a minute
+    pynori drill                                    each fault once, in about two minutes
     pynori drill --hours 1 --nodes 5
     pynori drill --seed 7 --fault kill --fault partition --workload keys
     """

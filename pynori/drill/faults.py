@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from pynori.drill.mishaps import COMPILER, Mishaps
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.workload import Round
 from pynori.errors import OperationFailed
@@ -23,6 +25,7 @@ from pynori.runtime.chance import Chance, now_s, sleep_s
 UNSHARE = ("unshare", "--user", "--map-root-user", "--mount")
 SMALL_DISK_NODE, FORGETFUL_NODE, UNTIMELY_NODE = 1, 2, 3
 CLONED_NODE = 2
+HANGING_NODE = 2
 SMALL_DISK_MEGABYTES = 384
 OF_ONE_NODE = ("kill", "freeze", "full-disk")  # the others need a cluster
 
@@ -39,13 +42,15 @@ def plan(kinds: Sequence[str], members: Sequence[int], chance: Chance) -> list[F
     fixed = {
         "full-disk": SMALL_DISK_NODE,
         "old-copy": FORGETFUL_NODE,
+        "lost-disk": FORGETFUL_NODE,
+        "hanging-sync": HANGING_NODE,
         "clone": CLONED_NODE,
         "clock": UNTIMELY_NODE,
         "rebalance": len(members) + 1,
     }
     faults = []
     for kind in chance.sample(sorted(kinds), len(kinds)):
-        count = min(len(members), chance.choice((1, 1, 2)))
+        count = 1 if kind in ("reboot", "slips") else min(len(members), chance.choice((1, 1, 2)))
         victims = (fixed[kind],) if kind in fixed else tuple(sorted(chance.sample(members, count)))
         seconds = chance.uniform(0.5, 3) + (3 if kind in ("clock", "full-disk") else 0)  # they are noticed late
         faults.append(Fault(kind, victims, seconds, chance.randrange(4)))
@@ -58,6 +63,8 @@ def obstacle(kind: str, node_count: int) -> str:
         return "it needs three nodes"
     if kind == "clock" and _faketime() is None:
         return "libfaketime is not installed"
+    if kind == "hanging-sync" and not shutil.which(COMPILER):
+        return f"the C compiler `{COMPILER}` is not installed"
     if kind == "full-disk":
         probe = [*UNSHARE, "mount", "-t", "tmpfs", "drill", "/dev/shm"]
         if not shutil.which(UNSHARE[0]) or subprocess.run(probe, capture_output=True).returncode:
@@ -77,6 +84,9 @@ class Faults:
         self._nodes = nodes
         self._clock = nodes.folder / "clock"
         self._has_mount = "full-disk" in kinds
+        self._mishaps = Mishaps(nodes)
+        if "hanging-sync" in kinds:
+            self._mishaps.prepare_hanging_sync(HANGING_NODE)
         if "clock" in kinds:
             self._set_clock("+0")
             nodes.environments[UNTIMELY_NODE] = {
@@ -101,16 +111,20 @@ class Faults:
             kept.rename(place)
 
     def strike(self, fault: Fault, round: Round) -> None:
-        begin = {
+        kinds: dict[str, Callable[[Fault], contextlib.AbstractContextManager[None]]] = {
             "kill": self._kill, "freeze": self._freeze, "partition": self._partition, "one-way": self._one_way,
             "slow-link": self._slow_link, "clock": self._clock_jump, "full-disk": self._full_disk,
             "old-copy": self._old_copy, "clone": self._clone, "rebalance": self._rebalance,
-        }[fault.kind]  # fmt: skip
+            "hanging-sync": lambda fault: self._mishaps.hanging_sync(*fault.victims),
+            "reboot": lambda fault: self._mishaps.reboot(*fault.victims),
+            "lost-disk": lambda fault: self._mishaps.lost_disk(*fault.victims),
+            "slips": lambda fault: self._mishaps.slips(*fault.victims),
+        }  # fmt: skip
         began = now_s()
-        with begin(fault):
+        with kinds[fault.kind](fault):
             sleep_s(fault.seconds)
-        if fault.kind == "old-copy":
-            round.forgotten.append((FORGETFUL_NODE, began, now_s()))
+        if fault.kind in ("old-copy", "lost-disk"):
+            round.forgotten.append((FORGETFUL_NODE, began if fault.kind == "old-copy" else -math.inf, now_s()))
 
     @contextlib.contextmanager
     def _kill(self, fault: Fault) -> Iterator[None]:

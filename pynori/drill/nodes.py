@@ -7,7 +7,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,7 @@ class Nodes:
         self.holders = self.members[:3]
         self.spare = count + 1  # joins and leaves
         self.clone = count + 2  # is started on a copy of a member's files
+        self.databases: list[str] = []
         self.environments: dict[int, dict[str, str]] = {}  # further variables of a node
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.relays = Relays()
@@ -161,10 +162,27 @@ class Nodes:
         self.require("the nodes form a cluster", is_formed)
 
     def create(self, database: str) -> None:
-        tags = [self.ask(node, "GET", "/cluster/node-info")["NodeTag"] for node in self.holders]
+        tags = [self.tag(node) for node in self.holders]
         self.ask(1, "PUT", f"/admin/databases?name={database}", {"Topology": {"Members": tags}})
-        path = f"/databases/{database}/stats"
-        self.require(f"database {database} opens", lambda: all(self.ask(node, "GET", path) for node in self.holders))
+        self.databases.append(database)
+        self.require_open(self.holders)
+
+    def tag(self, node: int) -> str:
+        return str(self.ask(node, "GET", "/cluster/node-info")["NodeTag"])
+
+    def unhealthy(self) -> list[str]:
+        """Return what the members report that are not healthy."""
+        states = {node: self.ask(node, "GET", "/health") for node in self.members}
+        return [
+            f"node {node} stays {state['status']}: {state.get('problems')}"
+            for node, state in states.items()
+            if state["status"] != "healthy"
+        ]
+
+    def require_open(self, nodes: Sequence[int]) -> None:
+        """Wait until these nodes serve all databases. Raises: OperationFailed."""
+        paths = [f"/databases/{database}/stats" for database in self.databases]
+        self.require("the databases open", lambda: all(self.ask(node, "GET", path) for node in nodes for path in paths))
 
     def require(self, what: str, holds: Callable[[], object]) -> None:
         """Wait until something is true. Raises: OperationFailed."""

@@ -105,21 +105,12 @@ class Drill:
             each.result()
         outcome.note(
             "nodes",
-            [Check("nodes become healthy by themselves", len(nodes.members), nodes.settle(lambda: _unhealthy(nodes)))],
+            [Check("nodes become healthy by themselves", len(nodes.members), nodes.settle(nodes.unhealthy))],
         )
         for name, workload in workloads.items():
             outcome.note(name, workload.checks(round))
         for node in nodes.members:
             outcome.memory[node].append(nodes.memory_bytes(node))
-
-
-def _unhealthy(nodes: Nodes) -> list[str]:
-    states = {node: nodes.ask(node, "GET", "/health") for node in nodes.members}
-    return [
-        f"node {node} stays {each['status']}: {each.get('problems')}"
-        for node, each in states.items()
-        if each["status"] != "healthy"
-    ]
 
 
 def memory_growth(memory: dict[int, list[int]]) -> list[str]:
