@@ -28,6 +28,14 @@ from pynori.kv.values import ttl_ms
 from pynori.rpc import messages, methods
 
 RENEWALS_PER_TTL = 3
+# A shard that is restored on another cluster takes the Unix time in seconds as its term, and its indexes begin again.
+RESTORED_TERM_MIN = 1_000_000_000
+TOKENS_PER_RESTORED_TERM = 1_000_000  # more than a shard writes in a second; tokens stay exact in JSON
+
+
+def fencing_token(term: int, index: int) -> int:
+    """Return a number that rises with the versions of a key, also from a cluster to one that was restored from it."""
+    return index if term < RESTORED_TERM_MIN else term * TOKENS_PER_RESTORED_TERM + index
 
 
 class AsyncLock:
@@ -112,7 +120,7 @@ class AsyncLock:
     async def _take(self) -> bool:
         try:
             await self._put(messages.Version(), self._router.timeout_s)
-            token = self._version.index
+            token = fencing_token(self._version.term, self._version.index)
             if self._held_until - now() < self._ttl_s / 2:  # retries have used up much of its time
                 await self._put(self._version, self._router.timeout_s)
         except PreconditionFailed:

@@ -42,6 +42,24 @@ def test_versions_and_tokens_do_not_carry_over_to_a_restored_cluster(tmp_path: P
     run(tmp_path, steps)
 
 
+def test_fencing_tokens_rise_from_a_cluster_to_the_one_that_is_restored_from_it(tmp_path: Path) -> None:
+    async def token_at(node: Node) -> int:
+        async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client, client.lock("lock") as lock:
+            return lock.token
+
+    async def steps(cluster: Cluster) -> None:
+        original, folder = await cluster.add(), Folder(tmp_path / "snapshots")
+        await original.put(KEYS)
+        await original.kv.snapshots.take(folder, None, None)
+        tokens = [await token_at(original) for _ in range(10)]
+        restored = await cluster.add()
+        await restored.kv.snapshots.restore(folder, "", None, None, may_replace=False)
+        tokens += [await token_at(restored) for _ in range(2)]
+        assert tokens == sorted(set(tokens)) and tokens[-1] < 2**53
+
+    run(tmp_path, steps)
+
+
 def test_tokens_name_no_cluster_while_an_older_node_may_get_them() -> None:
     tokens = Tokens()
     tokens.identify("a cluster", marks_tokens=False)
