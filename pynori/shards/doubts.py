@@ -2,7 +2,11 @@
 
 Each shard gets the `VoteGuard` of the cluster's state. The node is silent in a shard until all other members have said
 how far their terms and logs reach. It then follows a leader again, and votes only for a log that reaches as far, until
-its own does. A doubt that is certain is stored, so a restart does not end it.
+its own does. A doubt that is certain is stored, so a restart does not end it. A node whose doubt ends
+unconfirmed skips terms, so a replica that returns with entries which the shard has lost halts instead of diverging.
+
+If most replicas of a shard have lost their files, the others' logs prove nothing. Those nodes stay silent there until
+the files are back or an operator ends the doubt.
 """
 
 from __future__ import annotations
@@ -29,7 +33,9 @@ class Doubts:
         self._node, self._engine, self._replicas, self._roles = node, node.engine, replicas, roles
         self.guards: dict[int, VoteGuard] = {}
         self.is_stored = node.disk.get(NODE_STORE, DOUBT_KEY) is not None
+        self.earlier_shards = frozenset[int]()  # in use before this process began; a replica of another one is just new
         self._question = 0
+        self._lost_at: dict[int, set[int]] = {}  # by shard, the other nodes that have lost their replicas
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not told about
         self._named: set[int] = set()  # shards in which somebody takes this node for a member
 
@@ -43,6 +49,7 @@ class Doubts:
             node.disk.batch.put(NODE_STORE, DOUBT_KEY, b"")
             self._engine.after_sync(lambda: None)
         self._question, self._unheard, self._named = node.new_number(), {}, set()
+        self._lost_at = {}
         for shard in range(len(self._engine.groups)):
             group = self._engine.group(shard)
             guard = self.guards[shard] = VoteGuard(LogView(self._engine, group), math.inf)
@@ -54,6 +61,30 @@ class Doubts:
         for guard in self.guards.values():
             guard.end()
         self._look(list(self.guards))
+
+    def replicas_in_doubt(self) -> list[int]:
+        """Return the shards in doubt of which this node has a replica, or should have one."""
+        node, records = self._node, self._replicas.records
+        return [
+            shard
+            for shard in sorted(self.guards)
+            if node.id in node.placement.replicas[shard] or (shard in records and records[shard].voters)
+        ]
+
+    def has_lost_majority(self, shard: int) -> bool:
+        """Return whether this node is among a majority of a shard's replicas that have lost their files."""
+        if not (self._has_lost(shard) and self.guards[shard].is_silent):
+            return False
+        node = self._node
+        replicas = node.placement.replicas[shard]
+        if len(replicas) == 1:
+            return not node.groups[shard].term  # a shard that was made to start empty has a term
+        return 2 * len({node.id, *self._lost_at.get(shard, ())}.intersection(replicas)) > len(replicas)
+
+    def _has_lost(self, shard: int) -> bool:
+        node = self._node
+        is_doubted = self.is_stored and shard in self.guards and node.id in node.placement.replicas[shard]
+        return is_doubted and not node.groups[shard].last and shard in self.earlier_shards
 
     def sweep(self) -> None:
         if not self.guards:
@@ -91,16 +122,21 @@ class Doubts:
                 rows.append((shard, 0, 0, 0, list[int]()))
             elif not (group := self._engine.group(shard)).is_halted:
                 rows.append((shard, group.term, group.last_term, group.last, sorted(group.membership.members())))
-        self._node.tell(peer, 0, Logs(asked.question, rows))
+        self._node.tell(peer, 0, Logs(asked.question, rows, list(filter(self._has_lost, asked.shards))))
 
     def take_logs(self, peer: Peer, logs: Logs) -> None:
         if logs.question != self._question:
             return
         node, rows = self._node, [row for row in logs.rows if row[0] in self.guards]
+        lost = set(logs.lost)
         for shard, term, last_term, last, members in rows:
             self.guards[shard].hear(peer.id, term, (last_term, last))
             self.guards[shard].hear_voters(peer.id, node.placement.nodes.intersection(members))
-            self._unheard.get(peer.id, set()).discard(shard)
+            if shard in lost:  # it is asked again, since an operator may end its doubt
+                self._lost_at.setdefault(shard, set()).add(peer.id)
+            else:
+                self._lost_at.get(shard, set()).discard(peer.id)
+                self._unheard.get(peer.id, set()).discard(shard)
             if node.id in members:
                 self._named.add(shard)
         self._look([row[0] for row in rows])
@@ -110,7 +146,9 @@ class Doubts:
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
             members = placement.nodes & {*group.membership.members(), *placement.replicas[shard]}
-            guard.look(node.id, members | {node.id}, now)
+            guard.forget_removed(placement.nodes)
+            if not self.has_lost_majority(shard):
+                guard.look(node.id, members | {node.id}, now)
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:
                 self._roles.end_silence(group, _forgotten_term(group, guard))

@@ -113,6 +113,10 @@ class Host:
         """Have errors call the nodes by these names, instead of their raft ids."""
         self._node.name_of = name_of
 
+    def know_earlier_shards(self, shards: frozenset[int]) -> None:
+        """Name the shards that were in use before this process began. Only their replicas can have been lost."""
+        self._control.doubts.earlier_shards = shards
+
     def doubt(self, wait_ms: float | None) -> None:
         """The files may be an old copy. wait_ms: after which they are taken as they are; None: it is certain.
 
@@ -227,6 +231,8 @@ class Host:
     def summary(self) -> Summary:
         """What metrics and health checks need of `status`, without an object for each shard."""
         node, control, found = self._node, self._control, Summary()
+        found.in_doubt = control.doubts.replicas_in_doubt()
+        found.lost = list(filter(control.doubts.has_lost_majority, found.in_doubt))
         has_quorum = cache(lambda voters: node.has_quorum(Membership(frozenset(voters))))
         for shard, record in control.replicas.records.items():
             group = node.groups.get(shard)
@@ -235,8 +241,6 @@ class Host:
             found.roles["idle" if group is None else "leader" if group.is_leader else "follower"] += 1
             if not has_quorum(voters):
                 found.without_quorum.append(shard)
-            if shard in control.doubts.guards:
-                found.in_doubt.append(shard)
             if failure := control.roles.halted.get(shard):
                 found.failures[shard] = failure
         return found

@@ -110,6 +110,7 @@ class Logs(_Message, tag=12):
 
     question: Number
     rows: list[tuple[Number, Number, Number, Number, list[Number]]]
+    lost: list[Number] = []  # the shards among them whose replicas the sender has lost; older nodes do not say
 
 
 class Poll(_Message, tag=13):

@@ -107,6 +107,7 @@ class Summary:
     roles: Counter[str] = field(default_factory=Counter)
     without_quorum: list[int] = field(default_factory=list)
     in_doubt: list[int] = field(default_factory=list)
+    lost: list[int] = field(default_factory=list)  # among those in doubt: most of their replicas have lost their files
     failures: dict[int, str] = field(default_factory=dict)
 
 

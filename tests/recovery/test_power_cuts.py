@@ -160,3 +160,38 @@ def test_a_rollback_that_only_a_dead_node_knows_of_is_found_when_that_returns(tm
         assert id_at(b) != old_id
 
     run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("new_count", (1, 9))
+def test_keys_that_a_hidden_rollback_has_lost_are_reported_when_their_node_returns(tmp_path, monkeypatch, new_count):
+    """This holds whether or not the shard's new log has outgrown the forgotten one."""
+
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await a.put({b"key": b"first"})
+        await in_process.settled(a)
+        await until(lambda: all(node.replicas() for node in (a, b, c)))
+        await cluster.stop(a)
+        await cluster.stop(b)
+        copy = shutil.copytree(b.directory, tmp_path / "copy")
+        await cluster.start(b)
+        await until(b.kv.is_ready)
+        for _ in range(5):
+            await c.put({b"key": b"forgotten"})
+        await cluster.stop(c)
+        await cluster.stop(b)
+        shutil.rmtree(copy / "System")
+        shutil.copytree(b.directory / "System", copy / "System")  # so that the cluster's state shows no loss
+        await cluster.start(b)
+        await roll_back(cluster, b, copy)
+        reboot_machines(monkeypatch)
+        await cluster.start(a, b)
+        await until(lambda: a.kv.is_ready() and b.kv.is_ready())
+        for _ in range(new_count):
+            await a.put({b"key": b"new"})
+
+        await cluster.start(c)
+        await until(lambda: "shards-lost-writes" in c.problems())
+        assert await a.get([b"key"]) == {b"key": b"new"}
+
+    in_process.run(tmp_path, steps)

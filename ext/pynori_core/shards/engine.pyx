@@ -369,7 +369,8 @@ cdef class Engine(Frames):
         if self.is_stalled and size:
             self.control.entries_dropped(group.leader)
             return 0
-        # Below the commit index the logs agree for certain, and this one may be truncated.
+        if index < group.commit:
+            self.check_committed(group, index, append.previous_term)
         if not group.is_member or (
             index >= group.commit and self.term_at(group, index) != <int64_t>append.previous_term
         ):
@@ -383,6 +384,11 @@ cdef class Engine(Frames):
         group.stored_wall_offset = 0
         return self.take_entries(group, index, at, at + size, append.commit)
 
+    cdef int check_committed(self, Group group, uint64_t index, uint64_t term) except -1:
+        """Halt if the leader has another entry than a committed one, as it can after a majority was rolled back."""
+        cdef int64_t own_term = self.term_at(group, index)  # not known if the log is truncated
+        return self.check(group, own_term == -1 or own_term == <int64_t>term, "a leader has all committed entries")
+
     cdef int take_entries(
         self, Group group, uint64_t index, const uint8_t* at, const uint8_t* end, uint64_t commit
     ) except -1:
@@ -392,6 +398,8 @@ cdef class Engine(Frames):
             if size < ENTRY_HEAD_SIZE or size > <size_t>(end - at - 4):
                 raise ValueError("an entry must have a head, and end within its record")
             index += 1
+            if index < group.commit:
+                self.check_committed(group, index, load64(at + 4))
             if group.commit <= index <= group.last and self.term_at(group, index) != <int64_t>load64(at + 4):
                 self.control.cut_log(group, index)
             if index > group.last:

@@ -92,6 +92,10 @@ class VoteGuard:
         """A node, or this one, knows of these that vote or are to be promoted."""
         self._voters[node_id] = voters
 
+    def forget_removed(self, present: Set[int]) -> None:
+        """Stop waiting for the voters that others have named, and that have left the cluster since."""
+        self._voters = {node_id: voters & present for node_id, voters in self._voters.items()}
+
     def look(self, own_id: int, voters: Set[int], now: float) -> bool:
         """Take the next step if it is due; returns whether the guard has just ended."""
         if not self.is_active:

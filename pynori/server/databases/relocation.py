@@ -7,6 +7,7 @@ was interrupted is finished by calling it again.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -18,7 +19,7 @@ from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, ask_node
-from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
+from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed, PynoriError
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.removal import for_databases
 
@@ -129,7 +130,7 @@ async def replace_node(
             raise OperationFailed(f"the node at {url} cannot join: {obstacle}")
         await databases.keys.admit(url)
         if old is not None:
-            empty_shards = _check_lost(state, tag, force)
+            empty_shards = _check_lost(state, tag, force, await _shards_in_doubt(state, tag))
             moving_shards = shard_table.moving(state.tables["cluster"], empty_shards)
             losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
         if is_dry_run:
@@ -154,7 +155,20 @@ async def replace_node(
     return new, Plan(moves, _blocked(state, moves), empty_shards, losses, moving_shards)
 
 
-def _check_lost(state: ClusterState, tag: str, force: bool) -> list[int]:
+async def _shards_in_doubt(state: ClusterState, lost_tag: str) -> dict[str, set[int]]:
+    """Return, for each other node that responds, the shards whose replicas there may be old or lost."""
+
+    async def ask(tag: str, url: str) -> tuple[str, set[int]]:
+        with contextlib.suppress(PynoriError):
+            return tag, set((await ask_node(url, SEED_OPERATION, {}, state.tls)).get("shards_in_doubt", ()))
+        return tag, set()
+
+    silent = {lost_tag, *state.away()}
+    urls = {tag: url for tag, url in topology.urls(state.topology).items() if tag not in silent}
+    return dict(await asyncio.gather(*map(ask, urls.keys(), urls.values())))
+
+
+def _check_lost(state: ClusterState, tag: str, force: bool, in_doubt: Mapping[str, set[int]]) -> list[int]:
     """Return the shards that only this node has. Without `force`, raise OperationFailed if its removal loses data."""
     alone = [name for name, known in _topologies(state).items() if groups.complete_copies(known) == [tag]]
     node_id, away = _node(state, tag)["id"], state.away()
@@ -164,12 +178,21 @@ def _check_lost(state: ClusterState, tag: str, force: bool) -> list[int]:
         for key, each in state.tables["cluster"].items()
         if key.startswith(shard_table.SHARD) and node_id in each["replicas"]
     }
-    stuck = sum(len(staying.intersection(e["replicas"])) <= len(e["replicas"]) // 2 for e in shards.values())
+    doubting = {_node(state, other)["id"]: doubted for other, doubted in in_doubt.items()}
+
+    def lacks_majority(shard: int) -> bool:
+        replicas = shards[shard]["replicas"]
+        sound = [id for id in replicas if id in staying and shard not in doubting.get(id, ())]
+        return len(sound) <= len(replicas) // 2
+
+    stuck = sum(map(lacks_majority, shards))
     losses = [f"has the only complete copy of {', '.join(alone)}"] if alone else []
     losses += [f"is needed for the majority of {stuck} shards"] if stuck else []
     if losses and not force:
         others = ", ".join(each for each in away if each != tag)
         advice = f"Start node {others} if you can. " if others else ""
+        if behind := ", ".join(other for other, doubted in in_doubt.items() if not doubted.isdisjoint(shards)):
+            advice += f"Node {behind} has lost or old files of them, and needs node {tag} to catch up. "
         raise OperationFailed(f"node {tag} {', and '.join(losses)}. {advice}To accept the loss, add --force.")
     return sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["replicas"]))
 

@@ -13,7 +13,12 @@ from pynori.server.kv.hosting import Hosting, Surroundings
 from pynori.server.kv.placement import zones_missing
 from pynori.shards.types import ShardStatus
 
-REPAIR = "If the files are damaged, move the folder away and restart the node, which then copies its shards again."
+REPAIR = (
+    "If the files are damaged, move the folder away and restart the node, which then copies its shards again. "
+    "Do so on one node at a time, while the others are up."
+)
+# A replica breaks these rules of Raft when its leader lacks entries that are committed.
+_RULES_OF_LOST_WRITES = ("a leader has all committed entries", "a committed entry is never replaced")
 _SAMPLE_STATUS = {"active": "healthy", "idle": "healthy", "electing": "initializing", "inactive": "error"}
 
 
@@ -92,13 +97,28 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
         text = f"the shards of this node in {hosting.folder or 'memory'} cannot be written: {failure}"
         yield Problem("shards-files", text, "Free disk space, or repair the disk.", severity=Severity.CRITICAL)
     shards = hosting.host.summary()
-    if halted := sorted(shards.failures):
+    forked = {shard for shard, why in shards.failures.items() if any(rule in why for rule in _RULES_OF_LOST_WRITES)}
+    if forked:
+        text = f"the cluster has lost writes to {_named(sorted(forked))} that this node has"
+        advice = (
+            "Another node was probably rolled back to a copy. Check the keys that were written before the outage. "
+            "Then move this node's folder Shards away, and restart it."
+        )
+        yield Problem("shards-lost-writes", text, advice, severity=Severity.CRITICAL)
+    if halted := sorted(shards.failures.keys() - forked):
         text = f"{_named(halted)} cannot be used on this node: {shards.failures[halted[0]]}"
         yield Problem("shards-damaged", text, REPAIR)
     if stopped := shards.without_quorum:
         text = f"{_named(stopped)} cannot elect a leader, because this node reaches no majority of the replicas"
         yield Problem("shards-quorum", text, "Start the nodes that are down, or repair the network.")
-    if doubted := shards.in_doubt:
+    if shards.lost:
+        text = f"most replicas of {_named(shards.lost)} have lost their files, so their keys are not served"
+        advice = (
+            "Stop the nodes that report this, and put their folders Shards back. To accept the loss of keys, run "
+            "`pynori cluster resume-voting` against each of them."
+        )
+        yield Problem("shards-lost-files", text, advice, severity=Severity.CRITICAL)
+    if doubted := sorted(set(shards.in_doubt).difference(shards.lost)):
         text = f"this node's files may be an old copy, so it does not vote in {_named(doubted)} until it has caught up"
         yield Problem("shards-old-copy", text, "Start the other nodes. If one is lost: pynori cluster resume-voting")
 

@@ -58,6 +58,7 @@ class KvService(Service):
         self._loop = asyncio.get_running_loop()
         self._settings = settings
         self._seeds = seeds
+        seeds.shards_in_doubt = self.shards_in_doubt
         self._disk_watch = disk_watch
         self.table = ShardTable(state)
         views = Views(self.table, settings)
@@ -144,11 +145,15 @@ class KvService(Service):
         if self._hosting is not None:
             self._hosting.links.open_anew()
 
+    def shards_in_doubt(self) -> list[int]:
+        """Return the shards whose replicas on this node may be old or lost, and have not caught up."""
+        return [] if self._hosting is None else self._hosting.host.summary().in_doubt
+
     def resume_voting(self) -> bool:
         """Take the files as they are. Returns whether a shard was abstaining."""
         if self._hosting is None:
             return False
-        was_in_doubt = any(each.is_in_doubt for each in self._hosting.host.status())
+        was_in_doubt = bool(self.shards_in_doubt())
         self._hosting.host.resume_voting()
         return was_in_doubt
 

@@ -31,6 +31,7 @@ class ShardTable:
         self.listeners: Listeners[[Collection[int], bool]] = Listeners()
         state.listen(self._changed)
         self._changed({("cluster", key) for key in self._table})
+        self.started_earlier = frozenset(self.started)  # before this process began
 
     def _changed(self, changed: Changed) -> None:
         keys = [key for table, key in changed if table == "cluster"]

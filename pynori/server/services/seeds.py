@@ -9,6 +9,7 @@ the others wait for it.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -33,12 +34,14 @@ class _Answer(msgspec.Struct):
     leader: str = ""  # the URL of the node that adds others; "": none is known now
     error: str = ""  # why the caller was not added
     obstacle: str = ""  # why this node cannot join another cluster
+    shards_in_doubt: list[int] = []  # its replicas of these may be old or lost
 
 
 class Seeds(Service):
     """Joins this node to the cluster of its seeds, and responds to nodes that name this one."""
 
     def __init__(self, state: ClusterState, nodes: Nodes, seeds: tuple[str, ...]) -> None:
+        self.shards_in_doubt: Callable[[], list[int]] = list  # set by the key-value service
         self._state = state
         self._nodes = nodes
         self._seeds = seeds
@@ -147,6 +150,7 @@ class Seeds(Service):
         answer = _Answer(
             state.server_id, list(self._seeds), is_seeking, leader or "", obstacle=state.obstacle_to_joining()
         )
+        answer.shards_in_doubt = self.shards_in_doubt()
         if state.was_removed:  # its cluster is elsewhere
             answer.leader = ""
         if isinstance(url, str):
