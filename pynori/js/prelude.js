@@ -201,39 +201,49 @@ function guard() {
 
 // ---- built-in objects that data can reach
 
-// `groups[key][name] = value` changes an object that all calls share when the key is "__proto__" or "constructor". What a
-// call reaches in these two ways is put back when it ends. Libraries may still extend the built-in objects by name.
-const { ownKeys, deleteProperty, getPrototypeOf, getOwnPropertyDescriptor, defineProperty: try_to_define } = Reflect;
-const { setPrototypeOf } = Object, OBJECT = Object;
-let reached = null;   // a linked list of objects, each with its properties as they were
+// `groups[key][name] = value` changes an object that all calls share when the key names a member of Object.prototype, such
+// as "__proto__", "constructor" or "toString". What a call reaches in this way is put back when it ends, and the functions
+// one step further are frozen. Libraries may still extend the built-in objects by name.
+const { ownKeys, deleteProperty, getPrototypeOf, setPrototypeOf, getOwnPropertyDescriptor } = Reflect;
+const try_to_define = Reflect.defineProperty, to_object = Object, OBJECT_PROTOTYPE = Object.prototype;
+let reached = null;   // a linked list of objects, each with its prototype and properties as they were
 
 function reach(object) {
   if (call === null || object === null) return object;
   for (let link = reached; link !== null; link = link.next) if (link.object === object) return object;
   const properties = { __proto__: null };
-  for (const key of ownKeys(object)) properties[key] = setPrototypeOf(getOwnPropertyDescriptor(object, key), null);
-  reached = { object, properties, next: reached };
+  for (const key of ownKeys(object)) setPrototypeOf(properties[key] = getOwnPropertyDescriptor(object, key), null);
+  reached = { object, prototype: getPrototypeOf(object), properties, next: reached };
   return object;
 }
 
 function put_back() {
   for (; reached !== null; reached = reached.next) {
-    const { object, properties } = reached;
+    const { object, prototype, properties } = reached;
+    setPrototypeOf(object, prototype);
     for (const key of ownKeys(object)) if (!(key in properties)) deleteProperty(object, key);
     for (const key of ownKeys(properties)) try_to_define(object, key, properties[key]);
   }
 }
 
-defineProperty(Object.prototype, '__proto__', { get() { return reach(getPrototypeOf(OBJECT(this))); } });
-defineProperty(Object.prototype, 'constructor', {
-  get() {
-    reach(OBJECT.prototype);
-    return reach(OBJECT);
-  },
-  set(value) {
-    defineProperty(this, 'constructor', { __proto__: null, value, writable: true, enumerable: true, configurable: true });
-  },
-});
+function watch_inherited(name) {
+  const member = OBJECT_PROTOTYPE[name];
+  defineProperty(OBJECT_PROTOTYPE, name, {
+    get() {
+      if (member === to_object) reach(OBJECT_PROTOTYPE);
+      return reach(member);
+    },
+    set(value) {
+      const enumerable = this !== OBJECT_PROTOTYPE;
+      defineProperty(this, name, { __proto__: null, value, enumerable, writable: true, configurable: true });
+    },
+  });
+}
+
+for (const name of ownKeys(OBJECT_PROTOTYPE)) if (name !== '__proto__') watch_inherited(name);
+defineProperty(OBJECT_PROTOTYPE, '__proto__', { get() { return reach(getPrototypeOf(to_object(this))); } });
+for (const name of ['call', 'apply', 'bind', 'toString']) Object.freeze(Function.prototype[name]);
+for (const name of ownKeys(Object)) if (typeof Object[name] === 'function') Object.freeze(Object[name]);
 
 // ---- what scripts call
 

@@ -208,7 +208,8 @@ GROUPING = """
     const groups = {};
     for (const path of this.paths)
         path.slice(0, -1).reduce((holder, key) => holder[key] ??= {}, groups)[path.at(-1)] = 9;
-    this.seen = [this.discount ?? 0, typeof Object.keys, typeof {}.toString, {}.constructor === Object];
+    const discount = this.discount ?? groups.toString.discount ?? 0;
+    this.seen = [discount, typeof Object.keys, typeof groups.hasOwnProperty.call, groups.constructor === Object];
 """
 
 
@@ -220,6 +221,9 @@ GROUPING = """
         ["__proto__", "constructor"],
         ["__proto__", "get"],
         ["constructor", "keys"],
+        ["constructor", "__proto__", "discount"],
+        ["toString", "discount"],
+        ["hasOwnProperty", "call"],
         ["constructor", "prototype", "discount"],
     ],
 )
