@@ -502,7 +502,8 @@ class Collection(Generic[T]):
         others = {
             name: each for name, each in (known.get("Collections") or {}).items() if folded(name) != folded(self.name)
         }
-        operations.configure("Revisions", {"Default": known.get("Default"), "Collections": others | {self.name: rule}})
+        whole = {"Default": known.get("Default"), "Collections": others | {self.name: rule}}
+        operations.configure("Revisions", whole | {"OnlyCollection": self.name})
 
     def revisions(self, id: Key, *, skip: int = 0, limit: int = 100) -> list[Revision[T]]:
         """Return the revisions of a document, newest first. They remain available after it is deleted."""

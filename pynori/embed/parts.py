@@ -26,6 +26,7 @@ from pynori.embed.definitions import data_directory_of, read_configuration, save
 from pynori.embed.loop_call import LoopCall
 from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
 from pynori.parts.assembly import CONFIGURATIONS, Parts
+from pynori.parts.revisions import changed_revisions
 from pynori.parts.runner import Host
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.clock_watch import ClockWatch
@@ -58,7 +59,8 @@ class EmbeddedParts:
         self._committed = committed
         self._told_etag = store.last_etag
         self._record = read_configuration(directory, options.database_key)
-        self._entering = threading.Lock()  # no call reaches the loop after `close` has begun
+        # No call reaches the loop after `close` has begun. A signal handler or a finalizer may enter it again.
+        self._entering = threading.RLock()
         self._workers: FolderWorkers | None = None
         self._calls: set[asyncio.Task[Any]] = set()
         self.thread = LoopThread("parts", asyncio.SelectorEventLoop())
@@ -124,6 +126,10 @@ class EmbeddedParts:
             raise
 
     def _submit(self, work: Callable[[], Awaitable[T]]) -> LoopCall[T]:
+        if self.thread.is_current():
+            raise OperationFailed(
+                "the database cannot be used from its own thread, where a finalizer (__del__) may run"
+            )
         call: LoopCall[T] = LoopCall()
 
         async def run() -> T:
@@ -163,7 +169,8 @@ class EmbeddedParts:
             raise OperationFailed("this folder belongs to a server, which stores its configuration. Change it there.")
 
         async def change() -> None:
-            if (record := {**self._record, field: checked}) != self._record:
+            new = changed_revisions(self._record.get(field), value) if field == "Revisions" else checked
+            if (record := {**self._record, field: new}) != self._record:
                 if directory is not None:
                     save_configuration(directory, record, self.database.options.key)
                 self._follow(record)

@@ -9,6 +9,7 @@ way.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
@@ -64,6 +65,7 @@ class Indexes:
         self._replacements: dict[str, Index] = {}  # by the lower-case name of what they will replace
         self._workers: dict[Index, IndexWorker] = {}
         self._turn = asyncio.Lock()  # of changes of what there is
+        self._deploying_outputs = asyncio.Lock()  # the check for circles has to see every earlier definition
         self._tasks = Tasks()  # each of which ends by itself
         self._closing = asyncio.Event()
         self._housekeeper = Tasks()
@@ -143,6 +145,11 @@ class Indexes:
         one; IndexNotCreated when an index is locked.
         """
         definitions = [self._record.read(each) for each in given]
+        has_output = any(definition.output_collection is not None for definition in definitions)
+        async with self._deploying_outputs if has_output else contextlib.nullcontext():
+            return await self._deploy(definitions, scripts_only, source)
+
+    async def _deploy(self, definitions: list[IndexDefinition], scripts_only: bool, source: str) -> int:
         writers: list[tuple[IndexDefinition, Feeder]] = []
         for definition in definitions:
             if scripts_only and not definition.type.startswith("JavaScript"):
@@ -154,7 +161,7 @@ class Indexes:
                 await asyncio.get_running_loop().run_in_executor(None, check_new, definition)
             if definition.output_collection is not None:
                 if not self._is_stored(definition):
-                    check_output(self._database, definition, feeder, self._indexes, writers)
+                    check_output(self._database, definition, feeder, self._indexes | self._replacements, writers)
                 writers.append((definition, feeder))
         self._check_size(definitions)
         self._check_room([each.name for each in definitions])

@@ -58,6 +58,20 @@ def checked_revisions(given: Mapping[str, Any]) -> dict[str, Any]:
     return {"Default": default, "Collections": {name: checked_rule(each) for name, each in collections.items()}}
 
 
+def changed_revisions(current: Mapping[str, Any] | None, given: Mapping[str, Any]) -> dict[str, Any]:
+    """The configuration after a request, which replaces all of it, or only the rule of its `OnlyCollection`.
+
+    Such a request has the other rules too, for servers that ignore that field. Raises: InvalidArgument.
+    """
+    new, only = checked_revisions(given), typed(given, OnlyCollection=TEXT).get("OnlyCollection")
+    if only is None:
+        return new
+    old = checked_revisions(current or {})
+    kept = {name: rule for name, rule in old["Collections"].items() if key_of(name) != key_of(only)}
+    replaced = {name: rule for name, rule in new["Collections"].items() if key_of(name) == key_of(only)}
+    return {"Default": old["Default"], "Collections": kept | replaced}
+
+
 def checked_bin(given: Mapping[str, Any]) -> dict[str, Any]:
     """The configuration of the bin's cleaner. Raises: InvalidArgument."""
     return {

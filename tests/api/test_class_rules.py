@@ -331,3 +331,11 @@ def test_a_total_outlives_its_database(memory: pynori.Database, monkeypatch: pyt
     with pytest.warns(RuntimeWarning, match="upper bound") as warned:
         assert sorted(page.total for page in pages) == [3, 4]
     assert len(warned) == 1
+
+
+def test_two_programs_turn_on_revisions_at_once(db: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    db.collection("Cats").keep_revisions(5)
+    monkeypatch.setattr(db.backend.operations, "configuration", lambda field: None)  # read before the other's change
+    db.collection("Dogs").keep_revisions(5)
+    for pets in map(db.collection, ("Cats", "Dogs")):
+        assert len(pets.revisions(pets.put({}))) == 1

@@ -5,6 +5,8 @@ import itertools
 import sys
 import threading
 
+import pytest
+
 import pynori
 from pynori.embed.parts import EmbeddedParts
 from tests.waiting import wait_until
@@ -66,3 +68,15 @@ def test_an_interrupted_transaction_does_not_refuse_later_writes():
                 sys.settrace(tracer)
             assert db.put("users/1", {"interrupted": repr(interrupt)})
         assert events > 5
+
+
+def test_a_query_on_the_thread_of_the_database_is_refused():
+    """The collector runs finalizers on any thread."""
+    with pynori.open("mem://") as db:
+
+        async def finalize():
+            db.indexes()
+
+        db.indexes()
+        with pytest.raises(pynori.errors.OperationFailed, match="finalizer"):
+            db.backend.parts().on_loop(finalize)

@@ -321,3 +321,17 @@ def test_a_patched_reference_document_still_follows_its_results(run):
         assert written(shop) == {"tue": 2}
 
     run(steps)
+
+
+def test_indexes_that_feed_each_other_are_refused_when_deployed_at_once(run):
+    def feeding(source: str, target: str) -> dict[str, object]:
+        maps = [f"from o in docs.{source} select new {{ o.Day, o.Total }}"]
+        return {"Name": target, "Maps": maps, "Reduce": REDUCE, "OutputReduceToCollection": target}
+
+    async def steps(shop: Shop) -> None:
+        puts = shop.indexes.put(feeding("Days", "Weeks")), shop.indexes.put(feeding("Weeks", "Days"))
+        _, refusal = await asyncio.gather(*puts, return_exceptions=True)
+        assert isinstance(refusal, IndexInvalid)
+        assert [index.name for index in shop.indexes.all()] == ["Weeks"]
+
+    run(steps)

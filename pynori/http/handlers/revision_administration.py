@@ -17,7 +17,7 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
-from pynori.parts.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, checked_rule
+from pynori.parts.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, changed_revisions, checked_rule
 from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, TEXTS, FieldType, typed
 
 # The field of the record, by the word before `/config` in the path.
@@ -35,9 +35,13 @@ def get_configuration(request: Request) -> Response:
 
 async def configure(request: Request) -> Response:
     """Replace the configuration of revisions, of conflict revisions, or of the bin cleaner."""
-    field = record_field(request)
-    change = {field: REVISION_FIELDS[field](request.json_object())}
-    index = await request.server.state.records.update(request.database_name, lambda record: record.update(change))
+    field, given = record_field(request), request.json_object()
+    checked = REVISION_FIELDS[field](given)
+
+    def change(record: dict[str, Any]) -> None:
+        record[field] = changed_revisions(record.get(field), given) if field == "Revisions" else checked
+
+    index = await request.server.state.records.update(request.database_name, change)
     return json_response({"RaftCommandIndex": index})
 
 

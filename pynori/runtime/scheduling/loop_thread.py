@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Protocol, TypeVar
 
@@ -31,6 +32,9 @@ class LoopThread:
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Wait for a coroutine, from another thread. Ctrl-C ends the wait, and the coroutine goes on."""
         return asyncio.run_coroutine_threadsafe(work, self.loop).result()
+
+    def is_current(self) -> bool:
+        return threading.current_thread() is self._thread
 
     def close(self) -> None:
         self.loop.call_soon_threadsafe(self.loop.stop)
