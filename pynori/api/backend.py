@@ -21,7 +21,7 @@ import msgspec
 import pynori
 from pynori import limits
 from pynori.api.document import METADATA, Document, body_of, is_due, stored_members
-from pynori.api.names import folded
+from pynori.api.names import folded, is_possible_id
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
@@ -63,6 +63,15 @@ class Running:
         self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
         self.reads = reads
         self.overwritten_id = ""  # of a document that the function has read, and then written independently
+        self.outside_ids: set[str] = set()  # of the reads, those that first went past the session
+
+    def note_outside(self, id: str, change_vector: str) -> None:
+        """Note a read that went past the session, unless there are too many."""
+        if len(self.outside_ids) == limits.TRANSACTION_OUTSIDE_READS_MAX:
+            return
+        if (key := folded(id)) not in self.reads and (change_vector or is_possible_id(key)):
+            self.reads[key] = change_vector
+            self.outside_ids.add(key)
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -477,22 +486,22 @@ class Connected(Locked):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
         return _reconnected, (self.backend.location, self.options, list(self.unique))
 
-    def transaction_reads(self) -> dict[str, str] | None:
-        """The reads of the innermost transaction of this database in whose function the caller is."""
+    def running_transaction(self) -> Running | None:
+        """The innermost transaction of this database in whose function the caller is."""
         for running in reversed(running_transactions.get()):
             if running.database is self:
-                return running.reads
+                return running
         return None
 
     def is_in_transaction(self) -> bool:
-        return self.transaction_reads() is not None
+        return self.running_transaction() is not None
 
     def note_read(self, *versions: Stored) -> None:
         """Let that transaction, if there is one, depend on these versions."""
-        if running_transactions.get() and (reads := self.transaction_reads()) is not None:
+        if running_transactions.get() and (running := self.running_transaction()) is not None:
             for stored in versions:
                 if stored.id and stored.change_vector:
-                    reads.setdefault(folded(stored.id), stored.change_vector)
+                    running.note_outside(stored.id, stored.change_vector)
 
     def refuse_in_transaction(self, ids: Iterable[str] = ()) -> None:
         """Call it before a write. One from the function of a transaction would be repeated, and never be undone."""

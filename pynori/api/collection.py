@@ -454,15 +454,14 @@ class Collection(Generic[T]):
                 one. A later migration may complete the result, but a document that was valid for the collection's
                 class must stay so.
             name: Identifies the migration. Default: the function's name. If a finished migration had other code,
-                or had captured other values, the function is skipped with a warning. Two functions with one default
-                name, as from a factory, raise `InvalidArgument`.
+                or had captured other values, the function is skipped with a warning. Functions from one factory
+                have the same default name, so give each its own.
         """
         from pynori.api.migrations import migrate
 
-        is_named = bool(name)
         if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
             raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
-        return migrate(self.documents, function, name, is_named)
+        return migrate(self.documents, function, name)
 
     # ---- attachments, counters, time series and revisions
 

@@ -133,7 +133,7 @@ class Documents(Generic[T]):
 
     def guard(self, keys: Iterable[Key], versions: Iterable[Stored | None]) -> None:
         """Let the transaction in whose function these keys were read, if there is one, depend on the results."""
-        if (reads := self.database.transaction_reads()) is None:
+        if (running := self.database.running_transaction()) is None:
             return
         for key, stored in zip(keys, versions, strict=True):
             if stored is not None:
@@ -141,13 +141,13 @@ class Documents(Generic[T]):
                 continue
             for id in self.ids_for(key):
                 other = self.database.backend.read_latest(id)  # it may have expired, or be in another collection
-                reads.setdefault(folded(id), "" if other is None or self.holds(other) else other.change_vector)
+                running.note_outside(id, "" if other is None or self.holds(other) else other.change_vector)
 
     def guard_included(self, included: Mapping[str, msgspec.Raw]) -> None:
         """The same for the documents that a query has included, by id."""
-        if (reads := self.database.transaction_reads()) is not None:
+        if (running := self.database.running_transaction()) is not None:
             for id, text in included.items():
-                reads.setdefault(folded(id), "" if (stored := received(text)) is None else stored.change_vector)
+                running.note_outside(id, "" if (stored := received(text)) is None else stored.change_vector)
 
     def required(self, key: Key) -> Stored:
         stored = self.find(key, self.database.backend.read_latest)

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import threading
 import warnings
-import weakref
 from collections.abc import Callable, Iterable
-from types import MethodType
-from typing import Any, NamedTuple
+from typing import Any
 
 from pynori import limits
-from pynori.api.backend import Command, Connected, Transaction
+from pynori.api.backend import Command, Transaction
 from pynori.api.document import Document, body_of, decode, members_of
 from pynori.api.documents import Documents
 from pynori.api.fingerprints import fingerprint_of
@@ -20,54 +17,19 @@ from pynori.api.querying.conditions import AllOf
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.rql import ALWAYS
 from pynori.api.records import ReceivedDocument, Stored
-from pynori.errors import ConcurrencyError, DocumentDoesNotFit, InvalidArgument, LimitExceeded
+from pynori.errors import ConcurrencyError, DocumentDoesNotFit, LimitExceeded
 from pynori.runtime.clock import SystemClock, wire_time
 
 MIGRATIONS = "@migrations"
 Function = Callable[[Document], object]
 
 
-class _Call(NamedTuple):
-    """A call of `migrate` that has returned. It keeps no function alive, for that may have captured the database."""
+def migrate(documents: Documents[Any], function: Function, name: str) -> int:
+    """Run a migration unless it has finished. A function that differs from the record may be an edited one.
 
-    function: Callable[[], object]  # a weak reference
-    fingerprints: tuple[str, str]  # before and after
-
-
-_calls: weakref.WeakKeyDictionary[Connected, dict[str, _Call]] = weakref.WeakKeyDictionary()  # by lower-case record id
-_calls_lock = threading.Lock()
-
-
-def migrate(documents: Documents[Any], function: Function, name: str, is_named: bool) -> int:
-    """Run a migration unless it has finished. is_named: the caller has chosen the name.
-
-    A function that differs from the stored record may be an edited one, and is skipped. Two functions under one default
-    name in one run of a program are two migrations, of which only the first could be recorded.
+    It goes in the order of the ids. Each step notes its last id in its own transaction, so it happens once.
     """
     record_id, fingerprint = f"{MIGRATIONS}/{documents.name}/{name}", fingerprint_of(function)
-    with _calls_lock:
-        earlier = _calls.get(documents.database, {}).get(folded(record_id))
-    if earlier and not is_named and earlier.function() != function and fingerprint not in earlier.fingerprints:
-        raise InvalidArgument(
-            f"each migration needs a name of its own, got a second function named '{name}'. Pass a new name= to run "
-            f"it, or name={name!r} if it is the same migration."
-        )
-    changed = _run(documents, function, name, record_id, fingerprint)
-    call = _Call(_weak_reference(function), (fingerprint, fingerprint_of(function)))
-    with _calls_lock:
-        _calls.setdefault(documents.database, {}).setdefault(folded(record_id), call)
-    return changed
-
-
-def _weak_reference(function: Function) -> Callable[[], object]:
-    try:
-        return weakref.WeakMethod(function) if isinstance(function, MethodType) else weakref.ref(function)
-    except TypeError:  # an object with slots is known by its fingerprints alone
-        return lambda: None
-
-
-def _run(documents: Documents[Any], function: Function, name: str, record_id: str, fingerprint: str) -> int:
-    """In the order of the ids. Each step notes its last id in its own transaction, so it happens once."""
     database = documents.database
     ids: list[str] | None = None
     everything = Matching(Documents(database, documents.name, DICTS), AllOf([]), database.options, is_for_write=True)
@@ -81,7 +43,7 @@ def _run(documents: Documents[Any], function: Function, name: str, record_id: st
                     f"the migration '{name}' has finished with other code or other captured values, and is skipped. "
                     "To run it, pass a new name=."
                 )
-                warnings.warn(message, stacklevel=4)
+                warnings.warn(message, stacklevel=3)
             return changed
         if ids is None:
             ids = sorted(map(folded, everything.ids_in(ALWAYS)), reverse=True)

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
 from uuid import UUID
 
@@ -21,6 +21,7 @@ from pynori.api.document import METADATA, Document, Members, body_of, decode, me
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import Baseline, with_renewed
+from pynori.api.mapping.reading_back import Reading, read_back
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
 from pynori.api.names import NAMES_CACHED, folded, plural
@@ -370,7 +371,11 @@ class ClassModel(Model[T]):
             if before.get(field.name) != after.get(field.name) or stored.get(field.name) != merged.get(field.name)
         ]
         _drop_other_names(merged, changed)
-        made = self._made_of(merged, id, _updated(id))
+        written = (field for field in changed if field.name in after and field != self._id)
+        if mixed := [field for field in written if merged.get(field.name) != after[field.name]]:
+            merged, made = read_back(shape, mixed, merged, Reading(value, after), partial(self._reading, id))
+        else:
+            made = self._made_of(merged, id, _updated(id))
         for field in (each for each in changed if each != self._id):
             if loss := loss_of(shape.value_of(value, field), shape.value_of(made, field), field.kind, True):
                 # A field that the class renews whenever it makes an object was not changed by the program.
@@ -386,6 +391,10 @@ class ClassModel(Model[T]):
         derived = self._derived(stored, self.dump(made), self.dump(self._made_of(merged, id)), id)
         others = (field.name for field in shape.fields if field not in changed)
         return merged | {name: derived[name] for name in others if name in derived}
+
+    def _reading(self, id: str, members: Members) -> Reading:
+        value = self._made_of(members, id, _updated(id))
+        return Reading(value, self.dump(value))
 
     def _derived(self, stored: Members, after: Members, again: Members, id: str) -> Members:
         """What a change makes the class read differently. after, again: two readings of the changed document."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
+from pynori import limits
 from pynori.errors import InvalidArgument
 
 NAMES_CACHED = 256
 IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
 _LAST_WORD = re.compile(r"[A-Z]?[^A-Z]*$")
+_ID = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
 _NAME = re.compile(r"[^\W\d_](?:[^\W\d]|-){0,63}")  # without digits: a prefix with a number names no kind of things
 
 
@@ -49,6 +51,11 @@ def folded(name: str) -> str:
     from pynori.text.filters import lower
 
     return lower(name)
+
+
+def is_possible_id(id: str) -> bool:
+    """Whether a document can have this id."""
+    return bool(_ID.fullmatch(id)) and not id.endswith("|") and len(id.encode()) <= limits.ID_SIZE_BYTES_MAX
 
 
 def quoted(name: str) -> str:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
 import msgspec
 
+from pynori import limits
 from pynori.api import frameworks, queries
 from pynori.api.backend import Command, Connected, Load, Question, Transaction
 from pynori.api.collection import Collection, collection_of, several
@@ -20,7 +21,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.models import Key
-from pynori.api.names import collection_of_id, folded
+from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.tracking import Differences, Tracked
@@ -196,13 +197,27 @@ class Session:
 
     def _note(self, read: Mapping[str, Stored | None]) -> None:
         self._known.update(read)
-        if (reads := self._guarded_reads()) is not None:
+        if self._is_guarded:
             for key, stored in read.items():
-                reads.setdefault(key, "" if stored is None else stored.change_vector)
+                self._guard_read(key, "" if stored is None else stored.change_vector)
 
-    def _guarded_reads(self) -> dict[str, str] | None:
-        """Those of its own transaction, or of the one in whose function it is used."""
-        return self._first_read if self._guards_reads else self._database.transaction_reads()
+    @property
+    def _is_guarded(self) -> bool:
+        """Whether it has its own transaction, or is used in the function of one."""
+        return self._guards_reads or self._database.is_in_transaction()
+
+    def _guard_read(self, id: str, change_vector: str) -> None:
+        if self._guards_reads:
+            if change_vector or is_possible_id(id):
+                self._first_read.setdefault(folded(id), change_vector)
+        elif (running := self._database.running_transaction()) is not None:
+            running.note_outside(id, change_vector)
+
+    def _make_room_for_writes(self, outside_ids: set[str]) -> None:
+        """The reads that went past the session of a transaction must not make its commit too large."""
+        if len(self._first_read) + len(self._tracked) + len(self._deleted) > limits.BATCH_COMMANDS_MAX:
+            for key in outside_ids - self._known.keys():
+                self._first_read.pop(key, None)
 
     def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
         return next((each for id in ids if (each := self._object_at(collection, folded(id))) is not None), None)
@@ -252,11 +267,11 @@ class Session:
     def _guard(self, answer: Answer) -> None:
         """Note the included documents. A transaction also notes the version of each result, even of a projection."""
         self._note_included(answer.includes)
-        if (reads := self._guarded_reads()) is None:
+        if not self._is_guarded:
             return
         for version in map(metadata_of, answer.results):
             if version.id and version.change_vector:
-                reads.setdefault(folded(version.id), version.change_vector)
+                self._guard_read(version.id, version.change_vector)
 
     def _found(self, collection: Documents[Any], stored: Stored) -> Any:
         self._note({folded(stored.id): stored})

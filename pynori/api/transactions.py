@@ -71,6 +71,7 @@ class Attempt:
         """False: another write came between, and the function has to run again. Raises: ConcurrencyError at last."""
         if running_transactions.get():
             self._database.note_independent_write(self.session.changes())
+        self.session._make_room_for_writes(self._running.outside_ids)
         try:
             _call_within((), self.session.save)  # a transaction within another one is independent of it
         except ConcurrencyError as conflict:

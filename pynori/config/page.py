@@ -67,6 +67,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("MERGER_WAIT_MS_MAX", "the wait of the oldest write", "Retry the write later."),
         Limit("HILO_TRIES_MAX", "attempts to reserve a range of ids", "Retry the request."),
         Limit("UPDATE_TRIES_MAX", "attempts of `update` in Python", "Have fewer threads update the same document."),
+        Limit("TRANSACTION_OUTSIDE_READS_MAX", "guarded reads past a transaction's session", "Use the session."),
         Limit("IDENTITY_COUNT_MAX", "identities of one request", "Send several requests."),
         Limit("IDENTITY_NAME_SIZE_BYTES_MAX", "the name of an identity", "Use a shorter name."),
         Limit("IDENTITY_TRIES_MAX", "attempts to find a free number for an id", "Retry the request."),

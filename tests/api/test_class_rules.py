@@ -97,7 +97,7 @@ class Step:
 
 
 @pytest.mark.parametrize("captured", [str, Step])
-def test_a_chain_of_migrations_from_one_factory_runs_or_is_refused(tmp_path: Path, captured: Any) -> None:
+def test_a_chain_of_migrations_from_one_factory_runs_or_warns(tmp_path: Path, captured: Any) -> None:
     def adding(step: Any) -> Callable[[Any], None]:
         def add(row: Any) -> None:
             field = getattr(step, "field", step)
@@ -110,8 +110,8 @@ def test_a_chain_of_migrations_from_one_factory_runs_or_is_refused(tmp_path: Pat
             rows = db.collection("Rows")
             key = rows.put({}, id="rows/1") if start == 0 else "rows/1"
             assert [rows.migrate(adding(captured("x"))) for _ in range(2)] == [1 - start, 0]
-            with pytest.raises(errors.InvalidArgument, match="a second function named 'add'"):
-                rows.migrate(adding(captured("y")))
+            with pytest.warns(UserWarning, match="'add' has finished with other code"):
+                assert rows.migrate(adding(captured("y"))) == 0
             assert rows.migrate(adding(captured("y")), name="add y") == 1 - start
             assert rows[key] == {"x": 1, "y": 1}
 
@@ -314,7 +314,13 @@ def test_a_class_reads_a_sibling_that_has_all_its_fields(db: pynori.Database) ->
     named = public.where(public.fields.name == "Ada")
     assert [public.get(key)] == list(public) == list(named) == [PublicUser(name="Ada")]
     assert (named.count(), public.where().count(), admins.where().count()) == (1, 1, 0)
-    assert (named.update(name="Eve"), named.delete(), public.where().delete()) == (0, 0, 0)
+    own_key = public.put(PublicUser(name="Ada"))
+    for selection in (named, named.limit(5), public.where(), db.session().where(public)):
+        with pytest.raises(errors.InvalidArgument, match="sibling class"):
+            selection.delete()
+    assert public.delete(own_key) and named.update(name="Bob") == 1
+    assert public.where().claim(name=public.fields.name + "!") == PublicUser(name="Bob!")
+    assert db.collection(User).get(key) == StoredUser(name="Bob!", password="secret")
     public.update(key, name="Eve")
     assert db.collection(User).get(key) == StoredUser(name="Eve", password="secret")
     with pytest.raises(errors.DocumentDoesNotFit, match="StoredUser"):
@@ -339,3 +345,18 @@ def test_two_programs_turn_on_revisions_at_once(db: pynori.Database, monkeypatch
     db.collection("Dogs").keep_revisions(5)
     for pets in map(db.collection, ("Cats", "Dogs")):
         assert len(pets.revisions(pets.put({}))) == 1
+
+
+def test_closing_stops_counting_at_the_first_failure(memory: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    files, calls = memory.collection("Files"), []
+    files.put_many([{"name": "a.pdf"}] * 3 + [{"name": "b" * 2_000}])
+    monkeypatch.setattr(limits, "BY_QUERY_BATCH", 2)
+    pages = [files.where(files.fields.name.endswith(".pdf")).limit(1).all() for _ in range(3)]
+
+    def fail(matching: object) -> int:
+        calls.append(matching)
+        raise errors.TimeoutExpired("the server is down")
+
+    monkeypatch.setattr("pynori.api.querying.matching.Matching.count", fail)
+    memory.close()
+    assert (len(pages), len(calls)) == (3, 1)

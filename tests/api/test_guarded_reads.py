@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import pynori
+from pynori import limits
 from pynori.api.session import Session
 
 
@@ -53,6 +54,42 @@ def test_reads_past_the_session_are_guarded(db: pynori.Database) -> None:
     for name in ("related", "in", "another session"):
         db.delete("accounts/1")
         assert count_runs(db, READS[name]) == 2, name
+
+
+def test_summaries_past_the_session_are_not_guarded(memory: pynori.Database) -> None:
+    accounts = memory.collection(Account)
+    accounts.put(Account(0), id=1)
+    rows, n = accounts.where(), accounts.fields.n
+
+    def summaries(db: pynori.Database, id: str) -> object:
+        return rows.count(), bool(rows), rows.sum(n), rows.avg(n), rows.max(n), rows.group_by(n, all=pynori.Count())
+
+    assert count_runs(memory, summaries) == 1
+
+
+def test_only_the_first_reads_past_the_session_are_guarded(memory: pynori.Database, monkeypatch: Any) -> None:
+    monkeypatch.setattr(limits, "TRANSACTION_OUTSIDE_READS_MAX", 2)
+    memory.put("accounts/1", {"n": 0})
+    assert count_runs(memory, lambda db, id: list(map(db.get, ["a/1", "a/1", id]))) == 2
+    assert count_runs(memory, lambda db, id: list(map(db.get, ["a/1", "a/2", id]))) == 1
+
+
+def test_reads_past_the_session_leave_room_for_the_writes(memory: pynori.Database, monkeypatch: Any) -> None:
+    monkeypatch.setattr(limits, "BATCH_COMMANDS_MAX", 1)
+    memory.put("accounts/1", {"n": 0})
+    assert count_runs(memory, lambda db, id: list(map(db.get, [id, "a/1"]))) == 1
+
+
+@pytest.mark.parametrize("id", ["", "a|", "a\0", "y" * 600])
+def test_an_impossible_id_does_not_fail_the_commit(memory: pynori.Database, id: str) -> None:
+    accounts = memory.collection(Account)
+
+    def function(session: Session) -> object:
+        session.put(Account(1), id=1)
+        return memory.get(id), accounts.get(id), accounts.get_many([id]), id in accounts, session.get(accounts, id)
+
+    assert memory.transaction(function) == (None, None, [None], False, None)
+    assert accounts[1] == Account(1)
 
 
 def put_if_missing(session: Session, uploads: Any, get: Callable[[str], object]) -> None:

@@ -4,9 +4,11 @@ import copy
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from decimal import Decimal
 from functools import partial
-from typing import Any
+from operator import attrgetter
+from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import msgspec
@@ -165,7 +167,7 @@ def test_objects_that_move_keep_their_own_properties(memory: pynori.Database, li
     ("change", "streets"),
     [
         (lambda stops: [*stops[1:], Address("z")], [1, 2, 3, None]),
-        (lambda stops: [*stops[1:], Address("a")], [1, 2, 3, None]),
+        (lambda stops: [*stops[1:], Address("a")], [1, 2, 3, 0]),
         (lambda stops: [Address("b"), *stops], [None, 0, 1, 2, 3]),
         (lambda stops: [stops[0], replace(stops[1], city="z"), *stops[2:], Address("y")], [0, 1, 2, 3, None]),
         (lambda stops: [*stops[:3], replace(stops[3], city="z"), Address("y")], [0, 1, 2, 3, None]),
@@ -185,6 +187,104 @@ def test_a_new_item_continues_only_the_one_in_whose_place_it_is(
     orders.update(KEY, lambda order: replace(order, stops=change(order.stops), ship=replace(order.ship, city="z")))
     assert [stop.get("street") for stop in stored(memory)["stops"]] == streets
     assert stored(memory)["ship"] == {"city": "z", "street": 0}
+
+
+class Guest(pydantic.BaseModel, frozen=True):
+    name: Annotated[str, pydantic.AfterValidator(str.lower)]
+    at: datetime
+    seats: int = 1
+
+
+def by_name(guests: list[Guest]) -> list[Guest]:
+    return sorted(guests, key=attrgetter("name"))
+
+
+PARTIES = {
+    name: pydantic.create_model("Party", guests=(kind, ...))
+    for name, kind in {
+        "converted": list[Guest],
+        "sorted": Annotated[list[Guest], pydantic.AfterValidator(by_name)],
+        "deduplicated": Annotated[list[Guest], pydantic.AfterValidator(lambda guests: list(dict.fromkeys(guests)))],
+        "set": set[Guest],
+        "serializer": Annotated[list[Guest], pydantic.PlainSerializer(by_name)],
+    }.items()
+}
+
+
+def wide_guest(dice: random.Random, name: str) -> Json:
+    at = f"2020-01-0{dice.randint(1, 2)}T00:00:00{dice.choice(['.0000000Z', 'Z'])}"
+    seats = dice.choice([{}, {"seats": 1}, {"seats": "2"}])
+    return {"name": dice.choice([name, name.upper()]), "at": at, **seats, "owner": name}
+
+
+def remove_guest(party: Any, gone: Guest) -> None:
+    party.guests.remove(gone)
+
+
+@pytest.mark.parametrize("is_paired_wrongly", [False, True])
+@pytest.mark.parametrize("party", PARTIES)
+def test_a_class_may_rearrange_its_items(
+    memory: pynori.Database, monkeypatch: pytest.MonkeyPatch, party: str, is_paired_wrongly: bool
+) -> None:
+    parties, dice = memory.collection(PARTIES[party], "Orders"), random.Random(3)
+    if is_paired_wrongly:
+        monkeypatch.setattr(
+            "pynori.api.mapping.origins._stored_positions", lambda stored, before, _: list(range(len(before)))[::-1]
+        )
+
+    def remove_in_session(gone: Guest) -> None:
+        with memory.session() as session:
+            remove_guest(session.get(parties, KEY), gone)
+
+    paths: list[Callable[[Guest], object]] = [
+        lambda gone: parties.update(KEY, partial(remove_guest, gone=gone)),
+        lambda gone: parties.where().update(guests=parties.fields.guests.removing(gone)),
+        lambda gone: in_session(memory, parties, [{"guests": parties.fields.guests.removing(gone)}]),
+        remove_in_session,
+    ]
+    for _ in range(15):
+        guests = [wide_guest(dice, name) for name in dice.sample("abcdef", dice.randint(2, 5))]
+        gone, *others = (Guest.model_validate(guest) for guest in dice.sample(guests, len(guests)))
+        if party in ("deduplicated", "set"):
+            guests.append(dice.choice(guests))
+        for number, path in enumerate(paths):
+            memory.put(KEY, {"guests": guests}, collection="Orders")
+            path(gone)
+            assert by_name(parties[KEY].guests) == by_name(others), (number, guests, gone)
+            may_lose = party == "serializer"
+            for guest in () if is_paired_wrongly else stored(memory)["guests"]:
+                name = guest["name"].lower()
+                assert guest.get("owner", name if may_lose else None) == name, (number, guests, gone)
+
+
+@dataclass
+class Line:
+    sku: str
+    quantity: int = 1
+    token: UUID = field(default_factory=uuid4)
+
+
+@dataclass
+class Cart:
+    lines: list[Line]
+
+
+def test_a_changed_copy_that_moves_is_known_by_its_key(memory: pynori.Database) -> None:
+    memory.put("carts/1", {"lines": [{"sku": sku, "owner": sku} for sku in "abc"]})
+    carts = memory.collection(Cart)
+    cart = carts.update(1, lambda cart: Cart([*cart.lines[1:], replace(cart.lines[0], quantity=2)]))
+    assert [(line.sku, line.quantity) for line in cart.lines] == [("b", 1), ("c", 1), ("a", 2)]
+    assert [line["owner"] for line in stored(memory, "carts/1")["lines"]] == ["b", "c", "a"]
+
+
+def test_items_that_stay_in_an_assigned_list_are_the_same_objects(memory: pynori.Database) -> None:
+    carts = memory.collection(Cart)
+    carts.put(Cart([Line("a")]), id=1)
+    with memory.session() as session:
+        (line,) = session.get(carts, 1).lines
+        session.where(carts).update(lines=carts.fields.lines + carts.fields.lines)
+        line.quantity = 7
+    assert [line.quantity for line in carts[1].lines] == [7, 1]
 
 
 @dataclass(frozen=True)

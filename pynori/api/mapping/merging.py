@@ -23,9 +23,13 @@ from pynori.api.values import to_json
 
 
 class Baseline:
-    """An object as it was read. stored, before: its properties as they are stored, and as its class wrote them."""
+    """An object as it was read. stored, before: its properties as they are stored, and as its class wrote them.
 
-    def __init__(self, stored: Members, before: Members, value: Any = None) -> None:
+    value: the object, if its parts are to be recognized later. kind: its class, if only that is given.
+    """
+
+    def __init__(self, stored: Members, before: Members, value: Any = None, kind: type | None = None) -> None:
+        self._kind = kind or type(value)
         self.stored = stored
         self.before = before
         # By the id of a part, which is kept so that no other gets it. None: the class has put it in several places.
@@ -35,7 +39,7 @@ class Baseline:
 
     @cached_property
     def root(self) -> Origin:
-        return Origin.of_document(self.stored, self.before)
+        return Origin.of_document(self.stored, self.before, self._kind)
 
     def _note_parts(self, value: Any, origin: Origin) -> None:
         parts: list[tuple[Any, Origin | None]]
@@ -132,13 +136,20 @@ class _Merge:
         free = {at: origin for at, origin in enumerate(old) if origin is not None and origin not in self._taken}
         index_of = {origin: at for at, origin in enumerate(old) if origin is not None}
         sources = [None if owner is None else index_of.get(owner) for owner in owners]
-        for pair in (_pair_equal, _pair_changed):
-            for new, between, is_end in _gaps(sources, len(old)):
+        for pair, is_anywhere in ((_pair_equal, False), (_pair_equal, True), (_pair_changed, False)):
+            unpaired = [at for at, source in enumerate(sources) if source is None]
+            for new, between, is_end in (
+                [(unpaired, range(len(old)), True)] if is_anywhere else _gaps(sources, len(old))
+            ):
                 candidates = {at: free[at] for at in between if at in free}
                 waiting = {at: texts[at] for at in new if owners[at] is None}
                 for at, source in pair(waiting, candidates, is_end):
                     sources[at] = source
                     del free[source]
+        waiting = {at: texts[at] for at, source in enumerate(sources) if source is None and owners[at] is None}
+        for at, source in _pair_by_key(waiting, old) if waiting and free else ():
+            if free.pop(source, None) is not None:
+                sources[at] = source
         return [None if source is None else old[source] for source in sources]
 
 
@@ -172,6 +183,19 @@ def _pair_changed(new: dict[int, msgspec.Raw], old: dict[int, Origin], is_end: b
     """Items stand for as many old ones in the same place. Further items at the end of the list were appended."""
     if len(new) == len(old) or (is_end and list(new)[: len(old)] == list(old)):
         yield from zip(new, old, strict=False)
+
+
+def _pair_by_key(new: dict[int, msgspec.Raw], old: list[Origin | None]) -> Iterator[tuple[int, int]]:
+    """A copy that has both changed and moved is known by its first property, if that tells all old items apart."""
+    position_of = {_first_property(origin.before): at for at, origin in enumerate(old) if origin is not None}
+    if len(position_of) == len(old) > 1 and None not in position_of:
+        keys = {at: _first_property(text) for at, text in new.items()}
+        yield from ((at, position_of[key]) for at, key in keys.items() if key in position_of)
+
+
+def _first_property(text: msgspec.Raw) -> tuple[str, bytes] | None:
+    members = members_of(text) if is_object(text) else {}
+    return next(((name, bytes(member)) for name, member in members.items()), None)
 
 
 def _is_container(value: Any) -> bool:

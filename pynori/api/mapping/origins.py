@@ -6,14 +6,15 @@ That text may hold more than the object: unknown properties, and digits that a f
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
-from functools import cached_property
+from collections.abc import Mapping, Set
+from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec
 
 from pynori.api.document import Members, decode, members_of
-from pynori.api.mapping.shapes import shape_of
+from pynori.api.mapping.pairing import paired_positions
+from pynori.api.mapping.shapes import CLASSES_CACHED, FieldShape, Shape, is_a, is_sequence, shape_of, types_within
 from pynori.api.values import moment_of, to_json
 
 SCALARS = (str, int, float, bool, type(None))
@@ -21,16 +22,22 @@ texts_of_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class Origin:
-    """A value as it is stored, and as its class wrote it just after reading it. position: in its stored list."""
+    """A value as it is stored, and as its class wrote it just after reading it.
 
-    def __init__(self, stored: msgspec.Raw, before: msgspec.Raw, position: int = 0) -> None:
+    position: in its stored list. keeps_order: the class is known to leave the items of all lists in their places.
+    """
+
+    def __init__(self, stored: msgspec.Raw, before: msgspec.Raw, position: int = 0, keeps_order: bool = False) -> None:
         self.stored = stored
         self.before = before
         self.position = position
+        self._keeps_order = keeps_order
 
     @classmethod
-    def of_document(cls, stored: Members, before: Members) -> Origin:
-        return cls(msgspec.Raw(to_json(stored)), msgspec.Raw(to_json(before)))
+    def of_document(cls, stored: Members, before: Members, kind: type | None = None) -> Origin:
+        shape = None if kind is None else shape_of(kind)
+        keeps_order = shape is not None and _keeps_order(shape)
+        return cls(msgspec.Raw(to_json(stored)), msgspec.Raw(to_json(before)), 0, keeps_order)
 
     @cached_property
     def members(self) -> dict[str, Origin]:
@@ -38,7 +45,9 @@ class Origin:
         if not (is_object(self.stored) and is_object(self.before)):
             return {}
         stored, before = members_of(self.stored), members_of(self.before)
-        return {name: Origin(stored[name], text) for name, text in before.items() if name in stored}
+        return {
+            name: Origin(stored[name], text, 0, self._keeps_order) for name, text in before.items() if name in stored
+        }
 
     @cached_property
     def items(self) -> list[Origin | None]:
@@ -48,14 +57,14 @@ class Origin:
         before = texts_of_items(self.before)
         stored = texts_of_items(self.stored) if is_list(self.stored) else []
         return [
-            None if position is None else Origin(stored[position], text, position)
-            for position, text in zip(_stored_positions(stored, before), before, strict=True)
+            None if position is None else Origin(stored[position], text, position, self._keeps_order)
+            for position, text in zip(_stored_positions(stored, before, self._keeps_order), before, strict=True)
         ]
 
     @property
     def is_read_as_stored(self) -> bool:
         """False if the class has made another value of it."""
-        return _corresponds(self.stored, self.before)
+        return corresponds(self.stored, self.before)
 
 
 Source = Origin | list["Source"] | None  # of a computed value: its own origin, or those of its items
@@ -76,11 +85,20 @@ def is_list(text: msgspec.Raw) -> bool:
 
 
 def members_in(value: Any) -> Mapping[Any, Any]:
-    """The fields of an object or the values of a mapping, by their names in documents."""
+    """The fields of an object or the values of a mapping, by their names in documents.
+
+    A field with its own serializer is left out, because the parts of its text need not be those of its value.
+    """
     if isinstance(value, Mapping):
         return {str(getattr(key, "value", key)): member for key, member in value.items()}
     shape = None if type(value) in SCALARS else shape_of(type(value))
-    return {} if shape is None else {field.name: shape.value_of(value, field) for field in shape.fields}
+    if shape is None:
+        return {}
+    return {field.name: shape.value_of(value, field) for field in shape.fields if not _has_serializer(field)}
+
+
+def _has_serializer(field: FieldShape) -> bool:
+    return field.is_custom or (field.is_constrained and "Serializer" in repr(field.kind))
 
 
 def items_in(value: Any, count: int) -> list[Any]:
@@ -88,31 +106,28 @@ def items_in(value: Any, count: int) -> list[Any]:
     return list(value) if isinstance(value, list | tuple | deque) and len(value) == count else [None] * count
 
 
-def _stored_positions(stored: list[msgspec.Raw], before: list[msgspec.Raw]) -> list[int | None]:
-    if len(stored) == len(before) and all(map(_corresponds, stored, before)):
+def _stored_positions(stored: list[msgspec.Raw], before: list[msgspec.Raw], keeps_order: bool) -> list[int | None]:
+    if len(stored) == len(before) and (keeps_order or all(map(corresponds, stored, before))):
         return list(range(len(stored)))
-    unused: dict[bytes, deque[int]] = {}
-    names = _common_names([*stored, *before])
-    for position, text in enumerate(stored):
-        unused.setdefault(_key_of(text, names), deque()).append(position)
-    positions = [same.popleft() if (same := unused.get(_key_of(text, names))) else None for text in before]
-    is_in_order = len(stored) == len(before) and all(position in (None, at) for at, position in enumerate(positions))
-    if is_in_order and all(map(is_object, stored)):  # the class has only converted some of their values
-        return list(range(len(stored)))
-    return positions
+    return paired_positions([decode(bytes(text)) for text in stored], [decode(bytes(text)) for text in before])
 
 
-def _common_names(texts: list[msgspec.Raw]) -> list[str]:
-    names = [set(members_of(text)) for text in texts if is_object(text)]
-    return sorted(set.intersection(*names)) if names else []
+@lru_cache(CLASSES_CACHED)
+def _keeps_order(root: Shape) -> bool:
+    """Whether a class has no set at any depth, and no code that gets hold of a list."""
+    for shape in filter(None, map(shape_of, types_within(root.of))):
+        if not shape.fields and not shape.is_passive:  # a root model of pydantic
+            return False
+        for field in shape.fields:
+            kinds = list(types_within(field.kind))
+            has_code = not shape.is_passive or field.is_constrained or field.is_custom
+            may_hold_list = any(kind is Any or is_sequence(kind) or is_a(kind, Mapping) for kind in kinds)
+            if (has_code and may_hold_list) or any(is_a(kind, Set) for kind in kinds):
+                return False
+    return True
 
 
-def _key_of(text: msgspec.Raw, names: list[str]) -> bytes:
-    value = decode(bytes(text))
-    return repr([value[name] for name in names] if is_object(text) else value).encode()
-
-
-def _corresponds(stored: msgspec.Raw, before: msgspec.Raw) -> bool:
+def corresponds(stored: msgspec.Raw, before: msgspec.Raw) -> bool:
     return stored == before or _agrees(decode(bytes(stored)), decode(bytes(before)))
 
 

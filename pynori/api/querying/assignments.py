@@ -18,7 +18,7 @@ from pynori.api.document import METADATA, Members, members_of
 from pynori.api.mapping import codec
 from pynori.api.mapping.converters import converted_field
 from pynori.api.mapping.merging import Baseline, merged_text
-from pynori.api.mapping.origins import Origin, Source, is_list, is_object, texts_of_items
+from pynori.api.mapping.origins import Origin, Source, corresponds, is_list, is_object, texts_of_items
 from pynori.api.mapping.shapes import FieldShape, Shape, set_field, shape_of, types_within
 from pynori.api.mapping.survival import loss_of
 from pynori.api.models import ID_FIELDS, Model, field_loader
@@ -66,13 +66,16 @@ class Assignments:
 
     def apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
         """Change an object that has these stored properties, and return those to store for it."""
-        baseline = Baseline(stored, model.dump(record))
+        baseline = Baseline(stored, model.dump(record), kind=type(record))
         placed = self._assign(record, baseline.root)
         after = model.dump(record)
         merged = baseline.merged(after)
 
         def checked(values: list[_Placed]) -> Members:
-            return model.checked(baseline, _with_values(merged, after, values), after, record, id)
+            members = _with_values(merged, after, values)
+            if any(isinstance(new.source, Origin) and new.names[1:] for new in values):
+                model.reread(members, id)  # if it fails, the copy gives way, and not the whole field around it
+            return model.checked(baseline, members, after, record, id)
 
         try:
             members = checked(placed)
@@ -85,11 +88,14 @@ class Assignments:
                     placed[index] = new
         if model.shapes and any(new.is_given and isinstance(new.value, (dict, str, *LISTS)) for new in placed):
             # What stands for a value of another type is stored as the class makes it.
-            members = _with_values(members, after, placed, model.reread(members, id))
+            members = _with_values(members, model.reread(members, id), [new for new in placed if new.is_given])
         return members
 
     def _assign(self, record: Any, root: Origin) -> list[_Placed]:
-        values = [(_unshared(computed(value, record)), source_of(value, record, root)) for _, _, value in self._values]
+        values = [
+            (_unshared(computed(value, record), _item_ids(path, record)), source_of(value, record, root))
+            for _, path, value in self._values
+        ]
         placed = []
         for (name, path, given), (value, source) in zip(self._values, values, strict=True):
             if isinstance(record, dict) and isinstance(name, str) and name in record:  # as tables have them, with a dot
@@ -100,10 +106,10 @@ class Assignments:
         return placed
 
 
-def _with_values(members: Members, after: Members, placed: list[_Placed], reread: Members | None = None) -> Members:
-    """Properties in which each assigned one is replaced as a whole. after, reread: texts of the changed object."""
+def _with_values(members: Members, after: Members, placed: list[_Placed]) -> Members:
+    """Properties in which each assigned one is replaced as a whole. after: the text of the changed object."""
     for new in placed:
-        text = _text_at(reread if reread is not None and new.is_given else after, new.names)
+        text = _text_at(after, new.names)
         if text is not None:
             members = _with_text(members, new.names, _carried(new.source, text, isinstance(new.value, set | frozenset)))
     return members
@@ -139,15 +145,32 @@ def _carried(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec
         kept = {bytes(origin.before): origin.stored for origin in origins}
         wanted = {bytes(item): item for item in items}
         return msgspec.Raw(to_json([item for key, item in (kept | wanted | kept).items() if key in wanted]))
-    return msgspec.Raw(to_json(list(map(_carried, source, items)))) if len(source) == len(items) else text
+    if len(source) != len(items):
+        return text
+    # A serializer may have put the texts of the items into another order than their sources have.
+    sources = (
+        None if isinstance(origin, Origin) and not corresponds(origin.before, item) else origin
+        for origin, item in zip(source, items, strict=True)
+    )
+    return msgspec.Raw(to_json(list(map(_carried, sources, items))))
 
 
-def _unshared(value: Any) -> Any:
-    """A value with its own lists, sets and dicts, for the objects of a session are changed further."""
+def _item_ids(path: FieldPath, record: Any) -> set[int]:
+    return set(map(id, items_of(path.values_of(record))))
+
+
+def _unshared(value: Any, own_ids: set[int]) -> Any:
+    """A value with its own lists, sets and dicts, for the objects of a session are changed further.
+
+    own_ids: of the items that the field holds already. Each stays the same object, once.
+    """
+    if id(value) in own_ids:
+        own_ids.remove(id(value))
+        return value
     if type(value) is dict:
-        return {key: _unshared(item) for key, item in value.items()}
+        return {key: _unshared(item, set()) for key, item in value.items()}
     if type(value) in (list, set):
-        return type(value)(map(_unshared, value))
+        return type(value)(_unshared(item, own_ids) for item in value)
     return copy.deepcopy(value) if shape_of(type(value)) else value
 
 

@@ -8,7 +8,6 @@ A database that is closed first counts for the pages that the program still hold
 from __future__ import annotations
 
 import warnings
-from contextlib import suppress
 from typing import Any
 
 from pynori.api.names import NAMES_CACHED
@@ -38,14 +37,16 @@ class LateCount:
             self._total = self._matching.count()
 
     def settle(self, candidates_max: int) -> int:
-        """Count, if that is still possible and cheap enough. Return the number of candidates that it has read."""
+        """Count, if that is still possible and cheap enough. Return how much of that budget it has spent."""
         if self._total is not None:
             return 0
         self._is_given_up = True
         if self._candidates > candidates_max:
             return 0
-        with suppress(PynoriError):
+        try:
             self._total = self._matching.count()
+        except PynoriError:  # the others would fail too, each perhaps after a timeout
+            return candidates_max
         return self._candidates
 
     def __call__(self) -> int:

@@ -153,7 +153,7 @@ class Matching(Generic[T]):
     def _is_member(self, row: Row[T]) -> bool:
         """Whether a document is in the collection, has not expired, and is not of another class.
 
-        A class reads the documents of the siblings that it is a view of, but it does not write them by condition.
+        A class reads the documents of the siblings that it is a view of.
         """
         documents = self.documents
         is_there = documents.holds(row.stored) or (
@@ -161,8 +161,6 @@ class Matching(Generic[T]):
         )
         if not is_there:
             return False
-        if self._is_for_write:
-            return not documents.model.is_foreign(row.stored)
         return row.fits or not documents.model.is_foreign(row.stored) or row.is_valid()
 
     def _confirmed_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
@@ -215,14 +213,17 @@ class Matching(Generic[T]):
             yield from rows
             count = next_count(count, rows)
 
+    def marked_as_relatives(self) -> Clause:
+        """The documents whose `@class` names another class."""
+        relatives = self.documents.model.relatives()
+        return Clause("exact('@class' in ({}))", (sorted(relatives),)) if relatives else NEVER
+
     def certain(self) -> Clause:
         """The documents that match without a look at their objects."""
         model = self.documents.model
         if self.skips_invalid or not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
             return NEVER
-        doubts = []
-        if relatives := model.relatives():
-            doubts.append(Clause("exact('@class' in ({}))", (sorted(relatives),)))
+        doubts = [] if (marked := self.marked_as_relatives()) is NEVER else [marked]
         if self.documents.database.expires():
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(SystemClock().now()),)))
         return all_of(self._lower, *map(negated, doubts))

@@ -178,15 +178,13 @@ class Selection(Generic[T]):
 
     @property
     def _is_guarded(self) -> bool:
-        """Whether it belongs to a transaction, which has to know each version that a result depends on."""
-        return self._documents.database.is_in_transaction() or (self._scope is not None and self._scope.guards_reads)
+        """Whether it belongs to the session of a transaction, which has to know each version that a result needs."""
+        return self._scope is not None and self._scope.guards_reads
 
     def _guarded(self, rows: Iterable[Row[T]]) -> Iterator[Row[T]]:
         for row in rows:
             if self._scope is not None and self._scope.guards_reads:
                 self._scope.guard(row.stored)
-            else:
-                self._documents.database.note_read(row.stored)
             yield row
 
     def _object(self, row: Row[T]) -> T:
@@ -208,7 +206,7 @@ class Selection(Generic[T]):
         results = Results(answer, model.read, model.kind)
         if self._scope is not None or builtins.all(row.fits for row in rows):
             results.know(list(map(self._object, rows)))
-        elif self._is_guarded:
+        else:
             self._documents.database.note_read(*(row.stored for row in rows))
         self._note_total(results, matching)
         return results
@@ -269,12 +267,17 @@ class Selection(Generic[T]):
         columns = (f"{_selected(path)} as {quoted(path.title)}" for path in map(self._path, fields))
         select, query, matching = f" select {', '.join(columns)}", self._query, self._matching()
         take = EVERYTHING if query.limit is None else query.limit
+        database = self._documents.database
+        is_guarded = self._is_guarded or database.is_in_transaction()
         try:
-            if not self._is_guarded and (order := ordering.settled_order(matching, query.order)) is not None:
+            if not is_guarded and (order := ordering.settled_order(matching, query.order)) is not None:
                 return Results(matching.ask(matching.upper, order + select, take, query.offset), Document.of)
         except InvalidQuery:  # as in `ordering.page`
             pass
-        results = Results(_projected(matching, list(self._guarded(self._page(matching))), select), Document.of)
+        rows = list(self._guarded(self._page(matching)))
+        if not self._is_guarded:
+            database.note_read(*(row.stored for row in rows))
+        results = Results(_projected(matching, rows, select), Document.of)
         self._note_total(results, matching)  # type: ignore[arg-type]
         return results
 
@@ -321,12 +324,7 @@ class Selection(Generic[T]):
         """The sum and the number of values."""
         check_numeric(path)
         matching = self._matching()
-        if (
-            not self._query.is_paged
-            and self._scope is None
-            and not self._is_guarded
-            and (totals := _indexed_totals(matching, path))
-        ):
+        if not self._query.is_paged and self._scope is None and (totals := _indexed_totals(matching, path)):
             return totals
         tally = _tallied(path, self._records(matching))
         return tally.total, tally.count
@@ -335,7 +333,6 @@ class Selection(Generic[T]):
         if self._query.is_paged or self._scope or path.is_list or path.is_fanned_out or path.is_untyped:
             return _tallied(path, self._records())
         rows = ordering.page(self._matching(Not(Among(path, [None]))), [SortKey(path, is_greatest)], 0, 1)
-        self._documents.database.note_read(*(row.stored for row in rows))
         return _tallied(path, (row.record for row in rows))
 
     def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
@@ -354,17 +351,31 @@ class Selection(Generic[T]):
         A document is deleted only if it still matches at that moment, and only such documents are counted. The call as
         a whole is not atomic: it writes in transactions of up to about 1,000 documents.
         """
+        matching, database = self._matching(writes=True), self._documents.database
+        self._check_classes(matching)
         if self._scope is not None:
-            records = self._tracked(self._matching(writes=True), self._query.limit)
+            records = self._tracked(matching, self._query.limit)
             for record in records:
                 self._scope.delete(record)
             return len(records)
-        matching, database = self._matching(writes=True), self._documents.database
         database.refuse_in_transaction()
         if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
-        return self._count_of(self._write(matching, lambda row: None, self._query.limit))
+        return self._count_of(self._write(matching, self._refuse_sibling, self._query.limit))
+
+    def _check_classes(self, matching: Matching[T]) -> None:
+        """Refuse a delete before it begins, if it would reach the object of another class."""
+        if (marked := matching.marked_as_relatives()) is not NEVER:
+            for row in self._page(matching) if self._query.is_paged else matching.stream(marked, wanted=1):
+                self._refuse_sibling(row)
+
+    def _refuse_sibling(self, row: Row[T]) -> None:
+        if self._documents.model.is_foreign(row.stored):
+            raise InvalidArgument(
+                f"a delete by condition must match only objects of its own class, but document '{row.stored.id}' "
+                "belongs to a sibling class. Delete through that class or their common base class."
+            )
 
     def update(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> int:
         """Set fields in the matching documents, and return their number. The guarantees are those of `delete`.

@@ -1,0 +1,94 @@
+"""Finds the stored item from which each item of a list was read, if the class may sort, convert or drop items.
+
+The items are divided into ever smaller groups by the values that both sides have. An item gets a position only if its
+group leaves no doubt, because a wrong one would give it the unknown properties of another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator
+from datetime import UTC
+from typing import Any, NamedTuple
+
+from pynori.api.values import moment_of
+
+Path = tuple[str | int, ...]
+Leaves = dict[Path, Hashable]  # the scalars within an item
+
+
+class _Group(NamedTuple):
+    """The leaves of some items by their positions. is_rest: no value has shown that they belong together."""
+
+    stored: dict[int, Leaves]
+    read: dict[int, Leaves]
+    is_rest: bool
+
+
+def paired_positions(stored: list[Any], read: list[Any]) -> list[int | None]:
+    """For each item that was read, its position among the stored ones. Both are decoded JSON."""
+    stored_leaves, read_leaves = ([dict(_leaves_of(item, ())) for item in items] for items in (stored, read))
+    paths = dict.fromkeys(path for leaves in read_leaves for path in leaves)
+    groups = [_Group(dict(enumerate(stored_leaves)), dict(enumerate(read_leaves)), True)]
+    settled: list[_Group] = []
+    for spelling in (repr, _normal_form):
+        for path in paths:
+            parts = [part for group in groups for part in _divided(group, path, spelling) if part.stored and part.read]
+            settled += [part for part in parts if len(part.stored) == len(part.read) == 1]
+            groups = [part for part in parts if len(part.stored) > 1 or len(part.read) > 1]
+    positions: dict[int, int] = {}
+    for group in (*settled, *groups):
+        if _is_in_order(group) or (len(group.read) == len(group.stored) == 1 and len(stored) == len(read)):
+            positions.update(zip(group.read, group.stored, strict=False))
+    return [positions.get(at) for at in range(len(read))]
+
+
+def _leaves_of(value: Any, path: Path) -> Iterator[tuple[Path, Hashable]]:
+    if isinstance(value, dict | list):
+        for step, part in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _leaves_of(part, (*path, step))
+    else:
+        yield path, value
+
+
+def _divided(group: _Group, path: Path, spelling: Callable[[Any], Hashable]) -> Iterator[_Group]:
+    """A group for each value at a path that can have been read from as many stored items, and one for the others."""
+    by_value: dict[Hashable, _Group] = {}
+    for side, items in enumerate((group.stored, group.read)):
+        for at, leaves in items.items():
+            if path in leaves:
+                part = by_value.setdefault(spelling(leaves[path]), _Group({}, {}, False))
+                (part.stored, part.read)[side][at] = leaves
+    dropped_count = max(0, len(group.stored) - len(group.read))
+    rest = _Group(dict(group.stored), dict(group.read), group.is_rest)
+    for part in by_value.values():
+        if part.read and 0 <= len(part.stored) - len(part.read) <= dropped_count:
+            for at in part.stored:
+                del rest.stored[at]
+            for at in part.read:
+                del rest.read[at]
+            yield part
+    yield rest
+
+
+def _is_in_order(group: _Group) -> bool:
+    """Whether the order decides: the items of one side are all alike, or each agrees with the one at its place."""
+    if not group.is_rest and len(group.stored) >= len(group.read):
+        first, *others = group.read.values()
+        if all(leaves == first for leaves in others):
+            return True
+    pairs = zip(group.stored.values(), group.read.values(), strict=False)
+    return len(group.stored) == len(group.read) and all(
+        _normal_form(stored[path]) == _normal_form(read[path])
+        for stored, read in pairs
+        for path in stored.keys() & read.keys()
+    )
+
+
+def _normal_form(value: Any) -> Hashable:
+    """What usual conversions leave of a scalar: the time of a timestamp, a number, or letters without their case."""
+    if (moment := moment_of(value)) is not None:
+        return moment - moment.min.replace(tzinfo=UTC)
+    try:
+        return repr(float(value))
+    except (TypeError, ValueError, OverflowError):
+        return "".join(filter(str.isalnum, str(value).casefold()))

@@ -1,0 +1,86 @@
+"""The safety net under `merging`: the merged text of a field is read back as its plain text is, or gives way to it.
+
+A part that was merged with the wrong stored text can thus lose unknown properties, but no declared value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pynori.api.document import Members, members_of
+from pynori.api.mapping.merging import with_renewed
+from pynori.api.mapping.origins import is_list, is_object, texts_of_items
+from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.api.mapping.survival import loss_of
+from pynori.api.values import to_json
+from pynori.errors import DocumentDoesNotFit
+
+
+class Reading(NamedTuple):
+    """An object, and its properties as its class writes them."""
+
+    value: Any
+    texts: Members
+
+
+def read_back(
+    shape: Shape, fields: Sequence[FieldShape], merged: Members, changed: Reading, read: Callable[[Members], Reading]
+) -> tuple[Members, Any]:
+    """The properties to store for a changed object, and what they are read as. Raises: DocumentDoesNotFit.
+
+    fields: those whose merged text is not their plain one.
+    """
+
+    def agree(field: FieldShape, expected: Reading, actual: Reading) -> bool:
+        first, second = expected.texts.get(field.name), actual.texts.get(field.name)
+        if first is None or second is None or _unordered(first) != _unordered(second):
+            return first is second
+        return not loss_of(shape.value_of(expected.value, field), shape.value_of(actual.value, field), field.kind, True)
+
+    with suppress(DocumentDoesNotFit):
+        actual = read(merged)
+        if all(actual.texts.get(field.name) == changed.texts[field.name] for field in fields):
+            return merged, actual.value
+    members = merged | {field.name: changed.texts[field.name] for field in fields}
+    try:
+        accepted = plain = read(members)
+    except DocumentDoesNotFit:  # the class cannot read what it writes, so there is nothing to fall back on
+        return merged, read(merged).value
+    for field in fields:
+        text: msgspec.Raw = (members | merged)[field.name]
+        with suppress(DocumentDoesNotFit):
+            for _ in ("as merged", "repaired"):
+                actual = read(members | {field.name: text})
+                if agree(field, changed, actual) or agree(field, plain, actual):
+                    members[field.name], accepted = text, actual
+                    break
+                text = _repaired(text, changed.texts[field.name], actual.texts.get(field.name))
+    return members, accepted.value
+
+
+def _repaired(merged: msgspec.Raw, plain: msgspec.Raw, actual: msgspec.Raw | None) -> msgspec.Raw:
+    """A merged text in which only the properties that are read differently are plain. Lists get only missing ones."""
+    if actual is None:
+        return plain
+    if actual == plain:
+        return merged
+    if all(map(is_object, (merged, plain, actual))):
+        members, actual_members = members_of(merged), members_of(actual)
+        for name, text in members_of(plain).items():
+            if actual_members.get(name) != text:
+                members[name] = _repaired(members.setdefault(name, text), text, actual_members.get(name))
+        return msgspec.Raw(to_json(members))
+    return with_renewed(merged, plain, actual) if is_list(plain) else plain
+
+
+def _unordered(text: msgspec.Raw) -> str:
+    """A form of a text that does not depend on the order within sets and dicts."""
+    if is_object(text):
+        return "{" + ",".join(sorted(f"{name!r}:{_unordered(part)}" for name, part in members_of(text).items())) + "}"
+    if is_list(text):
+        return "[" + ",".join(sorted(map(_unordered, texts_of_items(text)))) + "]"
+    return bytes(text).decode()
