@@ -72,7 +72,7 @@ def _repaired(merged: msgspec.Raw, plain: msgspec.Raw, actual: msgspec.Raw | Non
         members, actual_members = members_of(merged), members_of(actual)
         for name, text in members_of(plain).items():
             if actual_members.get(name) != text:
-                members[name] = _repaired(members.setdefault(name, text), text, actual_members.get(name))
+                members[name] = _repaired(members[name], text, actual_members.get(name)) if name in members else text
         return msgspec.Raw(to_json(members))
     return with_renewed(merged, plain, actual) if is_list(plain) else plain
 
