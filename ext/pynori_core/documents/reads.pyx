@@ -374,6 +374,7 @@ cdef int list_write(DocumentStream stream, ItemForm form, Output* output) noexce
 
 
 @cython.final
+@cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentStream:
     """An iterator over one snapshot: JSON of documents, or StreamItems. Close it, or exhaust it."""
 

@@ -18,6 +18,7 @@ cdef void snapshot_view(const Snapshot* snapshot, Snapshot* view) noexcept nogil
 
 
 @cython.final
+@cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentSnapshot:
     """A read transaction over a whole database, held until `close`."""
 

@@ -392,6 +392,7 @@ cdef int copier_run(Copier* copier, bint first, uint64_t* last_etag) noexcept no
 # ---- for Python
 
 @cython.final
+@cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class Compaction:
     """New files for a database, in the making. Everything but `cancel` blocks, without the GIL, on one thread."""
 

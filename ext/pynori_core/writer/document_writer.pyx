@@ -192,6 +192,7 @@ cdef object refusal(int code):
 
 
 @cython.final
+@cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class DocumentWriter:
     """The one way to change a database: each batch is one user transaction, merged with whatever else waits."""
 
