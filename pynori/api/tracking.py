@@ -11,7 +11,7 @@ from pynori.api.backend import Command
 from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
-from pynori.api.mapping.merging import Baseline, merged_members
+from pynori.api.mapping.merging import Baseline, PartOrigins, merged_members
 from pynori.api.records import Stored, Written
 from pynori.api.values import to_json
 from pynori.errors import DocumentDoesNotFit
@@ -25,7 +25,10 @@ Differences = dict[str, tuple[Any, Any]]  # by property, its value before and no
 class Tracked:
     """One object of a session. stored: what it was read from; None: the session has not read it."""
 
-    def __init__(self, id: str, value: Any, collection: Documents[Any], stored: Stored | None) -> None:
+    def __init__(
+        self, id: str, value: Any, collection: Documents[Any], stored: Stored | None, parts: PartOrigins
+    ) -> None:
+        self._parts = parts  # of all objects of the session
         self.id = id
         self.value = value
         self.collection = collection
@@ -50,7 +53,12 @@ class Tracked:
         members, self._stored_metadata = stored_members(text)
         self._saved, self._is_assigned = self._state(), False
         before = {name: member for name, member in self._saved.items() if name != METADATA}
-        self._baseline, self._baseline_value = Baseline(members, before, self.value), self.value
+        self._note_baseline(members, before)
+
+    def _note_baseline(self, stored: Members, before: Members) -> None:
+        if self._baseline is not None:
+            self._baseline.withdraw()
+        self._baseline, self._baseline_value = Baseline(stored, before, self.value, shared=self._parts), self.value
 
     def _state(self) -> Members:
         """The JSON text of each property."""
@@ -110,7 +118,7 @@ class Tracked:
         model.refresh(self.value, members, self.id)
         if self._baseline is not None:
             self._is_assigned |= members != self._baseline.stored
-            self._baseline, self._baseline_value = Baseline(members, model.dump(self.value), self.value), self.value
+            self._note_baseline(members, model.dump(self.value))
 
     def note_saved(self, written: Written, body: bytes | None) -> None:
         assert body is not None

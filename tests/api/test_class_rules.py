@@ -1,6 +1,8 @@
 """What a class does to its values holds on every path that writes or reads them."""
 
 import asyncio
+import gc
+import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -360,3 +362,17 @@ def test_closing_stops_counting_at_the_first_failure(memory: pynori.Database, mo
     monkeypatch.setattr("pynori.api.querying.matching.Matching.count", fail)
     memory.close()
     assert (len(pages), len(calls)) == (3, 1)
+
+
+def test_a_database_closes_after_a_scan_was_collected_in_a_cycle() -> None:
+    db = pynori.open("mem://")
+    db.put("rows/1", {})
+    gc.collect()
+    cycle: list[object] = [db.collection("Rows").scan()]
+    cycle.append(cycle)
+    del cycle
+    gc.collect()
+    closing = threading.Thread(target=db.close, daemon=True)
+    closing.start()
+    closing.join(60)
+    assert not closing.is_alive()

@@ -277,6 +277,34 @@ def test_a_changed_copy_that_moves_is_known_by_its_key(memory: pynori.Database) 
     assert [line["owner"] for line in stored(memory, "carts/1")["lines"]] == ["b", "c", "a"]
 
 
+def test_changed_copies_are_sorted_and_filtered_with_their_own_properties(memory: pynori.Database) -> None:
+    carts = memory.collection(Cart)
+    for skus in ("abc", "ab"):
+        memory.put("carts/1", {"lines": [{"sku": sku, "owner": sku} for sku in "cab"]})
+        with memory.session() as session:
+            cart = session.get(carts, 1)
+            copies = (replace(line, quantity=2) for line in cart.lines if line.sku in skus)
+            cart.lines = sorted(copies, key=attrgetter("sku"))
+        assert [line["owner"] for line in stored(memory, "carts/1")["lines"]] == list(skus)
+
+
+@pytest.mark.parametrize("kind", [Order, dict])
+def test_objects_move_between_the_documents_of_a_session(memory: pynori.Database, kind: type) -> None:
+    orders, dice = memory.collection(kind, "Orders"), random.Random(4)
+
+    def exchange(first: Json, second: Json) -> None:
+        first["ship"], second["ship"] = second["ship"], first["ship"]
+        second["stops"].append(first["stops"].pop())
+
+    stop = {"city": "a", "toll": Decimal("12345678901234567.89")}
+    expected = [wide_order(dice) | {"stops": [stop]} for _ in range(2)]
+    ids = [memory.put(f"orders/{number}", order).id for number, order in enumerate(expected)]
+    with memory.session() as session:
+        exchange(*(order if kind is dict else vars(order) for order in session.get_many(orders, ids)))
+    exchange(*expected)
+    assert [stored(memory, id) for id in ids] == expected
+
+
 def test_items_that_stay_in_an_assigned_list_are_the_same_objects(memory: pynori.Database) -> None:
     carts = memory.collection(Cart)
     carts.put(Cart([Line("a")]), id=1)

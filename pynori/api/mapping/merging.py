@@ -8,7 +8,7 @@ one whose place it has taken.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import groupby
 from typing import Any
@@ -21,21 +21,40 @@ from pynori.api.mapping.origins import SCALARS, Origin, is_list, is_object, item
 from pynori.api.mapping.shapes import shape_of
 from pynori.api.values import to_json
 
+# By the id of a part, which is kept so that no other gets it. None: the class has put it in several places.
+PartOrigins = dict[int, tuple[Any, Origin | None]]
+_Pairing = Callable[[dict[int, msgspec.Raw], dict[int, Origin], bool], Iterator[tuple[int, int]]]
+
 
 class Baseline:
     """An object as it was read. stored, before: its properties as they are stored, and as its class wrote them.
 
     value: the object, if its parts are to be recognized later. kind: its class, if only that is given.
+    shared: the parts of all objects of a session, which may move from one to another.
     """
 
-    def __init__(self, stored: Members, before: Members, value: Any = None, kind: type | None = None) -> None:
+    def __init__(
+        self,
+        stored: Members,
+        before: Members,
+        value: Any = None,
+        kind: type | None = None,
+        shared: PartOrigins | None = None,
+    ) -> None:
         self._kind = kind or type(value)
         self.stored = stored
         self.before = before
-        # By the id of a part, which is kept so that no other gets it. None: the class has put it in several places.
-        self._origins: dict[int, tuple[Any, Origin | None]] = {}
+        self._origins: PartOrigins = {}
         if value is not None and any(stored.get(name, text) != text for name, text in before.items()):
             self._note_parts(value, self.root)
+        self._shared = {} if shared is None else shared
+        self._shared.update(self._origins)
+
+    def withdraw(self) -> None:
+        """Take its parts out of the shared ones, because a newer version of the document replaces it."""
+        for key, entry in self._origins.items():
+            if self._shared.get(key) is entry:
+                del self._shared[key]
 
     @cached_property
     def root(self) -> Origin:
@@ -56,8 +75,8 @@ class Baseline:
 
     def merged(self, after: Members, value: Any = None) -> Members:
         """The properties to store for the object as it is now, which its class writes as `after`."""
-        parts = _parts_of(value) if self._origins else ()
-        known = (self._origins[id(part)] for part in parts if id(part) in self._origins)
+        parts = _parts_of(value) if self._origins or self._shared else ()
+        known = filter(None, (self._origins.get(id(part)) or self._shared.get(id(part)) for part in parts))
         origins = {id(part): origin for part, origin in known if origin is not None}
         return _Merge(origins).members(self.root, after, value if origins else None)
 
@@ -136,20 +155,25 @@ class _Merge:
         free = {at: origin for at, origin in enumerate(old) if origin is not None and origin not in self._taken}
         index_of = {origin: at for at, origin in enumerate(old) if origin is not None}
         sources = [None if owner is None else index_of.get(owner) for owner in owners]
-        for pair, is_anywhere in ((_pair_equal, False), (_pair_equal, True), (_pair_changed, False)):
-            unpaired = [at for at, source in enumerate(sources) if source is None]
-            for new, between, is_end in (
-                [(unpaired, range(len(old)), True)] if is_anywhere else _gaps(sources, len(old))
-            ):
+
+        def pair_anywhere(pair: Callable[[dict[int, msgspec.Raw]], Iterable[tuple[int, int]]]) -> None:
+            waiting = {at: texts[at] for at, source in enumerate(sources) if source is None and owners[at] is None}
+            note(pair(waiting) if waiting and free else ())
+
+        def pair_in_gaps(pair: _Pairing) -> None:
+            for new, between, is_end in _gaps(sources, len(old)):
                 candidates = {at: free[at] for at in between if at in free}
-                waiting = {at: texts[at] for at in new if owners[at] is None}
-                for at, source in pair(waiting, candidates, is_end):
+                note(pair({at: texts[at] for at in new if owners[at] is None}, candidates, is_end))
+
+        def note(pairs: Iterable[tuple[int, int]]) -> None:
+            for at, source in pairs:
+                if free.pop(source, None) is not None:
                     sources[at] = source
-                    del free[source]
-        waiting = {at: texts[at] for at, source in enumerate(sources) if source is None and owners[at] is None}
-        for at, source in _pair_by_key(waiting, old) if waiting and free else ():
-            if free.pop(source, None) is not None:
-                sources[at] = source
+
+        pair_in_gaps(_pair_equal)
+        pair_anywhere(lambda waiting: _pair_equal(waiting, dict(free), True))
+        pair_anywhere(lambda waiting: _pair_by_key(waiting, old))
+        pair_in_gaps(_pair_changed)
         return [None if source is None else old[source] for source in sources]
 
 
@@ -186,16 +210,30 @@ def _pair_changed(new: dict[int, msgspec.Raw], old: dict[int, Origin], is_end: b
 
 
 def _pair_by_key(new: dict[int, msgspec.Raw], old: list[Origin | None]) -> Iterator[tuple[int, int]]:
-    """A copy that has both changed and moved is known by its first property, if that tells all old items apart."""
-    position_of = {_first_property(origin.before): at for at, origin in enumerate(old) if origin is not None}
-    if len(position_of) == len(old) > 1 and None not in position_of:
-        keys = {at: _first_property(text) for at, text in new.items()}
-        yield from ((at, position_of[key]) for at, key in keys.items() if key in position_of)
+    """A changed copy is known by the first key, unless another key names another old item.
+
+    A key is a string property that tells all old items apart. The first property may also be a number, unless some
+    copy has a new one, as after a renumbering.
+    """
+    records = [_properties_of(origin.before) for origin in old if origin is not None]
+    if len(records) < max(2, len(old)):
+        return
+    copies = {at: _properties_of(text) for at, text in new.items()}
+    keys: dict[str, dict[bytes | None, int]] = {}
+    for number, (name, text) in enumerate(records[0].items()):
+        positions = {record.get(name): at for at, record in enumerate(records)}
+        if len(positions) == len(records) and None not in positions:
+            is_kept = all(copy.get(name) in positions for copy in copies.values())
+            if text.startswith(b'"') or (number == 0 and is_kept):
+                keys[name] = positions
+    for at, copy in copies.items():
+        matches = {name: positions[copy[name]] for name, positions in keys.items() if copy.get(name) in positions}
+        if len({*matches.values()}) == 1 and (first_key := next(iter(keys))) in matches:
+            yield at, matches[first_key]
 
 
-def _first_property(text: msgspec.Raw) -> tuple[str, bytes] | None:
-    members = members_of(text) if is_object(text) else {}
-    return next(((name, bytes(member)) for name, member in members.items()), None)
+def _properties_of(text: msgspec.Raw) -> dict[str, bytes]:
+    return {name: bytes(member) for name, member in members_of(text).items()} if is_object(text) else {}
 
 
 def _is_container(value: Any) -> bool:
