@@ -49,6 +49,7 @@ from pynori.server.security.audit import AuditLog
 from pynori.server.security.master_key import open_ring
 from pynori.server.services.addresses import Addresses
 from pynori.server.services.backups.scheduler import Backups
+from pynori.server.services.claims import Claim
 from pynori.server.services.cluster import ClusterService
 from pynori.server.services.databases import DatabaseService
 from pynori.server.services.disk_watch import DiskWatch
@@ -139,7 +140,10 @@ class Server:
         self.databases.tenants.defaults = default_limits(settings)
         self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
-        self.cluster = ClusterService(state, clock, settings.compare_exchange_expiry_seconds)
+        shards_folder = None if directory is None else directory.path / SHARDS
+        self.claim = Claim(state, clock, shards_folder, serves_keys=settings.rpc_addr is not None)
+        state.records.check_creation = self.claim.refuse_own_cluster
+        self.cluster = ClusterService(state, settings.compare_exchange_expiry_seconds, self.claim)
         self.channels = {
             "raft": self.cluster.accept,
             "state": state.accept_state,
@@ -230,7 +234,7 @@ class Server:
 
         folder = None if self.data_directory is None else self.data_directory.path / SHARDS
         self.kv = KvService(
-            self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.cluster, self.disk_watch
+            self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.claim, self.disk_watch
         )
         self.channels["shards"] = self.kv.accept
         if self.file_watch is not None:

@@ -6,12 +6,13 @@ its own does. A doubt that is certain is stored, so a restart does not end it. A
 unconfirmed skips terms, so a replica that returns with entries which the shard has lost halts instead of diverging.
 
 If most replicas of a shard have lost their files, the others' logs prove nothing. Those nodes stay silent there until
-the files are back or an operator ends the doubt.
+the files are back or an operator ends the doubt. The shard then continues from the replicas that are running.
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from functools import partial
 
 from pynori_core.shards import Group, Peer
@@ -33,7 +34,8 @@ class Doubts:
         self._node, self._engine, self._replicas, self._roles = node, node.engine, replicas, roles
         self.guards: dict[int, VoteGuard] = {}
         self.is_stored = node.disk.get(NODE_STORE, DOUBT_KEY) is not None
-        self.earlier_shards = frozenset[int]()  # in use before this process began; a replica of another one is just new
+        # The known terms of the shards that were in use before this process began. A replica of another one is new.
+        self.earlier_shards: Mapping[int, int] = {}
         self._question = 0
         self._lost_at: dict[int, set[int]] = {}  # by shard, the other nodes that have lost their replicas
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not told about
@@ -58,7 +60,14 @@ class Doubts:
         self.sweep()
 
     def end(self) -> None:
-        for guard in self.guards.values():
+        """Take the files as they are, except where a running node can fill a replica that was lost."""
+        node = self._node
+        running = [peer.id for peer in node.others() if not peer.is_down]
+        for shard, guard in self.guards.items():
+            if self._has_lost(shard):
+                guard.look(node.id, self._members(shard), node.loop.time())
+                if any(map(guard.is_floor_held_by, running)):
+                    continue
             guard.end()
         self._look(list(self.guards))
 
@@ -145,13 +154,12 @@ class Doubts:
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
-            members = placement.nodes & {*group.membership.members(), *placement.replicas[shard]}
             guard.forget_removed(placement.nodes)
             if not self.has_lost_majority(shard):
-                guard.look(node.id, members | {node.id}, now)
+                guard.look(node.id, self._members(shard), now)
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:
-                self._roles.end_silence(group, _forgotten_term(group, guard))
+                self._roles.end_silence(group, self._forgotten_term(group, guard))
             if guard.floor is not None and not group.is_member and shard not in self._named:
                 guard.end()
             if not guard.is_active:
@@ -163,9 +171,16 @@ class Doubts:
             node.disk.batch.delete(NODE_STORE, DOUBT_KEY)
             self._engine.touch(None)
 
+    def _members(self, shard: int) -> frozenset[int]:
+        """Return this node and those that have a replica of the shard, or should have one."""
+        node, placement = self._node, self._node.placement
+        named = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
+        return placement.nodes & named | {node.id}
 
-def _forgotten_term(group: Group, guard: VoteGuard) -> int:
-    """Return the last term in which this node may have voted. If nobody has told it, that is any within reach."""
-    if guard.floor is not None:
-        return guard.floor.term
-    return group.term + UNCONFIRMED_TERMS if group.term and group.is_member and not group.is_halted else 0
+    def _forgotten_term(self, group: Group, guard: VoteGuard) -> int:
+        """Return the last term in which this node may have voted. If nobody has told it, that is any within reach."""
+        if guard.floor is not None:
+            return guard.floor.term
+        if self._has_lost(group.shard) and not group.is_halted:
+            return max(group.term, self.earlier_shards[group.shard]) + UNCONFIRMED_TERMS
+        return group.term + UNCONFIRMED_TERMS if group.term and group.is_member and not group.is_halted else 0

@@ -113,9 +113,9 @@ class Host:
         """Have errors call the nodes by these names, instead of their raft ids."""
         self._node.name_of = name_of
 
-    def know_earlier_shards(self, shards: frozenset[int]) -> None:
-        """Name the shards that were in use before this process began. Only their replicas can have been lost."""
-        self._control.doubts.earlier_shards = shards
+    def know_earlier_shards(self, terms: dict[int, int]) -> None:
+        """Give the terms of the shards that were in use before this process began. Only those can have been lost."""
+        self._control.doubts.earlier_shards = terms
 
     def doubt(self, wait_ms: float | None) -> None:
         """The files may be an old copy. wait_ms: after which they are taken as they are; None: it is certain.

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 
 from pynori.backup.destinations import Folder
-from pynori.errors import HistoryGone, NodesNotReachable, Unavailable, VersionMismatch
+from pynori.errors import HistoryGone, NodesNotReachable, OperationFailed, Unavailable, VersionMismatch
 from pynori.kv import aconnect
 from pynori.shards.tokens import Tokens
 from tests.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
 from tests.waiting import until
+from tests.walk.stage import Refused
 
 
 async def put(node: Node, value: bytes, **options) -> tuple[int, int]:
@@ -91,7 +92,7 @@ def test_a_client_does_not_follow_its_address_into_another_cluster(tmp_path: Pat
 
 
 def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path) -> None:
-    """Neither the silence of its peers, nor a database, nor a restart makes it a second cluster."""
+    """Neither the silence of its peers nor a restart makes it a second cluster."""
 
     async def steps(cluster: Cluster) -> None:
         first, *others = await cluster.of(3)
@@ -103,8 +104,7 @@ def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path
         marker = first.directory / "Shards" / "claimed"
         await until(marker.exists)
         await asyncio.gather(*(cluster.stop(node) for node in others))
-        first.server.cluster._claimed_ms = -math.inf  # as after a long silence
-        await first.server.databases.create({"DatabaseName": "db"}, 1)
+        first.server.claim._dialled_ms = -math.inf  # as after a long silence
         for _ in range(2):
             assert "shards-claimed" in first.problems() and not first.kv.is_ready()
             with pytest.raises(Unavailable, match="may have lost its data directory"):
@@ -115,5 +115,39 @@ def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path
         marker.unlink()
         await cluster.start(first)
         assert await first.get(KEYS) == {}
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("is_replaced", (False, True))
+def test_an_emptied_member_without_keys_founds_no_cluster(tmp_path: Path, is_replaced: bool) -> None:
+    async def steps(cluster: Cluster) -> None:
+        first, *others = [await cluster.add(node_id=None, rpc_addr=None) for _ in range(3)]
+        for node in others:
+            await first.server.nodes.add(node.server.url)
+        await until(lambda: all(len(node.state.driver.membership.voters) == 3 for node in others))
+        await cluster.stop(first)
+        shutil.rmtree(first.directory)
+        await cluster.start(first)
+        marker = first.directory / "Shards" / "claimed"
+        await until(marker.exists)
+        await asyncio.gather(*(cluster.stop(node) for node in (first, *others)))
+        await cluster.start(first)
+        assert "lost-state" in first.problems()
+        with pytest.raises(OperationFailed, match="Shards/claimed"):
+            await first.server.databases.create({"DatabaseName": "db"}, 1)
+        with pytest.raises(Refused, match="Shards/claimed"):
+            await first.ask("PUT", f"/admin/cluster/node?url={others[0].server.url}")
+        if is_replaced:
+            await cluster.start(*others)
+            await until(lambda: others[0].state.leader_tag and others[0].state.away() == ["A"])
+            await others[0].ask("POST", f"/admin/cluster/node/replace?nodeTag=A&url={first.server.url}")
+            await until(lambda: not marker.exists() and len(first.state.driver.membership.voters) == 3)
+        else:
+            await cluster.stop(first)
+            marker.unlink()
+            await cluster.start(first)
+        await first.server.databases.create({"DatabaseName": "db"}, 1)
+        assert "lost-state" not in first.problems()
 
     run(tmp_path, steps)

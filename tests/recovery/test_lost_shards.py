@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
 from pynori.errors import NoLeader, RequestTimeout
 from tests.kv_service.in_process import KEYS, outcome_of, run, settled
 from tests.waiting import until
@@ -58,6 +59,8 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
 
         if is_loss_accepted:
             assert await a.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
+            await b.ask("POST", "/admin/cluster/resume-voting")
+            assert await a.get(KEYS) == KEYS
             await c.put(later)
         else:
             for node, folder in folders.items():
@@ -67,5 +70,26 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
             await cluster.start(a, b)
         assert await c.get(later) == later
         await until(lambda: not any(node.kv.shards_in_doubt() for node in (a, b)))
+
+    run(tmp_path, steps)
+
+
+def test_a_replica_that_returns_after_an_accepted_loss_halts(tmp_path):
+    async def steps(cluster):
+        a, b, c = await with_keys(cluster)
+        await until(lambda: all(status.applied > 1 for status in c.statuses()))
+        for node in (c, a, b):
+            await cluster.stop(node)
+        for node in (a, b):
+            move_shards_away(node)
+        await cluster.start(a, b)
+        await until(lambda: all("shards-lost-files" in node.problems() for node in (a, b)))
+        for node in (a, b):
+            await node.ask("POST", "/admin/cluster/resume-voting")
+        await a.put(later := {key + b"+": value for key, value in KEYS.items()})
+        assert all(status.term > UNCONFIRMED_TERMS for status in a.statuses())
+        await cluster.start(c)
+        await until(lambda: "shards-lost-writes" in c.problems())
+        assert await a.get(later) == later
 
     run(tmp_path, steps)

@@ -67,6 +67,11 @@ class VoteGuard:
         """Whether it is in step 1."""
         return self.is_active and self.floor is None
 
+    def is_floor_held_by(self, node_id: int) -> bool:
+        """Return whether a floor is known, and that node has told of a log that reaches it."""
+        heard = self._heard.get(node_id)
+        return self.floor is not None and heard is not None and heard.log >= self.floor.log
+
     def may_have_applied(self, index: int) -> bool:
         """Whether an entry may have been applied and acted on in the time that this node has forgotten."""
         return self.is_certain and (self.is_active if self.floor is None else index <= self.floor.log[1])

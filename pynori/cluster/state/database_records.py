@@ -27,6 +27,7 @@ class DatabaseRecords:
 
     def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], Awaitable[bool]]) -> None:
         """supports: tells whether all nodes know the commands of a level."""
+        self.check_creation: Callable[[], None] = lambda: None  # raises if this node must create no database
         self._replica = replica
         self._supports = supports
         self._rand = rand
@@ -87,6 +88,7 @@ class DatabaseRecords:
         Returns the raft index and the complete record. Raises: AlreadyExists, InvalidArgument when there are not so
         many nodes.
         """
+        self.check_creation()
         replica = self._replica
         await replica.found()
         ids = (base64_id(self._rand), base64_id(self._rand))

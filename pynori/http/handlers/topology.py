@@ -69,6 +69,7 @@ async def add_node(request: Request) -> Response:
     """Add the node at an address to the cluster."""
     tag = request.text("tag") or None
     url = request.required("url")
+    request.server.claim.refuse_own_cluster()
     await request.server.nodes.add(url, tag, request.flag("watcher"))
     return Response(204)
 

@@ -101,8 +101,8 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if forked:
         text = f"the cluster has lost writes to {_named(sorted(forked))} that this node has"
         advice = (
-            "Another node was probably rolled back to a copy. Check the keys that were written before the outage. "
-            "Then move this node's folder Shards away, and restart it."
+            "Other nodes have lost their files, or were rolled back to a copy. Check the keys that were written before "
+            "the outage. Then move this node's folder Shards away, and restart it."
         )
         yield Problem("shards-lost-writes", text, advice, severity=Severity.CRITICAL)
     if halted := sorted(shards.failures.keys() - forked):
@@ -114,8 +114,9 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if shards.lost:
         text = f"most replicas of {_named(shards.lost)} have lost their files, so their keys are not served"
         advice = (
-            "Stop the nodes that report this, and put their folders Shards back. To accept the loss of keys, run "
-            "`pynori cluster resume-voting` against each of them."
+            "Stop the nodes that report this, and put their folders Shards back. If those are lost, start all other "
+            "nodes first, and then run `pynori cluster resume-voting` against each node that reports this. Keys that "
+            "no running replica has are lost."
         )
         yield Problem("shards-lost-files", text, advice, severity=Severity.CRITICAL)
     if doubted := sorted(set(shards.in_doubt).difference(shards.lost)):

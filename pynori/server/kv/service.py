@@ -30,14 +30,13 @@ from pynori.runtime.rand import Rand
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.service import Service
 from pynori.server.kv import health, metrics
-from pynori.server.kv.claims import CLAIMED, Claim
 from pynori.server.kv.hosting import Hosting, Surroundings, has_former_files, note_old_copy
 from pynori.server.kv.schedules import Schedules
 from pynori.server.kv.snapshots import Snapshots
 from pynori.server.kv.table import ShardTable
 from pynori.server.kv.transfers import transfer
 from pynori.server.kv.views import Views
-from pynori.server.services.cluster import ClusterService
+from pynori.server.services.claims import CLAIM_ADVICE, CLAIMED, Claim
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.seeds import Seeds
 from pynori.shards.keys import Keys
@@ -52,7 +51,7 @@ class KvService(Service):
 
     def __init__(
         self, state: ClusterState, settings: Settings, clock: Clock, rand: Rand, directory: Path | None,
-        ring: KeyRing | None, seeds: Seeds, cluster: ClusterService, disk_watch: DiskWatch | None,
+        ring: KeyRing | None, seeds: Seeds, claim: Claim, disk_watch: DiskWatch | None,
     ) -> None:  # fmt: skip
         self._state = state
         self._loop = asyncio.get_running_loop()
@@ -66,7 +65,7 @@ class KvService(Service):
         self._around = Surroundings(
             state, self.table, views, settings, clock, rand, directory, key, clock.monotonic_ms()
         )
-        self._claim = Claim(state, self.table, cluster, directory)
+        self._claim = claim
         self._hosting: Hosting | None = None
         self._address = ""  # of gRPC, once the server listens there
         self._failure: Problem | None = None  # why the host is not open
@@ -166,7 +165,6 @@ class KvService(Service):
             if self._is_behind and self._state.driver.guard.is_certain:
                 await asyncio.to_thread(note_old_copy, directory)
             self._has_former_files = await asyncio.to_thread(has_former_files, directory, self._state.driver.node_id)
-        await self._claim.load()
         await self._keep_hosting()
 
     async def announce(self, address: str) -> None:
@@ -198,7 +196,6 @@ class KvService(Service):
                 await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
         pause_ms: int = limits.SHARD_LOOK_MS
         while True:
-            await self._claim.look()
             await self._keep_hosting()
             if self._hosting is not None:
                 self._look_at_serving()
@@ -327,7 +324,9 @@ class KvService(Service):
         if self._obstacle() == _HAS_LEFT:
             advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
             found.append(Problem("shards-left", _HAS_LEFT, advice))
-        found += self._claim.problems()
+        if self._claim.holds:
+            text = f"this node serves no keys: {CLAIMED}"
+            found.append(Problem("shards-claimed", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
         if self._writes_refused and not self.files_lost:
             advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
             found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))

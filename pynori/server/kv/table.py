@@ -31,7 +31,8 @@ class ShardTable:
         self.listeners: Listeners[[Collection[int], bool]] = Listeners()
         state.listen(self._changed)
         self._changed({("cluster", key) for key in self._table})
-        self.started_earlier = frozenset(self.started)  # before this process began
+        # The terms of the shards that were started before this process began.
+        self.started_earlier = {shard: entry["term"] for shard, entry in self.started.items()}
 
     def _changed(self, changed: Changed) -> None:
         keys = [key for table, key in changed if table == "cluster"]

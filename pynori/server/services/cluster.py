@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Iterator
 from typing import Any
 
@@ -15,11 +14,11 @@ from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import Forbidden, PynoriError, lacks_space
 from pynori.runtime import log
-from pynori.runtime.clock import Clock
 from pynori.runtime.clock_watch import NOT_COMPARED, distance
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
 from pynori.server.base.service import Service
+from pynori.server.services.claims import CLAIM_ADVICE, Claim
 
 NO_MAJORITY = (
     "cluster: this node can reach no majority; documents are served, but databases, indexes, identities and "
@@ -29,25 +28,25 @@ SET_CLOCKS = "Synchronize the clocks, for example with NTP."
 
 
 class ClusterService(Service):
-    def __init__(self, state: ClusterState, clock: Clock, expiry_seconds: int) -> None:
+    def __init__(self, state: ClusterState, expiry_seconds: int, claim: Claim) -> None:
         self._state = state
-        self._clock = clock
         self._clock_watch = state.gossip.clock_watch
         self._expiry_seconds = expiry_seconds
-        self._claimed_ms = -math.inf  # when a cluster that this node does not know last took it for a member
-        self.claimant: object = None  # the id of that cluster
+        self._claim = claim
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """As `ClusterState.accept`."""
         try:
             return self._state.accept(hello)
         except Forbidden:
-            self._claimed_ms = self._clock.monotonic_ms()
-            self.claimant = hello.get("topology")
+            self._claim.note_dial(hello.get("topology"))
             raise
 
+    async def open(self) -> None:
+        await self._claim.load()
+
     async def run(self) -> None:
-        await asyncio.gather(self._expire_values(), self._yield_lead())
+        await asyncio.gather(self._expire_values(), self._yield_lead(), self._claim.run())
 
     @property
     def is_drained(self) -> bool:
@@ -87,9 +86,8 @@ class ClusterService(Service):
             text = f"the cluster's state cannot be changed on this node: {driver.failure}"
             found.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))
         if self._has_lost_its_state():
-            text = "a cluster counts this node as a member, but its data directory is empty"
-            advice = "Mount the node's disk. If that is lost, run `pynori cluster replace` through another node."
-            found.append(Problem("lost-state", text, advice, severity=Severity.CRITICAL))
+            text = "a cluster counts this node as a member, but it lacks the state of that cluster"
+            found.append(Problem("lost-state", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
         if self.is_drained:
             advice = f"When its maintenance is over, run: pynori cluster undrain {self._state.node_tag}"
             found.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
@@ -98,14 +96,8 @@ class ClusterService(Service):
         found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
         return found + self._clock_problems(failed)
 
-    @property
-    def is_claimed(self) -> bool:
-        """Whether this node is alone, while the nodes of a cluster keep dialling its address as that of a member."""
-        is_dialled = self._clock.monotonic_ms() - self._claimed_ms < 3 * limits.PEER_RETRY_MS_MAX
-        return is_dialled and not self._state.was_removed and self._state.driver.is_alone
-
     def _has_lost_its_state(self) -> bool:
-        return self.is_claimed and not self._state.tables["records"]
+        return self._claim.holds and not self._state.tables["records"]
 
     def _clock_problems(self, failed: list[str]) -> list[Problem]:
         if (doubt := self._clock_watch.doubt()) not in ("", NOT_COMPARED):
