@@ -13,7 +13,7 @@ import pynori
 from pynori import errors
 from tests.api.shop import Product
 from tests.embed.compile import run
-from tests.waiting import until
+from tests.waiting import until, wait_until
 
 
 def test_a_client_loads_no_engine(url: str) -> None:
@@ -117,3 +117,12 @@ def test_small_things(memory: pynori.Database, tmp_path: Path, monkeypatch: pyte
     with pytest.raises(ZeroDivisionError) as failed:
         memory.collection("Rows").put_many({"n": 1 // (5_000 - number)} for number in range(6_000))
     assert failed.value.__notes__ == ["This is row 5,001, counted from 1. The first 4,096 rows are stored."]
+
+
+def test_the_aggressive_cache_follows_a_changed_index(url: str) -> None:
+    with pynori.open(url) as db, pynori.open(url, cache="aggressive") as eager:
+        db.put("parts/1", {"n": 1}, collection="Parts")
+        db.put_index("Sizes", "from part in docs.Parts select new { size = part.n }")
+        assert eager.query("from index Sizes where size = 2").ids == []
+        db.put_index("Sizes", "from part in docs.Parts select new { size = part.n + 1 }")
+        wait_until(lambda: eager.query("from index Sizes where size = 2").ids == ["parts/1"])
