@@ -21,6 +21,7 @@ from pynori.errors import (
     Corrupt,
     DatabaseClosed,
     IndexDoesNotExist,
+    IndexInvalid,
     IndexNotDeleted,
     InvalidArgument,
     InvalidQuery,
@@ -36,7 +37,7 @@ from pynori.indexes.folders import Owner
 from pynori.indexes.index import Index
 from pynori.indexes.opening import Environment, IndexOpener, choose_environments
 from pynori.indexes.outdated import is_outdated, wrote_unflagged_output
-from pynori.indexes.output_rules import check_output
+from pynori.indexes.output_rules import check_no_circle, check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
@@ -165,9 +166,27 @@ class Indexes:
                 writers.append((definition, feeder))
         self._check_size(definitions)
         self._check_room([each.name for each in definitions])
+        before = self._record.wanted()
         raft_index = await self._record.put(definitions, source)
         await self.reconcile()
+        try:  # another node may have accepted the other half of a circle meanwhile
+            for definition, feeder in writers:
+                if (earlier := before.get(definition.name.lower())) is None or not _same_content(earlier, definition):
+                    check_no_circle(definition, feeder, self._indexes | self._replacements, [])
+        except IndexInvalid:
+            await self._take_back(definitions, before, source)
+            raise
         return raft_index
+
+    async def _take_back(
+        self, definitions: list[IndexDefinition], before: Mapping[str, Definition], source: str
+    ) -> None:
+        for definition in definitions:
+            if isinstance(earlier := before.get(definition.name.lower()), IndexDefinition):
+                await self._record.put([earlier], source)
+            else:
+                await self._record.delete(definition.name)
+        await self.reconcile()
 
     def _is_stored(self, definition: IndexDefinition) -> bool:
         """Applications deploy equal definitions at each start."""

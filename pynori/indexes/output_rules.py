@@ -33,21 +33,37 @@ def check_output(
     indexes: the existing ones, by lower-case name. earlier: the definitions with an output that come before it in the
     same request.
     """
+    check_no_circle(definition, feeder, indexes, earlier)
     collection = definition.output_collection or ""
+    if collection.lower() not in _outputs(indexes, earlier).values():
+        _check_no_others(database, collection)
+
+
+def check_no_circle(
+    definition: IndexDefinition,
+    feeder: Feeder,
+    indexes: Mapping[str, Index],
+    earlier: list[tuple[IndexDefinition, Feeder]],
+) -> None:
+    """Raise IndexInvalid for results that the index would read itself. The arguments are those of `check_output`."""
     reads = {key: _reads(index.feeder) for key, index in indexes.items() if index.feeder is not None}
     reads.update((other.name.lower(), _reads(its_feeder)) for other, its_feeder in earlier)
     reads[definition.name.lower()] = _reads(feeder)
+    outputs = _outputs(indexes, earlier)
+    _check_unread(definition, definition.output_collection or "", reads, outputs)
+    if definition.output_pattern is not None and definition.output_pattern_collection:
+        _check_unread(definition, definition.output_pattern_collection, reads, outputs)
+
+
+def _outputs(indexes: Mapping[str, Index], earlier: list[tuple[IndexDefinition, Feeder]]) -> dict[str, str]:
+    """The collection that each index writes, in lower case."""
     outputs = {
         key: index.definition.output_collection.lower()
         for key, index in indexes.items()
         if isinstance(index.definition, IndexDefinition) and index.definition.output_collection is not None
     }
     outputs.update((other.name.lower(), (other.output_collection or "").lower()) for other, _ in earlier)
-    _check_no_circle(definition, collection, reads, outputs)
-    if definition.output_pattern is not None and definition.output_pattern_collection:
-        _check_no_circle(definition, definition.output_pattern_collection, reads, outputs)
-    if collection.lower() not in outputs.values():
-        _check_no_others(database, collection)
+    return outputs
 
 
 def _reads(feeder: Feeder) -> frozenset[str] | None:
@@ -70,7 +86,7 @@ def _check_no_others(database: Database, collection: str) -> None:
                 )
 
 
-def _check_no_circle(
+def _check_unread(
     definition: IndexDefinition, target: str, reads: Mapping[str, Iterable[str] | None], outputs: Mapping[str, str]
 ) -> None:
     """Refuse a definition whose documents in the collection `target` the index would read itself.

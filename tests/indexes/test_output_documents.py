@@ -323,11 +323,30 @@ def test_a_patched_reference_document_still_follows_its_results(run):
     run(steps)
 
 
-def test_indexes_that_feed_each_other_are_refused_when_deployed_at_once(run):
-    def feeding(source: str, target: str) -> dict[str, object]:
-        maps = [f"from o in docs.{source} select new {{ o.Day, o.Total }}"]
-        return {"Name": target, "Maps": maps, "Reduce": REDUCE, "OutputReduceToCollection": target}
+def feeding(source: str, target: str) -> dict[str, object]:
+    maps = [f"from o in docs.{source} select new {{ o.Day, o.Total }}"]
+    return {"Name": target, "Maps": maps, "Reduce": REDUCE, "OutputReduceToCollection": target}
 
+
+def test_an_index_is_taken_back_if_another_node_has_closed_its_circle(run, monkeypatch):
+    async def steps(shop: Shop) -> None:
+        record = shop.indexes._record
+        store = record.put
+
+        async def store_after_the_other_half(definitions, source):
+            await store([record.read(feeding("Days", "Weeks"))], source)
+            return await store(definitions, source)
+
+        monkeypatch.setattr(record, "put", store_after_the_other_half)
+        with pytest.raises(IndexInvalid, match="reads itself"):
+            await shop.indexes.put(feeding("Weeks", "Days"))
+        assert list(record.wanted()) == ["weeks"]
+        await until(lambda: [index.name for index in shop.indexes.all()] == ["Weeks"])
+
+    run(steps)
+
+
+def test_indexes_that_feed_each_other_are_refused_when_deployed_at_once(run):
     async def steps(shop: Shop) -> None:
         puts = shop.indexes.put(feeding("Days", "Weeks")), shop.indexes.put(feeding("Weeks", "Days"))
         _, refusal = await asyncio.gather(*puts, return_exceptions=True)
