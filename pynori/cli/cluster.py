@@ -31,18 +31,20 @@ def command() -> None:
 def status(url: str) -> None:
     """Show the leader, the quorum, and which nodes the node at --url reaches."""
     with server_at(url) as client:
-        known = client.get_json("/cluster/topology")
+        known = client.get_json("/cluster/topology?votes=true")
+    abstaining = known.get("CannotVote", ())  # an older server does not tell
     topology, reached = known["Topology"], known["Status"]
     leader = known["Leader"] or "-"
     show(f"node {known['NodeTag']}, {known['CurrentState']} of term {known['CurrentTerm']}; leader {leader}")
     voters = len(topology["Members"])
-    live = sum(tag == known["NodeTag"] or _is_live(reached.get(tag)) for tag in topology["Members"])
+    live = {tag for tag in topology["Members"] if tag == known["NodeTag"] or _is_live(reached.get(tag))}
     is_leaderless = not known["Leader"] and known["CurrentState"] != "Passive"
-    margin = _spare(live - known["Quorum"], voters - live, is_leaderless)
+    margin = _spare(len(live) - known["Quorum"], voters - len(live), len(live.intersection(abstaining)), is_leaderless)
     show(f"quorum {known['Quorum']} of {voters} members: {margin}")
     for role in ("Members", "Promotables", "Watchers"):
         for tag, address in topology[role].items():
             connected = "this one" if tag == known["NodeTag"] else _reached(reached.get(tag))
+            connected += ", cannot vote" if tag in abstaining else ""
             show(f"{tag:4} {role.removesuffix('s'):10} {address:36} {connected}")
 
 
@@ -177,7 +179,8 @@ def resume_voting(url: str, dry_run: bool) -> None:
     """Let the node at --url vote although its files may be an old copy.
 
     Such a node votes again by itself when the other members are back. Use this only if one is lost for good: changes
-    that only the lost member and this one had agreed on are undone.
+    that only the lost member and this one had agreed on are undone. If nodes have lost their folders Shards, start all
+    other nodes first: the shards continue with the keys that those have.
     """
     with server_at(url) as client:
         if dry_run:
@@ -203,13 +206,19 @@ def _is_live(status: Any) -> bool:
     return bool(status and (status.get("Connected") or (gossip and gossip["State"] == "Alive" and gossip["ReachedBy"])))
 
 
-def _spare(spare: int, down: int, is_leaderless: bool) -> str:
+def _spare(spare: int, down: int, abstaining: int, is_leaderless: bool) -> str:
     if spare < 0:
         return f"{down} not reached, so there is no majority"
     if is_leaderless:
         return f"{down} not reached; there is no leader, so decisions have stopped. If this lasts, run: pynori alerts"
-    if down:
-        return f"{down} not reached; " + (f"{spare} more may fail" if spare else "one more failure stops decisions")
+    missing = ", ".join(
+        f"{count} {what}" for count, what in ((down, "not reached"), (abstaining, "cannot vote")) if count
+    )
+    spare -= abstaining
+    if spare < 0:
+        return f"{missing}, so there is no majority"
+    if missing:
+        return f"{missing}; " + (f"{spare} more may fail" if spare else "one more failure stops decisions")
     return f"{spare} of them may fail" if spare else "one failure stops decisions"
 
 

@@ -47,7 +47,7 @@ def command() -> None:
 def status(url: str, shows_all: bool, as_json: bool) -> None:
     """Show the nodes with their zones, replicas and leads, and the shards that are moving."""
     with server_at(url) as client:
-        found = client.get_json(SHARDS)
+        found = client.get_json(f"{SHARDS}?votes=true")
     if as_json:
         print_json(**found)
         return
@@ -59,7 +59,8 @@ def status(url: str, shows_all: bool, as_json: bool) -> None:
     for node in found["Nodes"]:
         state = "leaving" if node["IsLeaving"] else node["State"]
         where = f"{node['Name']:16} {node['Tag']:4} {node['Address']:24} {node['Zone'] or '-':12}"
-        show(f"{where} {state:8} {node['Replicas']:8} {node['Leads']:6}")
+        doubt = f"  {node['CannotVote']} replicas are old or lost, and cannot vote" if node.get("CannotVote") else ""
+        show(f"{where} {state:8} {node['Replicas']:8} {node['Leads']:6}{doubt}")
     for shard in found["Shards"]:
         if shows_all or shard["MovingTo"]:
             moving = f", moving to {' '.join(shard['MovingTo'])}" if shard["MovingTo"] else ""

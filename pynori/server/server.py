@@ -140,10 +140,7 @@ class Server:
         self.databases.tenants.defaults = default_limits(settings)
         self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
-        shards_folder = None if directory is None else directory.path / SHARDS
-        self.claim = Claim(state, clock, shards_folder, serves_keys=settings.rpc_addr is not None)
-        state.records.check_creation = self.claim.refuse_own_cluster
-        self.cluster = ClusterService(state, settings.compare_exchange_expiry_seconds, self.claim)
+        self._add_cluster_service()
         self.channels = {
             "raft": self.cluster.accept,
             "state": state.accept_state,
@@ -208,6 +205,12 @@ class Server:
         now, before = self.clock.now(), self._first_seen
         self._first_seen = seen = {key: before.get(key, now) for key in ((each.database, each.key) for each in found)}
         return [replace(each, since=each.since or seen[each.database, each.key]) for each in found]
+
+    def _add_cluster_service(self) -> None:
+        folder = None if self.data_directory is None else self.data_directory.path / SHARDS
+        self.claim = Claim(self.state, self.clock, folder, serves_keys=self.settings.rpc_addr is not None)
+        self.state.records.check_creation = self.claim.refuse_own_cluster
+        self.cluster = ClusterService(self.state, self.settings.compare_exchange_expiry_seconds, self.claim)
 
     def _add_monitor(self, ring: KeyRing | None) -> None:
         folder = None if self.data_directory is None else self.data_directory.path

@@ -328,3 +328,10 @@ def test_vectors() -> None:
     for text in ("A", "A:x-b", "A:1", ":1-b", "A:1-b,,"):
         with pytest.raises(InvalidArgument):
             change_vectors.read(text)
+
+
+def test_a_dead_surplus_does_not_stand_in_for_a_lost_member() -> None:
+    topology = dt.leave(group("AB", "C", factor=2, dynamic=True), "C", keeps_files=False, shrinks=False)
+    lost = node(silent_s=1_000)
+    change = decided(topology, {"A": node(), "B": lost, "C": lost, "D": node()})
+    assert change is not None and "D" in change.topology["Promotables"]

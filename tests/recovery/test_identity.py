@@ -146,6 +146,30 @@ def test_a_node_that_is_re_formed_beside_a_majority_does_not_end_it(tmp_path):
         await until(lambda: a.state.rivals() == ["C"] and b.state.leader_tag)
         await create(b, "AB", "later")
         await until(lambda: stored(a, "first") and stored(b, "first"))
+        await cluster.stop(c)
+        await a.server.nodes.remove("C", force=True)
+        await asyncio.gather(a.stop(), cluster.stop(b))
+        await a.start()
+        assert not a.state.has_run_on  # a rival that was removed does not count
+
+    run(tmp_path, steps)
+
+
+def test_a_node_that_cannot_vote_or_was_removed_without_a_hand_over_is_reported(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await with_a_document(cluster)
+        with monkeypatch.context() as patch:
+            patch.setattr(type(c.state), "can_vote", property(lambda state: state is not c.state))
+            await until(lambda: a.state.leader_tag and not a.state.away())
+            assert "1 cannot vote; one more failure stops decisions" in await command(a, "cluster", "status")
+        await c.stop()
+        await until(lambda: a.state.leader_tag in ("A", "B") and a.state.away() == ["C"])
+        await a.server.nodes.remove("C", force=True)
+        await c.start()
+        await until(lambda: "removed" in keys_of_problems(c))
+        await a.server.nodes.remove("B")
+        await until(lambda: b.state.is_passive)
+        assert "removed" not in keys_of_problems(b)
 
     run(tmp_path, steps)
 

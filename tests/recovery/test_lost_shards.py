@@ -8,6 +8,7 @@ import pytest
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
 from pynori.errors import NoLeader, RequestTimeout
 from tests.kv_service.in_process import KEYS, outcome_of, run, settled
+from tests.recovery.test_together import command
 from tests.waiting import until
 from tests.walk.stage import Refused
 
@@ -38,7 +39,8 @@ def test_a_replacement_beside_a_node_without_files_needs_force_and_then_serves(t
         path = f"/admin/cluster/node/replace?nodeTag=A&url={new.server.url}"
         with pytest.raises(Refused, match=r"majority of 16 shards.*Node B has lost"):
             await c.ask("POST", path)
-        await c.ask("POST", f"{path}&force=true")
+        (loss,) = (await c.ask("POST", f"{path}&force=true"))["Losses"]
+        assert f"shards {' '.join(map(str, range(16)))} that" in loss
         assert await c.get(KEYS) == later
 
     run(tmp_path, steps)
@@ -56,6 +58,10 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
         await until(lambda: all("shards-lost-files" in node.problems() for node in (a, b)) and c.kv.is_ready())
         with pytest.raises((NoLeader, RequestTimeout)):
             await outcome_of(lambda done: c.kv.store.get(b"key-1+", done, 1_000))
+        assert "16 replicas are old or lost" in await command(c, "shard", "status")
+        for method, path in (("GET", "/admin/cluster/node/remove/preview"), ("DELETE", "/admin/cluster/node")):
+            with pytest.raises(Refused, match="node A, B has lost or old files"):
+                await c.ask(method, f"{path}?nodeTag=C")
 
         if is_loss_accepted:
             assert await a.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}

@@ -22,7 +22,7 @@ from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model import database_topology, shard_table, topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.state.certificates import Certificates
 from pynori.cluster.state.client_configuration import ClientConfiguration
@@ -37,6 +37,7 @@ from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
 from pynori.cluster.state.peer_notes import PeerNotes, read_notes, write_notes
 from pynori.cluster.state.power_cuts import PowerCut
+from pynori.cluster.state.questions import ask_while_connected
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
@@ -129,6 +130,7 @@ class ClusterState(Replica):
         self._marking = asyncio.Lock()
         self._high_water: HighWater | None = None  # of the applied index
         self.was_removed = False  # from its cluster since its start, and it has joined no other
+        self.not_handed_over: list[str] = []  # the databases of several nodes that it still served at its removal
         self._is_moving = False  # to another cluster, or out of one
 
     @classmethod
@@ -493,14 +495,21 @@ class ClusterState(Replica):
     @property
     def has_run_on(self) -> bool:
         """Whether this node has had a leader before anybody told it of its removal. See `removal_notices.py`."""
-        return bool(self._notices.known_rivals) or (
-            self.driver.leaders.has_any and not self._notices.came_before_leader
-        )
+        has_rival = any(topology.tag_of(self.topology, rival) for rival in self._notices.known_rivals)
+        return has_rival or (self.driver.leaders.has_any and not self._notices.came_before_leader)
 
     async def _leave_unless_a_peer_has_run_on(self, sender: int) -> None:
         driver, nodes = self.driver, topology.nodes(self.topology).values()
         peers = {node["id"]: node["url"] for node in nodes if node["id"] not in (driver.node_id, sender)}
-        identities = await asyncio.gather(*(identify(url, only_nodes(self.tls)) for url in peers.values()))
+
+        def is_away(node_id: int) -> bool:
+            return not self.is_connected(node_id)
+
+        questions = (
+            ask_while_connected(partial(identify, url, only_nodes(self.tls)), partial(is_away, node_id))
+            for node_id, url in peers.items()
+        )
+        identities = await asyncio.gather(*questions)
         if self.driver is driver and not any(peer and peer.id in peers and peer.has_run_on for peer in identities):
             await self._turn_passive()
 
@@ -518,9 +527,16 @@ class ClusterState(Replica):
             return
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
         self.was_removed = True
+        self.not_handed_over = [name for name in self.records.names() if self._shares(name)]
         node_id = _new_id(self._rand)
         node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id}
         await self._become(node, Membership(frozenset((node_id,))), 1, keeps_copy=True)
+
+    def _shares(self, name: str) -> bool:
+        """Return whether this node takes writes to a database that other nodes have too."""
+        instances, group = self.records.instances(name), self.records.shared(name)["Topology"]
+        is_here = self.node_tag in instances and not database_topology.is_retired(group, self.node_tag)
+        return is_here and len(instances) > 1
 
     async def _become(self, node: dict[str, Any], membership: Membership, index: int, keeps_copy: bool = False) -> None:
         """Leave the cluster with everything that it had agreed on, and be another node."""

@@ -86,3 +86,12 @@ class RollCall:
             lambda: identify(node["url"], only_nodes(state.tls)), lambda: tag in state.away()
         )
         return identity if identity is not None and (identity.id == node["id"] or not identity.is_told) else None
+
+
+async def abstaining_nodes(state: ClusterState) -> list[str]:
+    """Return the tags of the connected nodes, this one included, that say that they cannot vote."""
+    unasked = {state.node_tag, *state.away()}
+    urls = {tag: url for tag, url in topology.urls(state.topology).items() if tag not in unasked}
+    identities = await asyncio.gather(*(identify(url, only_nodes(state.tls)) for url in urls.values()))
+    others = [tag for tag, identity in zip(urls, identities, strict=True) if identity and not identity.can_vote]
+    return others if state.can_vote else [state.node_tag, *others]

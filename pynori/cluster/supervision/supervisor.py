@@ -343,11 +343,14 @@ class _Group:
     def replace_the_lost(self) -> None:
         there = groups.instances(self.topology)
         leaving = groups.leaving(self.topology)
-        present = [tag for tag in there if tag in leaving or not (self.is_gone(tag) or self.is_retired(tag))]
+        # A removal that lowers the factor needs no replacement, even if the node has died.
+        awaited = [tag for tag, terms in leaving.items() if terms["Shrinks"] or not self.is_gone(tag)]
+        present = [tag for tag in there if tag in awaited or not (self.is_gone(tag) or self.is_retired(tag))]
         if len(present) >= self.topology["ReplicationFactor"] or not self.fresh_members():
             return
         retired = next(
-            (tag for tag in there if tag not in present and self.is_retired(tag) and self.is_fresh(tag)), None
+            (tag for tag in there if tag not in (*present, *leaving) and self.is_retired(tag) and self.is_fresh(tag)),
+            None,
         )
         if retired is not None:
             self.done(groups.recall(self.topology, retired), "Recall", retired, "it is needed again")

@@ -13,6 +13,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, TEXTS, typed
+from pynori.server.databases.relocation import shards_in_doubt
 from pynori.server.tasks.backups.definition import LOCAL, S3, Configuration, configuration_of, destination_kinds
 
 if TYPE_CHECKING:
@@ -20,9 +21,14 @@ if TYPE_CHECKING:
     from pynori.server.kv.snapshots import Made, Progress
 
 
-def status(request: Request) -> Response:
-    """Return the nodes of the key-value service, and the replicas and the leader of each shard that has been used."""
-    return json_response(_service(request).placement())
+async def status(request: Request) -> Response:
+    """Return the key-value nodes, and each used shard's replicas and leader; with `votes`, the replicas in doubt."""
+    placement = _service(request).placement()
+    if request.flag("votes"):
+        in_doubt = await shards_in_doubt(request.server.state)
+        for node in placement["Nodes"]:
+            node["CannotVote"] = len(in_doubt.get(node["Tag"], ()))
+    return json_response(placement)
 
 
 def transfer(request: Request) -> Response:

@@ -7,12 +7,14 @@ from typing import Any
 
 import pynori
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
+from pynori.cluster.state.roll_call import abstaining_nodes
 from pynori.errors import BadRequest, DatabaseDoesNotExist, NodesNotReachable
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.replication.relay import relay
 from pynori.runtime.net.address import Address
+from pynori.server.databases.relocation import check_shards_can_move
 
 BUILD = {
     "BuildVersion": 72000,
@@ -54,9 +56,11 @@ def database(request: Request) -> Response:
     return json_response(state.shapes.database_topology(name, request.base_url()))
 
 
-def cluster(request: Request) -> Response:
-    """Return the nodes of the cluster and their leader."""
-    return json_response(request.server.state.shapes.cluster_topology(request.base_url()))
+async def cluster(request: Request) -> Response:
+    """Return the nodes of the cluster and their leader; with `votes`, also the nodes that cannot vote."""
+    state = request.server.state
+    votes = {"CannotVote": await abstaining_nodes(state)} if request.flag("votes") else {}
+    return json_response({**state.shapes.cluster_topology(request.base_url()), **votes})
 
 
 async def bootstrap(request: Request) -> Response:
@@ -81,6 +85,8 @@ async def remove_node(request: Request) -> Response:
     if request.flag("wait"):
         left = await nodes.wait_for_removal(tag)
     else:
+        if not force:
+            await check_shards_can_move(request.server.state, tag)
         left = await nodes.remove(tag, not force, force=force, on_loss=losses.append)
     if left:
         return json_response({"ShardsLeft": left}, 202)
@@ -91,6 +97,8 @@ async def preview_removal(request: Request) -> Response:
     """Return what the removal of node `nodeTag` would lose, with or without `force`, or why it is refused."""
     state, tag = request.server.state, request.required("nodetag")
     await state.driver.read_barrier()
+    if not request.flag("force"):
+        await check_shards_can_move(state, tag)
     losses = await request.server.nodes.preview_removal(tag, force=request.flag("force"))
     held = [name for name in state.records.names() if tag in state.records.instances(name)]
     return json_response({"Databases": held, "Losses": list(losses.values())})

@@ -11,7 +11,7 @@ import contextlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pynori import limits
 from pynori.cluster.model import database_topology as groups
@@ -36,7 +36,7 @@ class Plan(NamedTuple):
     moves: list[Move]
     blocked: dict[str, str]  # by database, why its copies make no progress
     empty_shards: Sequence[int] = ()  # no replica of them is left
-    losses: Sequence[str] = ()  # of databases, in words
+    losses: Sequence[str] = ()  # of databases and shards, in words
     moving_shards: Sequence[int] = ()  # among the empty ones: the copy on another node may have been complete
 
 
@@ -119,6 +119,7 @@ async def replace_node(
     empty_shards: list[int] = []
     moving_shards: list[int] = []
     losses: list[str] = []
+    shard_losses: list[str] = []
     if not is_up:
         other = _tag_at(state, url)
         if old is not None and other != tag and any(other in groups.instances(e) for e in _topologies(state).values()):
@@ -130,12 +131,14 @@ async def replace_node(
             raise OperationFailed(f"the node at {url} cannot join: {obstacle}")
         await databases.keys.admit(url)
         if old is not None:
-            empty_shards = _check_lost(state, tag, force, await _shards_in_doubt(state, tag))
+            empty_shards, shard_losses = _check_lost(state, tag, force, await shards_in_doubt(state, tag))
             moving_shards = shard_table.moving(state.tables["cluster"], empty_shards)
             losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
         if is_dry_run:
             held = [name for name, known in _topologies(state).items() if tag in groups.instances(known)]
-            return tag, Plan([Move(name, "", tag) for name in held], {}, empty_shards, losses, moving_shards)
+            return tag, Plan(
+                [Move(name, "", tag) for name in held], {}, empty_shards, losses + shard_losses, moving_shards
+            )
         if old is not None:
             losses.clear()  # the removal may give up more than its preview
             await nodes.remove(tag, drain=False, force=force, is_lost=True, on_loss=losses.append)
@@ -152,11 +155,11 @@ async def replace_node(
     ]
     for move in () if is_dry_run else moves:
         await databases.add_instance(move.database, new, _mentor(state, move.database))
-    return new, Plan(moves, _blocked(state, moves), empty_shards, losses, moving_shards)
+    return new, Plan(moves, _blocked(state, moves), empty_shards, losses + shard_losses, moving_shards)
 
 
-async def _shards_in_doubt(state: ClusterState, lost_tag: str) -> dict[str, set[int]]:
-    """Return, for each other node that responds, the shards whose replicas there may be old or lost."""
+async def shards_in_doubt(state: ClusterState, lost_tag: str = "") -> dict[str, set[int]]:
+    """Return, for each node that responds, the shards whose replicas there may be old or lost."""
 
     async def ask(tag: str, url: str) -> tuple[str, set[int]]:
         with contextlib.suppress(PynoriError):
@@ -168,16 +171,42 @@ async def _shards_in_doubt(state: ClusterState, lost_tag: str) -> dict[str, set[
     return dict(await asyncio.gather(*map(ask, urls.keys(), urls.values())))
 
 
-def _check_lost(state: ClusterState, tag: str, force: bool, in_doubt: Mapping[str, set[int]]) -> list[int]:
-    """Return the shards that only this node has. Without `force`, raise OperationFailed if its removal loses data."""
+async def check_shards_can_move(state: ClusterState, tag: str) -> None:
+    """Raise OperationFailed if shards of a node cannot move, because half of their replicas are old or lost."""
+    node = topology.nodes(state.topology).get(tag)
+    if node is None or not (shards := _shards_on(state, node["id"])):
+        return
+    in_doubt = await shards_in_doubt(state)
+    for shard, entry in sorted(shards.items()):
+        tags = [topology.tag_of(state.topology, node_id) for node_id in entry["replicas"]]
+        behind = sorted(other for other in tags if shard in in_doubt.get(other, ()))
+        if 2 * len(behind) >= len(tags):
+            raise OperationFailed(
+                f"the shards of node {tag} cannot move, because node {', '.join(behind)} has lost or old files of "
+                f"shard {shard}. If that node has just started, try again. Otherwise run: pynori alerts"
+            )
+
+
+def _shards_on(state: ClusterState, node_id: int) -> dict[int, Any]:
+    """Return the table's entries of the shards of which a node has a replica."""
+    return {
+        int(key.removeprefix(shard_table.SHARD)): entry
+        for key, entry in state.tables["cluster"].items()
+        if key.startswith(shard_table.SHARD) and node_id in entry["replicas"]
+    }
+
+
+def _check_lost(
+    state: ClusterState, tag: str, force: bool, in_doubt: Mapping[str, set[int]]
+) -> tuple[list[int], list[str]]:
+    """Return the shards that only this node has, and in words what its other shards may lose.
+
+    Without `force`, raise OperationFailed if its removal loses data.
+    """
     alone = [name for name, known in _topologies(state).items() if groups.complete_copies(known) == [tag]]
     node_id, away = _node(state, tag)["id"], state.away()
     staying = {node["id"] for each, node in topology.nodes(state.topology).items() if each != tag}
-    shards = {
-        int(key.removeprefix(shard_table.SHARD)): each
-        for key, each in state.tables["cluster"].items()
-        if key.startswith(shard_table.SHARD) and node_id in each["replicas"]
-    }
+    shards = _shards_on(state, node_id)
     doubting = {_node(state, other)["id"]: doubted for other, doubted in in_doubt.items()}
 
     def lacks_majority(shard: int) -> bool:
@@ -185,16 +214,19 @@ def _check_lost(state: ClusterState, tag: str, force: bool, in_doubt: Mapping[st
         sound = [id for id in replicas if id in staying and shard not in doubting.get(id, ())]
         return len(sound) <= len(replicas) // 2
 
-    stuck = sum(map(lacks_majority, shards))
+    stuck = sorted(filter(lacks_majority, shards))
     losses = [f"has the only complete copy of {', '.join(alone)}"] if alone else []
-    losses += [f"is needed for the majority of {stuck} shards"] if stuck else []
+    losses += [f"is needed for the majority of {len(stuck)} shards"] if stuck else []
     if losses and not force:
         others = ", ".join(each for each in away if each != tag)
         advice = f"Start node {others} if you can. " if others else ""
         if behind := ", ".join(other for other, doubted in in_doubt.items() if not doubted.isdisjoint(shards)):
             advice += f"Node {behind} has lost or old files of them, and needs node {tag} to catch up. "
+            advice += "If it has just restarted, wait until it votes again. "
         raise OperationFailed(f"node {tag} {', and '.join(losses)}. {advice}To accept the loss, add --force.")
-    return sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["replicas"]))
+    empty = sorted(shard for shard, each in shards.items() if staying.isdisjoint(each["replicas"]))
+    weakened = " ".join(str(shard) for shard in stuck if shard not in empty)
+    return empty, [f"the writes to shards {weakened} that no remaining replica has"] if weakened else []
 
 
 def _tag_at(state: ClusterState, url: str) -> str:

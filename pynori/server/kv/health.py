@@ -95,7 +95,7 @@ def problems(around: Surroundings, hosting: Hosting | None) -> list[Problem]:
 def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if failure := hosting.host.failure or hosting.disk.lsm.failure():
         text = f"the shards of this node in {hosting.folder or 'memory'} cannot be written: {failure}"
-        yield Problem("shards-files", text, "Free disk space, or repair the disk.", severity=Severity.CRITICAL)
+        yield Problem("shards-files", text, "Repair the disk, or free space on it.", severity=Severity.CRITICAL)
     shards = hosting.host.summary()
     forked = {shard for shard, why in shards.failures.items() if any(rule in why for rule in _RULES_OF_LOST_WRITES)}
     if forked:

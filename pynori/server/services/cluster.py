@@ -88,6 +88,12 @@ class ClusterService(Service):
         if self._has_lost_its_state():
             text = "a cluster counts this node as a member, but it lacks the state of that cluster"
             found.append(Problem("lost-state", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
+        if self._state.was_removed and self._state.is_passive and (names := self._state.not_handed_over):
+            text = (
+                f"this node was removed without a hand-over, and may have the only copy of writes to {', '.join(names)}"
+            )
+            advice = "Export the documents that you need from its files before you empty it."
+            found.append(Problem("removed", text, advice))
         if self.is_drained:
             advice = f"When its maintenance is over, run: pynori cluster undrain {self._state.node_tag}"
             found.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
