@@ -9,6 +9,7 @@ import atexit
 import os
 import socket
 import threading
+import warnings
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -48,6 +49,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CANDIDATES_COUNTED_AT_CLOSE_MAX = 100_000  # about a second
+TOO_MANY_OUTSIDE_READS = (
+    "a transaction has read more than TRANSACTION_OUTSIDE_READS_MAX documents past its session, and does not guard "
+    "further ones. Read through the session."
+)
 HANDED_OVER = "the batch is already committed. Start a new batch."
 Rules = dict[str, dict[tuple[str, ...], str]]  # by lower-case collection: fields that are unique together, their index
 Declaration = tuple[str, tuple[str, ...]]  # a collection, and such fields
@@ -64,14 +69,18 @@ class Running:
         self.reads = reads
         self.overwritten_id = ""  # of a document that the function has read, and then written independently
         self.outside_ids: set[str] = set()  # of the reads, those that first went past the session
+        self._has_warned = False
 
     def note_outside(self, id: str, change_vector: str) -> None:
         """Note a read that went past the session, unless there are too many."""
-        if len(self.outside_ids) == limits.TRANSACTION_OUTSIDE_READS_MAX:
+        if (key := folded(id)) in self.reads or not (change_vector or is_possible_id(key)):
             return
-        if (key := folded(id)) not in self.reads and (change_vector or is_possible_id(key)):
+        if len(self.outside_ids) < limits.TRANSACTION_OUTSIDE_READS_MAX:
             self.reads[key] = change_vector
             self.outside_ids.add(key)
+        elif not self._has_warned:
+            self._has_warned = True
+            warnings.warn(TOO_MANY_OUTSIDE_READS, RuntimeWarning, stacklevel=1)
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):

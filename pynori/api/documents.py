@@ -245,7 +245,7 @@ class Documents(Generic[T]):
                 metadata |= members_of(members.pop(METADATA, b"{}"))
                 stored = ReceivedDocument.written(stored, body_of(members | {METADATA: metadata}, stored.collection))
             value = model.read(stored)
-            baseline, known = Baseline(members, model.dump(value), value), _metadata_of(value)
+            baseline, known = Baseline(members, model.dump(value)), _metadata_of(value)
             result = _result_of(change, value, model)
             members = model.with_changes(baseline, result, stored.id, result is not value)
             if isinstance(result, Document):

@@ -111,7 +111,7 @@ class Model(Generic[T]):
         is_new: the value is another object than the one that was read.
         """
         after = self.dump(value)
-        return self.checked(baseline, baseline.merged(after, value), after, value, id, is_new)
+        return self.checked(baseline, baseline.merged(after), after, value, id, is_new)
 
     def checked(
         self, baseline: Baseline, merged: Members, after: Members, value: T, id: str, is_new: bool = False

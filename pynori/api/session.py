@@ -20,7 +20,6 @@ from pynori.api.collection import Collection, collection_of, several
 from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
-from pynori.api.mapping.merging import PartOrigins
 from pynori.api.models import Key
 from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.records import Stored, metadata_of
@@ -75,7 +74,6 @@ class Session:
         self._tracked: dict[str, Tracked] = {}
         self._deleted: dict[str, tuple[Command, DocumentEvent]] = {}
         self._by_object: dict[int, Tracked] = {}
-        self._parts: PartOrigins = {}
         self._waiting: list[tuple[Question, list[bytes]]] = []  # each with the list that gets its answer
         self._guards_reads = guards_reads
         self._first_read: dict[str, str] = {}  # change vectors; "": there was no such document
@@ -234,7 +232,7 @@ class Session:
         stored = self._known.get(key)
         if stored is None or key in self._deleted or not collection.holds(stored):
             return None
-        return self._track(Tracked(stored.id, collection.model.read(stored), collection, stored, self._parts)).value
+        return self._track(Tracked(stored.id, collection.model.read(stored), collection, stored)).value
 
     def _track(self, tracked: Tracked) -> Tracked:
         self._tracked[folded(tracked.id)] = self._by_object[id(tracked.value)] = tracked
@@ -335,7 +333,7 @@ class Session:
             self._forget(earlier)
             earlier.value, earlier.collection = value, into
             return self._track(earlier).id
-        tracked = self._track(Tracked(whole_id, value, into, None, self._parts))
+        tracked = self._track(Tracked(whole_id, value, into, None))
         if is_generated:
             tracked.expected, tracked.is_generated = "", True
         elif key in self._known and key not in self._deleted:

@@ -11,7 +11,7 @@ from pynori.api.backend import Command
 from pynori.api.document import METADATA, Document, Members, body_of, decode, members_of, own_metadata, stored_members
 from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent
-from pynori.api.mapping.merging import Baseline, PartOrigins, merged_members
+from pynori.api.mapping.merging import Baseline, merged_members
 from pynori.api.records import Stored, Written
 from pynori.api.values import to_json
 from pynori.errors import DocumentDoesNotFit
@@ -25,10 +25,7 @@ Differences = dict[str, tuple[Any, Any]]  # by property, its value before and no
 class Tracked:
     """One object of a session. stored: what it was read from; None: the session has not read it."""
 
-    def __init__(
-        self, id: str, value: Any, collection: Documents[Any], stored: Stored | None, parts: PartOrigins
-    ) -> None:
-        self._parts = parts  # of all objects of the session
+    def __init__(self, id: str, value: Any, collection: Documents[Any], stored: Stored | None) -> None:
         self.id = id
         self.value = value
         self.collection = collection
@@ -56,9 +53,7 @@ class Tracked:
         self._note_baseline(members, before)
 
     def _note_baseline(self, stored: Members, before: Members) -> None:
-        if self._baseline is not None:
-            self._baseline.withdraw()
-        self._baseline, self._baseline_value = Baseline(stored, before, self.value, shared=self._parts), self.value
+        self._baseline, self._baseline_value = Baseline(stored, before), self.value
 
     def _state(self) -> Members:
         """The JSON text of each property."""
@@ -101,7 +96,7 @@ class Tracked:
         try:
             return self._members()
         except DocumentDoesNotFit:
-            return after if self._baseline is None else self._baseline.merged(after, self.value)
+            return after if self._baseline is None else self._baseline.merged(after)
 
     def check(self, assignments: Assignments) -> None:
         """Raises: what `assign` would."""

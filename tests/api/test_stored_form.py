@@ -130,63 +130,40 @@ def test_updates_by_fields_mean_the_same_in_every_path(memory: pynori.Database, 
             assert stored(memory) == expected, (name, original, updates)
 
 
-def rearrange(order: Any, seed: int, address: type, read: Callable[[Any, str], Any]) -> None:
-    """Make the same random changes to an object or to its dict."""
-    dice = random.Random(seed)
-    stops, done = read(order, "stops"), read(order, "done")
-    for _ in range(dice.randint(1, 3)):
-        source, target = dice.choice([stops, done]), dice.choice([stops, done])
-        if source:
-            target.insert(dice.randint(0, len(target)), source.pop(dice.randrange(len(source))))
-        if dice.random() < 0.3:
-            target.reverse()
-    if len(stops) > 1 and dice.random() < 0.5:
-        done.append(stops.pop(0))
-        stops.append(address(city=dice.choice(CITIES)))
-
-
-@pytest.mark.parametrize("library", KINDS)
-def test_objects_that_move_keep_their_own_properties(memory: pynori.Database, library: str) -> None:
-    kind, address = KINDS[library]
-    orders, dice = memory.collection(kind, "Orders"), random.Random(2)
-    for seed in range(100):
-        original = wide_order(dice)
-        rearrange(expected := copy.deepcopy(original), seed, dict, dict.get)
-        change = partial(rearrange, seed=seed, address=address, read=getattr)
-        memory.put(KEY, original, collection="Orders")
-        orders.update(KEY, change)
-        assert stored(memory) == expected, (seed, original)
-        memory.put(KEY, original, collection="Orders")
-        with memory.session() as session:
-            change(order := session.get(orders, KEY))
-            order.count = 1
-        assert stored(memory) == expected | {"count": 1}, (seed, original)
-
-
 @pytest.mark.parametrize(
     ("change", "streets"),
     [
-        (lambda stops: [*stops[1:], Address("z")], [1, 2, 3, None]),
-        (lambda stops: [*stops[1:], Address("a")], [1, 2, 3, 0]),
-        (lambda stops: [Address("b"), *stops], [None, 0, 1, 2, 3]),
-        (lambda stops: [stops[0], replace(stops[1], city="z"), *stops[2:], Address("y")], [0, 1, 2, 3, None]),
-        (lambda stops: [*stops[:3], replace(stops[3], city="z"), Address("y")], [0, 1, 2, 3, None]),
-        (lambda stops: [replace(stop, city="z") for stop in stops], [0, 1, 2, 3]),
+        (lambda stops: stops[::-1], [3, 2, 1, 0]),
         (lambda stops: copy.deepcopy(stops[1:]), [1, 2, 3]),
-        (lambda stops: copy.deepcopy([*stops[1:], Address("z")]), [1, 2, 3, None]),
-        (lambda stops: copy.deepcopy([stops[0], Address("z"), *stops[2:]]), [0, 1, 2, 3]),
+        (lambda stops: [Address("z"), *stops], [None, 0, 1, 2, 3]),
+        (lambda stops: [*stops[1:], replace(stops[0], city="z")], [1, 2, 3, 0]),
+        (lambda stops: [stops[0], replace(stops[1], city="z"), *stops[2:], Address("y")], [0, 1, 2, 3, None]),
+        (lambda stops: [replace(stop, city=stop.city + "z") for stop in stops], [0, 1, 2, 3]),
     ],
 )
-def test_a_new_item_continues_only_the_one_in_whose_place_it_is(
+def test_a_function_knows_items_by_their_text_or_their_place(
     memory: pynori.Database, change: Callable[[list[Address]], list[Address]], streets: list[int | None]
 ) -> None:
-    stops = [{"city": city, "street": street} for street, city in enumerate("abbb")]
+    stops = [{"city": city, "street": street} for street, city in enumerate("abcd")]
     original = wide_order(random.Random(1)) | {"stops": stops, "ship": stops[0]}
     memory.put(KEY, original, collection="Orders")
     orders = memory.collection(Order)
     orders.update(KEY, lambda order: replace(order, stops=change(order.stops), ship=replace(order.ship, city="z")))
     assert [stop.get("street") for stop in stored(memory)["stops"]] == streets
     assert stored(memory)["ship"] == {"city": "z", "street": 0}
+
+
+def test_a_shared_object_takes_no_unknown_property_to_another_document(memory: pynori.Database) -> None:
+    orders = memory.collection(Order)
+    for number in range(3):
+        memory.put(f"orders/{number}", wide_order(random.Random(1)) | {"ship": {"city": "abc"[number], "code": number}})
+    with memory.session() as session:
+        first, *others = session.get_many(orders, range(3))
+        for order in others:
+            order.ship = first.ship
+            session.save()
+    ships = [stored(memory, f"orders/{number}")["ship"] for number in range(3)]
+    assert ships == [{"city": "a", "code": number} for number in range(3)]
 
 
 class Guest(pydantic.BaseModel, frozen=True):
@@ -251,7 +228,7 @@ def test_a_class_may_rearrange_its_items(
             memory.put(KEY, {"guests": guests}, collection="Orders")
             path(gone)
             assert by_name(parties[KEY].guests) == by_name(others), (number, guests, gone)
-            may_lose = party == "serializer"
+            may_lose = party == "serializer" or number in (0, 3)  # those paths compare only texts
             for guest in () if is_paired_wrongly else stored(memory)["guests"]:
                 name = guest["name"].lower()
                 assert guest.get("owner", name if may_lose else None) == name, (number, guests, gone)
@@ -269,40 +246,12 @@ class Cart:
     lines: list[Line]
 
 
-def test_a_changed_copy_that_moves_is_known_by_its_key(memory: pynori.Database) -> None:
+def test_a_changed_copy_that_moves_keeps_its_properties(memory: pynori.Database) -> None:
     memory.put("carts/1", {"lines": [{"sku": sku, "owner": sku} for sku in "abc"]})
     carts = memory.collection(Cart)
     cart = carts.update(1, lambda cart: Cart([*cart.lines[1:], replace(cart.lines[0], quantity=2)]))
     assert [(line.sku, line.quantity) for line in cart.lines] == [("b", 1), ("c", 1), ("a", 2)]
     assert [line["owner"] for line in stored(memory, "carts/1")["lines"]] == ["b", "c", "a"]
-
-
-def test_changed_copies_are_sorted_and_filtered_with_their_own_properties(memory: pynori.Database) -> None:
-    carts = memory.collection(Cart)
-    for skus in ("abc", "ab"):
-        memory.put("carts/1", {"lines": [{"sku": sku, "owner": sku} for sku in "cab"]})
-        with memory.session() as session:
-            cart = session.get(carts, 1)
-            copies = (replace(line, quantity=2) for line in cart.lines if line.sku in skus)
-            cart.lines = sorted(copies, key=attrgetter("sku"))
-        assert [line["owner"] for line in stored(memory, "carts/1")["lines"]] == list(skus)
-
-
-@pytest.mark.parametrize("kind", [Order, dict])
-def test_objects_move_between_the_documents_of_a_session(memory: pynori.Database, kind: type) -> None:
-    orders, dice = memory.collection(kind, "Orders"), random.Random(4)
-
-    def exchange(first: Json, second: Json) -> None:
-        first["ship"], second["ship"] = second["ship"], first["ship"]
-        second["stops"].append(first["stops"].pop())
-
-    stop = {"city": "a", "toll": Decimal("12345678901234567.89")}
-    expected = [wide_order(dice) | {"stops": [stop]} for _ in range(2)]
-    ids = [memory.put(f"orders/{number}", order).id for number, order in enumerate(expected)]
-    with memory.session() as session:
-        exchange(*(order if kind is dict else vars(order) for order in session.get_many(orders, ids)))
-    exchange(*expected)
-    assert [stored(memory, id) for id in ids] == expected
 
 
 def test_items_that_stay_in_an_assigned_list_are_the_same_objects(memory: pynori.Database) -> None:

@@ -5,7 +5,6 @@ That text may hold more than the object: unknown properties, and digits that a f
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Mapping, Set
 from functools import cached_property, lru_cache
 from typing import Any
@@ -14,10 +13,9 @@ import msgspec
 
 from pynori.api.document import Members, decode, members_of
 from pynori.api.mapping.pairing import paired_positions
-from pynori.api.mapping.shapes import CLASSES_CACHED, FieldShape, Shape, is_a, is_sequence, shape_of, types_within
+from pynori.api.mapping.shapes import CLASSES_CACHED, Shape, is_a, is_sequence, shape_of, types_within
 from pynori.api.values import moment_of, to_json
 
-SCALARS = (str, int, float, bool, type(None))
 texts_of_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
@@ -82,28 +80,6 @@ def is_object(text: msgspec.Raw) -> bool:
 
 def is_list(text: msgspec.Raw) -> bool:
     return memoryview(text)[0] == ord("[")
-
-
-def members_in(value: Any) -> Mapping[Any, Any]:
-    """The fields of an object or the values of a mapping, by their names in documents.
-
-    A field with its own serializer is left out, because the parts of its text need not be those of its value.
-    """
-    if isinstance(value, Mapping):
-        return {str(getattr(key, "value", key)): member for key, member in value.items()}
-    shape = None if type(value) in SCALARS else shape_of(type(value))
-    if shape is None:
-        return {}
-    return {field.name: shape.value_of(value, field) for field in shape.fields if not _has_serializer(field)}
-
-
-def _has_serializer(field: FieldShape) -> bool:
-    return field.is_custom or (field.is_constrained and "Serializer" in repr(field.kind))
-
-
-def items_in(value: Any, count: int) -> list[Any]:
-    """The items of a list whose text has so many. None stands for each item of anything else."""
-    return list(value) if isinstance(value, list | tuple | deque) and len(value) == count else [None] * count
 
 
 def _stored_positions(stored: list[msgspec.Raw], before: list[msgspec.Raw], keeps_order: bool) -> list[int | None]:

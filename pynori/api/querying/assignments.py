@@ -66,8 +66,8 @@ class Assignments:
 
     def apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
         """Change an object that has these stored properties, and return those to store for it."""
-        baseline = Baseline(stored, model.dump(record), kind=type(record))
-        placed = self._assign(record, baseline.root)
+        baseline = Baseline(stored, model.dump(record))
+        placed = self._assign(record, Origin.of_document(stored, baseline.before, type(record)))
         after = model.dump(record)
         merged = baseline.merged(after)
 
