@@ -162,7 +162,7 @@ class Indexes:
                 await asyncio.get_running_loop().run_in_executor(None, check_new, definition)
             if definition.output_collection is not None:
                 if not self._is_stored(definition):
-                    check_output(self._database, definition, feeder, self._indexes | self._replacements, writers)
+                    check_output(self._database, definition, feeder, self._beside(definition), writers)
                 writers.append((definition, feeder))
         self._check_size(definitions)
         self._check_room([each.name for each in definitions])
@@ -172,11 +172,16 @@ class Indexes:
         try:  # another node may have accepted the other half of a circle meanwhile
             for definition, feeder in writers:
                 if (earlier := before.get(definition.name.lower())) is None or not _same_content(earlier, definition):
-                    check_no_circle(definition, feeder, self._indexes | self._replacements, [])
+                    check_no_circle(definition, feeder, self._beside(definition), [])
         except IndexInvalid:
             await self._take_back(definitions, before, source)
             raise
         return raft_index
+
+    def _beside(self, definition: IndexDefinition) -> dict[str, Index]:
+        """The indexes by lower-case name, with the replacements that a definition does not replace in turn."""
+        others = (index for key, index in self._replacements.items() if key != definition.name.lower())
+        return self._indexes | {index.name.lower(): index for index in others}
 
     async def _take_back(
         self, definitions: list[IndexDefinition], before: Mapping[str, Definition], source: str

@@ -203,7 +203,7 @@ function guard() {
 
 // `groups[key][name] = value` changes an object that all calls share when the key names a member of Object.prototype, such
 // as "__proto__", "constructor" or "toString". What a call reaches in this way is put back when it ends, and the functions
-// one step further are frozen. Libraries may still extend the built-in objects by name.
+// one step further are frozen. What a call changes before it reaches them stays, as libraries expect.
 const { ownKeys, deleteProperty, getPrototypeOf, setPrototypeOf, getOwnPropertyDescriptor } = Reflect;
 const try_to_define = Reflect.defineProperty, to_object = Object, OBJECT_PROTOTYPE = Object.prototype;
 let reached = null;   // a linked list of objects, each with its prototype and properties as they were
@@ -242,8 +242,6 @@ function watch_inherited(name) {
 
 for (const name of ownKeys(OBJECT_PROTOTYPE)) if (name !== '__proto__') watch_inherited(name);
 defineProperty(OBJECT_PROTOTYPE, '__proto__', { get() { return reach(getPrototypeOf(to_object(this))); } });
-for (const name of ['call', 'apply', 'bind', 'toString']) Object.freeze(Function.prototype[name]);
-for (const name of ownKeys(Object)) if (typeof Object[name] === 'function') Object.freeze(Object[name]);
 
 // ---- what scripts call
 
@@ -858,6 +856,9 @@ Object.defineProperty(Error, 'prepareStackTrace', { value: undefined });
 Object.defineProperty(Date.prototype, 'toJSON', {
   value() { return isNaN(this) ? null : this.toISOString().slice(0, -1) + '0000Z'; },
 });
+// These are two keys away from every plain object.
+for (const name of ['call', 'apply', 'bind', 'toString', 'constructor']) Object.freeze(Function.prototype[name]);
+for (const name of ownKeys(Object)) if (typeof Object[name] === 'function') Object.freeze(Object[name]);
 
 return function host(operation, text) {
   if (operation === 'extend') return Object.entries(evaluate(text)(forExtensions)).forEach(each => give(...each));

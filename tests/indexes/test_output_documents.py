@@ -354,3 +354,18 @@ def test_indexes_that_feed_each_other_are_refused_when_deployed_at_once(run):
         assert [index.name for index in shop.indexes.all()] == ["Weeks"]
 
     run(steps)
+
+
+@pytest.mark.parametrize("target", ["Days", "Hours"])
+def test_no_circle_leads_through_an_index_or_its_replacement(run, target):
+    async def steps(shop: Shop) -> None:
+        await shop.put_all("Days", {"days/1": {"Day": "mon", "Total": 1}})
+        await shop.indexes.put(feeding("Days", "Weeks"))
+        await shop.settle(shop.indexes.find("Weeks"))
+        stop_indexing(shop)
+        await shop.indexes.put(feeding("Hours", "Weeks"))
+        assert len(shop.indexes.all()) == 2
+        with pytest.raises(IndexInvalid, match="reads itself"):
+            await shop.indexes.put(feeding("Weeks", target))
+
+    run(steps)
