@@ -17,7 +17,7 @@ from functools import partial
 
 from pynori_core.shards import Group, Peer
 
-from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, VoteGuard
+from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, Floor, VoteGuard
 from pynori.errors import PynoriError
 from pynori.shards.log_view import LogView
 from pynori.shards.messages import AskLogs, Logs, Wake
@@ -65,8 +65,12 @@ class Doubts:
         running = [peer.id for peer in node.others() if not peer.is_down]
         for shard, guard in self.guards.items():
             if self._has_lost(shard):
+                was_silent = guard.is_silent
                 guard.look(node.id, self._members(shard), node.loop.time())
-                if any(map(guard.is_floor_held_by, running)):
+                if guard.floor is not None and any(map(guard.is_floor_held_by, running)):
+                    if was_silent:  # the lost files may have had later terms than any running node knows of
+                        known_term = max(guard.floor.term, self.earlier_shards[shard])
+                        guard.floor = Floor(known_term + UNCONFIRMED_TERMS, guard.floor.log)
                     continue
             guard.end()
         self._look(list(self.guards))

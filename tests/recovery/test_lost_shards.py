@@ -19,6 +19,7 @@ async def with_keys(cluster):
     await settled(nodes[0])
     await until(lambda: all(len(node.replicas()) == 16 for node in nodes))
     await until(lambda: all(len(node.kv.table.started) == 16 for node in nodes))
+    await until(lambda: len({tuple(status.applied for status in node.statuses()) for node in nodes}) == 1)
     return nodes
 
 
@@ -67,6 +68,7 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
             assert await a.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
             await b.ask("POST", "/admin/cluster/resume-voting")
             assert await a.get(KEYS) == KEYS
+            await until(lambda: all(status.term > UNCONFIRMED_TERMS for status in c.statuses()))
             await c.put(later)
         else:
             for node, folder in folders.items():
