@@ -172,7 +172,8 @@ class Indexes:
         try:  # another node may have accepted the other half of a circle meanwhile
             for definition, feeder in writers:
                 if (earlier := before.get(definition.name.lower())) is None or not _same_content(earlier, definition):
-                    check_no_circle(definition, feeder, self._beside(definition), [])
+                    others = [writer for writer in writers if writer[0] is not definition]
+                    check_no_circle(definition, feeder, self._beside(definition), others)
         except IndexInvalid:
             await self._take_back(definitions, before, source)
             raise
@@ -186,11 +187,15 @@ class Indexes:
     async def _take_back(
         self, definitions: list[IndexDefinition], before: Mapping[str, Definition], source: str
     ) -> None:
-        for definition in definitions:
-            if isinstance(earlier := before.get(definition.name.lower()), IndexDefinition):
-                await self._record.put([earlier], source)
-            else:
-                await self._record.delete(definition.name)
+        """New indexes go first, so that no step closes another circle."""
+        earlier = {definition.name: before.get(definition.name.lower()) for definition in definitions}
+        await self._record.set(earlier, "LockMode", "Unlock")
+        for name in (name for name, definition in earlier.items() if definition is None):
+            await self._record.delete(name)
+        if restored := [definition for definition in earlier.values() if isinstance(definition, IndexDefinition)]:
+            await self._record.put(restored, source)
+        for definition in restored:
+            await self._record.set([definition.name], "LockMode", definition.lock_mode)
         await self.reconcile()
 
     def _is_stored(self, definition: IndexDefinition) -> bool:

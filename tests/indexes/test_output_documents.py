@@ -339,7 +339,7 @@ def test_an_index_is_taken_back_if_another_node_has_closed_its_circle(run, monke
 
         monkeypatch.setattr(record, "put", store_after_the_other_half)
         with pytest.raises(IndexInvalid, match="reads itself"):
-            await shop.indexes.put(feeding("Weeks", "Days"))
+            await shop.indexes.put(feeding("Weeks", "Days") | {"LockMode": "LockedError"})
         assert list(record.wanted()) == ["weeks"]
         await until(lambda: [index.name for index in shop.indexes.all()] == ["Weeks"])
 
@@ -367,5 +367,17 @@ def test_no_circle_leads_through_an_index_or_its_replacement(run, target):
         assert len(shop.indexes.all()) == 2
         with pytest.raises(IndexInvalid, match="reads itself"):
             await shop.indexes.put(feeding("Weeks", target))
+
+    run(steps)
+
+
+def test_one_request_may_turn_a_chain_around(run):
+    async def steps(shop: Shop) -> None:
+        await shop.put_all("Hours", {"hours/1": {"Day": "mon", "Total": 1}})
+        await shop.indexes.put(feeding("Hours", "Days"), feeding("Days", "Weeks"))
+        await until(lambda: shop.indexes.find("Weeks").progress.map_attempts)
+        stop_indexing(shop)
+        await shop.indexes.put(feeding("Months", "Weeks"), feeding("Weeks", "Days"))
+        assert len(shop.indexes.all()) == 4
 
     run(steps)
