@@ -48,7 +48,9 @@ if TYPE_CHECKING:
     from pynori.queries.results.highlights import Highlightings
 
 # What makes an answer another one each time, in RQL and in scripts; and what does so each day.
-_EACH_TIME: Final = regex(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
+_EACH_TIME: Final = regex(
+    r"\b(?:now|random|randomUUID|getRandomValues\w*|Date)\s*\(|\bnew\s+Date\b|\b(?:Math|Date)\s*\[", re.IGNORECASE
+)
 _EACH_DAY: Final = regex(r"\btoday\s*\(", re.IGNORECASE)
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
 _IN_NO_ETAG: Final = ("time_series_names",)  # Node's client always asks for them, and shares prepared queries

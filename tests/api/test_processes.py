@@ -92,10 +92,11 @@ def test_another_model_rebuilds_the_vectors(tmp_path: Path) -> None:
             db.query(asked)
 
 
-def test_the_aggressive_cache_asks_again_about_the_time(url: str) -> None:
+@pytest.mark.parametrize("value", ["Math.random() + Date.now()", "crypto.randomUUID()"])
+def test_the_aggressive_cache_asks_again_about_the_time(url: str, value: str) -> None:
     with pynori.open(url, cache="aggressive") as db:
         db.put("rows/1", {})
-        assert len({db.query("from Rows select { n: Math.random() + Date.now() }")[0]["n"] for _ in range(4)}) == 4
+        assert len({db.query(f"from Rows select {{ n: {value} }}")[0]["n"] for _ in range(4)}) == 4
 
 
 def test_small_things(memory: pynori.Database, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
