@@ -62,8 +62,10 @@ if TYPE_CHECKING:
 # Name spaces of assemblies whose types a map may name; nothing of them is run.
 KNOWN_ASSEMBLIES = ("System", "Microsoft", "netstandard", "mscorlib")
 # Any mention of `load` or `loadPath`; with the collection, if it is a call that ends with one in quotes.
+# The arguments are only looked at, not consumed, because they may load too.
 _SCRIPT_LOAD = re.compile(
-    r"""\bload(?:Path)?\b(?:(?<=load)\s*\((?:[^(),]|\((?:[^()]|\([^()]*\))*\)){1,200},\s*(['"])([^'"\\]+)\1\s*\))?"""
+    r"\bload(?:Path)?\b"
+    r"""(?:(?<=load)(?=\s*\((?:[^(),]|\((?:[^()]|\([^()]*\))*\)){1,200},\s*(['"])([^'"\\]+)\1\s*\)))?"""
 )
 
 

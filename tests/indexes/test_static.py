@@ -327,3 +327,24 @@ def test_a_map_reads_the_change_vector(run: Run) -> None:
         assert await shop.ids(index, "V", shop.database.get("users/1").change_vector) == ["users/1"]
 
     run(steps)
+
+
+@pytest.mark.parametrize("outer", ["load(%s, 'Shelves')", "noTracking.load(%s, 'Shelves')", "load([%s], 'Shelves')[0]"])
+@pytest.mark.parametrize(
+    "inner", ["load(order.Product, 'Products')", "load(order.Product)", "loadPath(order, 'Product')"]
+)
+def test_a_load_within_the_arguments_of_another_is_followed(run, outer, inner):
+    async def steps(shop):
+        await shop.put_all("Shelves", {"shelves/1": {"Row": 1}, "shelves/2": {"Row": 2}})
+        await shop.put("products/1", "Products", Shelf="shelves/1")
+        await shop.put("orders/1", "Orders", Product="products/1")
+        shelf = outer % f"{inner}.Shelf"
+        stored = {"Row": {"Storage": "Yes"}}
+        await shop.indexes.put(
+            {"Name": "Rows", "Maps": [f"map('Orders', order => ({{ Row: {shelf}.Row }}))"], "Fields": stored}
+        )
+        await shop.settle(index := shop.indexes.find("Rows"))
+        await shop.put("products/1", "Products", Shelf="shelves/2")
+        assert [entry["Row"] for entry in await shop.stored(index)] == [2]
+
+    run(steps)
