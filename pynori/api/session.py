@@ -453,6 +453,9 @@ class _Scope:
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None:
         self._session._note_included(included)
 
+    def has_changed(self, record: object) -> bool:
+        return self._session._required(record).has_changed
+
     def is_deleted(self, id: str) -> bool:
         return folded(id) in self._session._deleted
 

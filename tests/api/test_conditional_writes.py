@@ -9,6 +9,7 @@ from datetime import UTC, date, datetime
 from typing import Any
 from uuid import UUID
 
+import msgspec
 import pydantic
 import pytest
 from pydantic.alias_generators import to_camel
@@ -279,3 +280,53 @@ def test_aliases_of_a_dataclass_within_a_model(memory: pynori.Database, kind: An
     name = mail.fields.label.long_name
     assert [mail.where(condition).count() for condition in (name == "a", name != "a")] == [1, 2]
     assert mail.where().order_by(name).claim({name: name + "z"}) == kind(label=label("az"))
+
+
+def test_names_of_rql_keep_their_meaning_in_dicts(db: pynori.Database) -> None:
+    carts = db.collection("Carts")
+    P = carts.fields
+    carts.put({"owner": {"name": "ada"}, "lines": [{"sku": "tea"}]}, id="carts/1")
+    carts.put({"owner": {"name": "bob"}, "lines": []}, id="carts/2", ttl=1_000)
+    carts.put({"owner.name": "ada", "lines": [{"Count": 1}, {"sku": "tea"}]}, id="carts/3")
+    carts.put({"lines": [{"sku": "tea"}]}, id="carts/4")
+    for condition, numbers in (
+        (P["owner.name"] == "ada", "13"),
+        (P["owner.name"] == None, "4"),  # noqa: E711
+        (P["owner.name"] > "b", "2"),
+        (P["lines[].sku"] == "tea", "134"),
+        (P["lines.sku"] == "tea", "134"),
+        (P.lines.Count == 1, "134"),
+        (P.lines.Length == 0, "2"),
+        (P["id()"] == "carts/1", "1"),
+        (P["@metadata"]["@expires"] == None, "134"),  # noqa: E711
+        (P["@metadata"]["@last-modified"] > datetime(2020, 1, 1), "1234"),
+    ):
+        for selection, expected in (
+            (carts.where(condition), {*numbers}),
+            (carts.where(~condition), {*"1234"} - {*numbers}),
+        ):
+            assert {id[-1] for id in selection.all().ids} == expected, selection
+            assert selection.count() == len(expected), selection
+    assert [cart.id[-1] for cart in carts.where().order_by(-P["owner.name"]).limit(1)] == ["2"]
+    assert carts.where(P["owner.name"] != "ada").delete() == 2
+
+
+def test_a_comparison_with_unset_is_refused(memory: pynori.Database) -> None:
+    class Note(msgspec.Struct):
+        deleted_at: int | msgspec.UnsetType = msgspec.UNSET
+
+    notes = memory.collection(Note)
+    notes.put_many([Note(), Note(1)])
+    with pytest.raises(errors.InvalidArgument, match="compares as None"):
+        notes.where(notes.fields.deleted_at != msgspec.UNSET)
+    assert notes.where(notes.fields.deleted_at != None).delete() == 1  # noqa: E711
+
+
+def test_rql_cannot_judge_an_object_with_unsaved_changes(memory: pynori.Database) -> None:
+    memory.collection("Jobs").put_many([{"worker": "none"}] * 2)
+    with memory.session() as session:
+        waiting = session.where("Jobs", "worker = 'none'")
+        waiting.claim(worker="a")
+        with pytest.raises(errors.InvalidArgument, match="unsaved changes"):
+            waiting.claim(worker="b")
+    assert sorted(job["worker"] for job in memory.collection("Jobs")) == ["a", "none"]

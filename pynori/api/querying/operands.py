@@ -8,6 +8,8 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
+import msgspec
+
 from pynori.api.computed import Computed
 from pynori.api.document import decode
 from pynori.api.mapping import codec, shapes
@@ -25,6 +27,8 @@ def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
     if isinstance(value, Computed | list | tuple | set):
         raise InvalidArgument(f"'{path.title}' must be compared with a single value, got {value!r:.60}")
     value = value.item() if getattr(value, "shape", None) == () and hasattr(value, "item") else value
+    if value is msgspec.UNSET:
+        raise InvalidArgument(f"'{path.title}' must not be compared with UNSET. An unset field compares as None.")
     if isinstance(value, timedelta):
         raise InvalidArgument(f"queries cannot compare a timedelta, got one for '{path.title}'. Store seconds.")
     if isinstance(value, float | Decimal) and Decimal(value).is_nan():
@@ -36,7 +40,7 @@ def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
     options = shapes.options_of(shapes.bare(kind))
     if any(shapes.bare(option) is Any for option in options):
         return _untyped(value, path)
-    if value is None and kind is path.kind and path.may_be_missing:
+    if value is None and kind is path.kind and (path.may_be_missing or msgspec.UnsetType in options):
         return None
     if _fits(value, options) or (path.is_id and _is_short_key(value)):
         return path.as_held(value)

@@ -16,7 +16,7 @@ from uuid import UUID
 
 import msgspec
 
-from pynori.api.document import Document
+from pynori.api.document import METADATA, Document
 from pynori.api.mapping import codec, shapes
 from pynori.api.mapping.origins import Origin, Source, item_sources
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
@@ -26,6 +26,7 @@ from pynori.api.values import registered, to_json
 from pynori.errors import UnknownField
 
 LISTS = (list, tuple, set, frozenset, deque)
+SIZE_NAMES = ("Count", "Length")  # by which RQL knows the size of a list
 _NORMALIZING_OPTIONS = ("str_to_lower", "str_to_upper", "str_strip_whitespace", "coerce_numbers_to_str")
 
 
@@ -61,6 +62,7 @@ class Step(NamedTuple):
     name: str  # in documents
     rql: str  # ends with [] if the path goes on in the items of a list
     key_kind: Any = None  # the type of the keys, if it is a key of a mapping whose keys need not be strings
+    is_key: bool = False  # no class declares it
 
 
 @dataclass(frozen=True, eq=False)
@@ -231,11 +233,15 @@ class FieldPath:
 
     def _key(self, name: str, container: Any) -> FieldPath:
         key_kind = None if get_args(container)[:1] in ((), (str,), (Any,)) else get_args(container)[0]
-        path = self._longer(Step(name, name, name_in_rql(name), key_kind), shapes.item_of(container), [[None]])
+        path = self._longer(
+            Step(name, name, name_in_rql(name), key_kind, is_key=True), shapes.item_of(container), [[None]]
+        )
         is_nested = container is Any and bool(self.steps)
         if self._has_size_under(name):
             is_nested = True
             path = replace(path, other_names=(*path.other_names, f"{name_of_items(self.rql)}.{name}"))
+        if name == METADATA or (name in SIZE_NAMES and self.steps):
+            path = replace(path, reading=Reading.UNKNOWN)
         return replace(path, is_id=not self.steps and name == "id", is_ambiguous=path.is_ambiguous or is_nested)
 
     def _has_size_under(self, name: str) -> bool:
@@ -328,15 +334,45 @@ def _members(holders: Iterable[Any], step: Step) -> list[Any]:
     members = []
     for holder in holders:
         if isinstance(holder, dict):
-            members.append(holder[step.attribute] if step.attribute in holder else _keyed(holder, step))
+            members += [holder[step.attribute]] if step.attribute in holder else _without_key(holder, step)
         elif isinstance(holder, LISTS):
-            members += _members(holder, step)
+            is_size = step.name in SIZE_NAMES and not any(_may_have(item, step) for item in holder)
+            members += [len(holder)] if is_size and step.is_key else _members(holder, step)
         elif holder is None or isinstance(holder, str | int | float):
             members.append(None)
         else:
             member = getattr(holder, step.attribute, None)
             members.append(None if member is msgspec.UNSET else member)
     return members
+
+
+def _may_have(item: Any, step: Step) -> bool:
+    return step.name in item if isinstance(item, dict) else shape_of(type(item)) is not None
+
+
+def _without_key(holder: dict[Any, Any], step: Step) -> list[Any]:
+    """The values for a name that a dict lacks as it is spelt. Some names mean something else in RQL, and so here."""
+    if step.key_kind is not None or not step.is_key:
+        return [_keyed(holder, step)]
+    if isinstance(holder, Document) and step.name in (METADATA, "id()"):
+        return [holder.id if step.name == "id()" else _whole_metadata(holder)]
+    names = [part.removesuffix("[]") for part in step.name.split(".")]
+    if names == [step.name]:
+        return [None]
+    values = [holder]
+    for name in names:
+        values = _members(values, Step(name, name, name, is_key=True))
+    return list(items_of(values)) if step.name.endswith("[]") else values
+
+
+def _whole_metadata(document: Document) -> dict[str, Any]:
+    """With the entries that a document has as attributes."""
+    return document.metadata | {
+        "@id": document.id,
+        "@collection": document.collection,
+        "@change-vector": document.change_vector,
+        "@last-modified": document.last_modified,
+    }
 
 
 def _sources(holder: Any, source: Source, steps: Sequence[Step]) -> list[Source]:
@@ -358,7 +394,7 @@ def stored_name(holder: Any, step: Step) -> str:
 
 def member_of(holder: Any, step: Step) -> Any:
     """The value of a field in something that is not a list."""
-    return _members([holder], step)[0]
+    return next(iter(_members([holder], step)), None)
 
 
 def _keyed(holder: Mapping[Any, Any], step: Step) -> Any:

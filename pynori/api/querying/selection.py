@@ -66,6 +66,7 @@ class Scope(Protocol):
     def guards_reads(self) -> bool: ...
     def note_included(self, included: Mapping[str, msgspec.Raw]) -> None: ...
     def is_deleted(self, id: str) -> bool: ...
+    def has_changed(self, record: object) -> bool: ...
     def assign(self, records: Sequence[object], assignments: Assignments) -> None: ...
     def delete(self, record: object) -> None: ...
 
@@ -451,6 +452,12 @@ class Selection(Generic[T]):
             records = [scope.track(self._documents, row.stored) for row in rows if not scope.is_deleted(row.stored.id)]
             records = [record for record in records if expression._holds(record, ())]
             if count is None or limit is None or len(records) >= limit or len(rows) < count:
+                has_rql = any(condition._rql_parts() for condition in query.conditions)
+                if has_rql and any(map(scope.has_changed, records[:limit])):
+                    raise InvalidArgument(
+                        "nothing was changed, because RQL and search() cannot judge an object with unsaved changes. "
+                        "Use field expressions, or save first."
+                    )
                 return records[:limit]
             count *= 2
 
