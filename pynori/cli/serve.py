@@ -12,6 +12,7 @@ import errno
 import faulthandler
 import gc
 import os
+import select
 import signal
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -30,10 +31,13 @@ from pynori.errors import BadSetting, CannotStart, PynoriError
 from pynori.runtime import log, resources, thread_report
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 from pynori.runtime.net.sockets import require_free
+from pynori.runtime.scheduling import threads
 
 if TYPE_CHECKING:
     from pynori.http.connection.listener import Listener
     from pynori.server.server import Server
+
+STDOUT = 1  # its descriptor
 
 
 class ServeCommand(click.Command):
@@ -230,10 +234,26 @@ def _greet(
         lines[2] = "Databases: none yet; try: pynori serve --sample"
     # The server goes on when the program that has started it no longer reads its output.
     with contextlib.suppress(OSError):
-        show(*lines)
+        if _is_output_full():
+            text = "".join(f"{log.one_line(line)}\n" for line in lines)
+            threads.start("greeting", _write_when_read, text.encode())
+        else:
+            show(*lines)
     hosts = {Address.parse(settings.server_url).host, *([rpc.address.host] if rpc else [])}
     if not settings.secured and (host := next((each for each in sorted(hosts) if not is_loopback(each)), None)):
         log.warn("serve", f"serving {host} without TLS, as Security.UnsecuredAccessAllowed={settings.unsecured_access}")
+
+
+def _is_output_full() -> bool:
+    waiting = select.poll()
+    waiting.register(STDOUT, select.POLLOUT)
+    return not waiting.poll(0)
+
+
+def _write_when_read(text: bytes) -> None:
+    """Write past `sys.stdout`, whose lock the end of the process would wait for."""
+    with contextlib.suppress(OSError):
+        os.write(STDOUT, text)
 
 
 def _watch_signals() -> asyncio.Event:
