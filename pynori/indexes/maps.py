@@ -61,11 +61,24 @@ if TYPE_CHECKING:
 
 # Name spaces of assemblies whose types a map may name; nothing of them is run.
 KNOWN_ASSEMBLIES = ("System", "Microsoft", "netstandard", "mscorlib")
+# One token of JavaScript other than a parenthesis or a comma, which strings, comments and patterns may contain.
+_TOKEN = "|".join(
+    [
+        r"//[^\n]*|/\*(?s:.*?)\*/",
+        r"'(?:[^'\\]|\\.)*'",
+        r'"(?:[^"\\]|\\.)*"',
+        r"`(?:[^`\\]|\\.)*`",
+        r"(?<=[(,])\s*/(?![/*])(?:[^/\\\[\n]|\\.|\[(?:[^\]\\\n]|\\.)*\])+/",  # a pattern as an argument
+        r"(?<=[\w)\]]) ?/(?![/*])",  # a division
+        r"""[^(),/'"`]""",
+    ]
+)
+_ARGUMENTS = rf"\((?>{_TOKEN}|,|\((?>{_TOKEN}|,)*\))*\)"
 # Any mention of `load` or `loadPath`; with the collection, if it is a call that ends with one in quotes.
 # The arguments are only looked at, not consumed, because they may load too.
 _SCRIPT_LOAD = re.compile(
     r"\bload(?:Path)?\b"
-    r"""(?:(?<=load)(?=\s*\((?:[^(),]|\((?:[^()]|\([^()]*\))*\)){1,200},\s*(['"])([^'"\\]+)\1\s*\)))?"""
+    rf"""(?:(?<=load)(?=\s*\((?>{_TOKEN}|{_ARGUMENTS}){{1,200}},\s*(['"])([^'"\\]+)\1\s*\)))?"""
 )
 
 
