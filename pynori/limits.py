@@ -77,6 +77,7 @@ CHECKED_ROWS_STEP: Final = 64  # rows in memory while attachments are verified; 
 INCLUDED_COUNTERS_MAX: Final = 250_000  # of one answer: they are in memory at once
 CDC_BATCH_ROWS_MAX: Final = 4_096  # of one commit of a CDC sink; a larger transaction of the source is split
 CDC_BATCH_SIZE_BYTES: Final = 8 * MIB  # of those rows, and of the documents that they change
+CDC_WHOLE_TRIES_MAX: Final = 100  # conflicts in a row before a transaction of the source is divided
 CDC_COMMIT_TRIES_MAX: Final = 32  # while the application changes the same documents
 CDC_REFRESH_DOCUMENTS_MAX: Final = 500  # read from the source again with one query for each table
 CDC_REPORT_PERIOD_MS: Final = 1_000  # between two statuses in the cluster, while rows arrive

@@ -88,29 +88,32 @@ class Writer:
 
         Raises: TooManyFailures, and the errors of the database.
         """
-        start, count, tries = 0, len(changes), 0
+        start, count, tries, may_split = 0, len(changes), 0, False
         while start < len(changes):
             space, end = Workspace(self.database), start
             assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
             try:
-                for change in changes[start : start + count]:
+                for change in changes[start : _end_of_commit(changes, start, count, may_split)]:
                     self.interrupt.check()
                     assembly.apply(change)
                     end += 1
-                    if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES:
+                    # A transaction that has begun gets as much room again.
+                    if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES * (2 if _is_within(changes, end) else 1):
                         break
                 self._note_doubts(assembly, changes[start:end])
                 advance(end)
                 self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()))
                 self.row_count += end - start
-                start, count, tries = end, 2 * count, 0
+                start, count, tries, may_split = end, 2 * count, 0, False
             except ConcurrencyError:
                 count, tries = max(1, (end - start) // 2), tries + 1
-                if tries > limits.CDC_COMMIT_TRIES_MAX:
+                may_split = tries > limits.CDC_WHOLE_TRIES_MAX
+                if tries > limits.CDC_WHOLE_TRIES_MAX + limits.CDC_COMMIT_TRIES_MAX:
                     raise
             except (RowFailed, *REFUSALS) as error:
                 # The workspace is spoilt. Those before the failed row go first, and halving finds a refused one.
                 count = end - start if isinstance(error, RowFailed) else (end - start) // 2
+                may_split = True
                 if count == 0:
                     self._fail(changes[start], str(error))
                     advance(start + 1)
@@ -204,6 +207,22 @@ class Writer:
                 if error.document_id == id:
                     raise Unavailable("another member has advanced the task meanwhile") from None
                 raise
+
+
+def _is_within(changes: Sequence[Change], end: int) -> bool:
+    """Whether a commit that ends before this change would divide a transaction of the source."""
+    if end >= len(changes):
+        return False
+    last, following = changes[end - 1].position, changes[end].position
+    return last is not None and following is not None and last[1] == following[1]
+
+
+def _end_of_commit(changes: Sequence[Change], start: int, count: int, may_split: bool) -> int:
+    """Where about `count` changes end with a transaction. may_split: the first one, if it has more."""
+    wanted = min(start + count, len(changes))
+    if end := next((end for end in range(wanted, start, -1) if not _is_within(changes, end)), 0):
+        return end
+    return wanted if may_split else next(end for end in range(wanted, len(changes) + 1) if not _is_within(changes, end))
 
 
 def _root_key(change: Change) -> Key | None:
