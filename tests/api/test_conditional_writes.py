@@ -330,3 +330,19 @@ def test_rql_cannot_judge_an_object_with_unsaved_changes(memory: pynori.Database
         with pytest.raises(errors.InvalidArgument, match="unsaved changes"):
             waiting.claim(worker="b")
     assert sorted(job["worker"] for job in memory.collection("Jobs")) == ["a", "none"]
+
+
+def test_a_write_is_refused_where_rql_computes_a_property(memory: pynori.Database) -> None:
+    people = memory.collection("People")
+    P = people.fields
+    people.put({"name": "ada", "born": "2020-05-01T00:00:00", "options": {"a": 1}, "marks": [5], "stock": {"value": 2}})
+    for condition in (P.name.Length != 3, P["born.Year"] != 2020, ~(P.options.Count > 0), P.marks.count != 1):
+        with pytest.raises(errors.InvalidArgument, match="RQL computes"):
+            people.where(condition).delete()
+    with pytest.raises(errors.InvalidArgument, match="new key or a field"):
+        people.where().update({P["stock.value"]: P["stock.value"] - 1})
+    with pytest.raises(errors.InvalidArgument, match="each part"):
+        people.where().group_by(P["stock.value"], marks=pynori.Sum(P.marks))
+    sizes = people.where().group_by(P.marks.Count, marks=pynori.Sum(P.marks.Count))
+    assert sizes == [{"marks.Count": 1, "marks": 1}]
+    assert people.where(P.stock.value != 1, P.marks.Count != 2, P.options.date == None).delete() == 1  # noqa: E711

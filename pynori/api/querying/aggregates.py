@@ -12,7 +12,7 @@ from pynori import limits
 from pynori.api.mapping import shapes
 from pynori.api.querying.fields import Field, as_field, path_of
 from pynori.api.querying.ordering import rank_of
-from pynori.api.querying.paths import LISTS, FieldPath, Step, items_of, member_of
+from pynori.api.querying.paths import LISTS, FieldPath, Step, is_size_of, items_of, member_of
 from pynori.errors import InvalidArgument
 
 _EXACT = Context(prec=limits.DECIMAL_SUM_DIGITS)
@@ -120,13 +120,13 @@ def grouped(
     titles = [key.title for key in keys]
     paths = _aggregated_paths(root, titles, aggregates)
     groups: dict[tuple[Any, ...], _Group] = {}
-    nested = {place: key.steps for place, key in enumerate(keys) if len(key.steps) > 1}
+    nested = {place: key.steps for place, key in enumerate(keys) if _is_nested(key)}
     for record in records:
         for values in _keys_of(record, keys, nested):
             group = groups.get(values) or groups.setdefault(values, _Group(paths))
             group.count += 1
             for name, path in paths.items():
-                is_nested = len(path.steps) > 1
+                is_nested = _is_nested(path)
                 group.tallies[name].add(
                     _values_in_group(record, path.steps, nested, values) if is_nested else path.values_of(record)
                 )
@@ -155,6 +155,10 @@ def _aggregated_paths(root: FieldPath, titles: list[str], aggregates: Mapping[st
     return paths
 
 
+def _is_nested(path: FieldPath) -> bool:
+    return "." in path.title
+
+
 def _keys_of(record: Any, keys: Sequence[FieldPath], nested: NestedKeys) -> Iterable[tuple[Any, ...]]:
     """A document belongs to a group for each distinct item of a list."""
     choices = [_combinations(record, nested)]
@@ -171,9 +175,12 @@ def _combinations(holder: Any, keys: NestedKeys) -> list[Combination]:
     """The values that keys have together. Those that lead through one list take theirs from the same item."""
     onward = {steps[0].attribute: steps[0] for steps in keys.values() if steps}
     if onward and isinstance(holder, LISTS):
-        return [combination for item in holder for combination in _combinations(item, keys)]
+        sizes = {place: len(holder) for place, steps in keys.items() if steps and is_size_of(holder, steps[0])}
+        if not (others := {place: steps for place, steps in keys.items() if place not in sizes}):
+            return [sizes]
+        return [sizes | combination for item in holder for combination in _combinations(item, others)]
     choices = [[{place: value} for value in items_of([holder])] for place, steps in keys.items() if not steps]
-    choices += [_combinations(member_of(holder, step), _beyond(step, keys)) for step in onward.values()]
+    choices += [_combinations(_member(holder, step), _beyond(step, keys)) for step in onward.values()]
     return _crossed(choices)
 
 
@@ -191,9 +198,19 @@ def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group
     if not steps:
         yield holder
     elif not isinstance(holder, LISTS):
-        yield from _values_in_group(member_of(holder, steps[0]), steps[1:], _beyond(steps[0], keys), group)
+        yield from _values_in_group(_member(holder, steps[0]), steps[1:], _beyond(steps[0], keys), group)
+    elif is_size_of(holder, steps[0]):
+        yield len(holder)
     else:
         wanted = {place: group[place] for place in keys}
         for item in holder:
             if wanted in _combinations(item, keys):
                 yield from _values_in_group(item, steps, keys, group)
+
+
+def _member(holder: Any, step: Step) -> Any:
+    """A dotted name hides its lists, so keys and aggregates could not be matched by item. Raises: InvalidArgument."""
+    first, dot, _ = step.name.partition(".")
+    if dot and isinstance(holder, dict) and step.name not in holder and first.removesuffix("[]") in holder:
+        raise InvalidArgument(f"group_by() needs each part of '{step.name}' as a field of its own, as in P.a.b")
+    return member_of(holder, step)

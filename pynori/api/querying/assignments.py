@@ -101,9 +101,19 @@ class Assignments:
             if isinstance(record, dict) and isinstance(name, str) and name in record:  # as tables have them, with a dot
                 record[name], names = value, [name]
             else:
+                _refuse_two_places(record, path)
                 names = _assign(record, path.steps, value, path)
             placed.append(_Placed(names, value, source, not isinstance(given, Computed)))
         return placed
+
+
+def _refuse_two_places(record: Any, path: FieldPath) -> None:
+    """A dotted key that a dict lacks is read from the nested field, so it must not be written beside that."""
+    first, dot, _ = (key := path.steps[0].name).partition(".")
+    if dot and isinstance(record, dict) and key not in record and isinstance(record.get(first), dict):
+        raise InvalidArgument(
+            f"'{key}' may mean a new key or a field of '{first}'. For the field, pass the string '{key}'."
+        )
 
 
 def _with_values(members: Members, after: Members, placed: list[_Placed]) -> Members:

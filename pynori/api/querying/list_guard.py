@@ -1,24 +1,38 @@
-"""Keeps a write by condition from the documents that match only because a list is not its item.
+"""Keeps a write by condition from the documents that match only because Python and RQL disagree about them.
 
 `P.tags != "keep"` holds for `["keep"]`, as in Python. In RQL, and for programs written for version 0.2.0, it spares
-that document. Likewise `~P.tags.contains("keep")` holds for `"keep"`.
+that document. Likewise `~P.tags.contains("keep")` holds for `"keep"`, and `P.born.Year != 2020` for any string.
 A write cannot know which is meant and cannot be undone, so it is refused.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.options import Options
-from pynori.api.querying.conditions import AllOf, Among, AnyItem, AnyOf, Condition, Contains, Not, OpenRange, Range
+from pynori.api.querying.conditions import (
+    AllOf,
+    Among,
+    AnyItem,
+    AnyOf,
+    Condition,
+    Contains,
+    FieldTest,
+    Not,
+    OpenRange,
+    Range,
+)
 from pynori.api.querying.matching import Matching
+from pynori.api.querying.paths import FieldPath
 from pynori.errors import InvalidArgument
 
 
 def unambiguous(documents: Documents[Any], condition: Condition, options: Options) -> Condition:
     """The condition for a write, which no document with two meanings matches. Raises: InvalidArgument if one exists."""
+    _refuse_computed_properties(documents, condition, options)
     item_tests: list[AnyItem | Among] = []
     by_items = _by_items(condition, False, item_tests)
     if not item_tests:
@@ -38,6 +52,29 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
             f"| {title}.contains(item) to include them."
         )
     return AllOf.of(condition, by_items)
+
+
+def _refuse_computed_properties(documents: Documents[Any], condition: Condition, options: Options) -> None:
+    if not (paths := list(_paths_of_properties(condition, False))):
+        return
+    for row in Matching(documents, condition, options, is_for_write=True).stream():
+        for path in paths:
+            if path.is_computed_by_rql(row.record):
+                raise InvalidArgument(
+                    f"nothing was written, because RQL computes '{path.title}' for document '{row.stored.id}', and "
+                    "Python does not. For that property, write the condition in RQL. For a key, pass its matches by id."
+                )
+
+
+def _paths_of_properties(condition: Condition, is_negated: bool) -> Iterator[FieldPath]:
+    """The paths with the name of a property of RQL, in tests that hold if the key is missing."""
+    if isinstance(condition, Not):
+        yield from _paths_of_properties(condition.operand, not is_negated)
+    elif isinstance(condition, AllOf | AnyOf):
+        for operand in condition.operands:
+            yield from _paths_of_properties(operand, is_negated)
+    elif isinstance(condition, FieldTest) and condition.path.may_be_property and condition.accepts(None) != is_negated:
+        yield condition.path
 
 
 def _by_items(condition: Condition, is_negated: bool, item_tests: list[AnyItem | Among]) -> Condition:

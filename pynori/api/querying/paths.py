@@ -171,6 +171,36 @@ class FieldPath:
         is_top_level = len(self.steps) == 1 and not self.start
         return self.steps[0].attribute if is_top_level and not shapes.is_a(self.root, (dict, *LISTS)) else None
 
+    @cached_property
+    def may_be_property(self) -> bool:
+        """Whether it ends with a key that has the name of a property which RQL computes, such as `Year`."""
+        from pynori_core.expressions import PROPERTIES
+
+        if self.start or not self.steps or not self.steps[-1].is_key:
+            return False
+        holder, _, name = self.title.rpartition(".")
+        return bool(holder) and name.lower() in map(str.lower, PROPERTIES)
+
+    def is_computed_by_rql(self, record: Any) -> bool:
+        """Whether RQL may take such a path for a property in an object, where `values_of` gives something else."""
+        *leading, last = self.title.split(".") if "." in self.steps[-1].name else (step.name for step in self.steps)
+        holders = [record]
+        for step in self.steps[:-1] if len(leading) < len(self.steps) else (Step(name, name, name) for name in leading):
+            holders = _members(holders, step)
+        is_size = last.lower() in ("count", "length")
+        for holder in holders:
+            if isinstance(holder, str) and (is_size or holder[:1].isdigit()):
+                return True
+            if isinstance(holder, dict) and is_size and last not in holder and last in SIZE_NAMES:
+                return True
+            if (
+                isinstance(holder, LISTS)
+                and is_size
+                and _members([holder], Step(last, last, last, is_key=True)) != [len(holder)]
+            ):
+                return True
+        return False
+
     # ---- values
 
     def values_of(self, record: Any) -> list[Any]:
@@ -336,8 +366,7 @@ def _members(holders: Iterable[Any], step: Step) -> list[Any]:
         if isinstance(holder, dict):
             members += [holder[step.attribute]] if step.attribute in holder else _without_key(holder, step)
         elif isinstance(holder, LISTS):
-            is_size = step.name in SIZE_NAMES and not any(_may_have(item, step) for item in holder)
-            members += [len(holder)] if is_size and step.is_key else _members(holder, step)
+            members += [len(holder)] if is_size_of(holder, step) else _members(holder, step)
         elif holder is None or isinstance(holder, str | int | float):
             members.append(None)
         else:
@@ -393,8 +422,14 @@ def stored_name(holder: Any, step: Step) -> str:
 
 
 def member_of(holder: Any, step: Step) -> Any:
-    """The value of a field in something that is not a list."""
-    return next(iter(_members([holder], step)), None)
+    """The value of a field in something that is not a list. A dotted name may lead to a list of values."""
+    values = _members([holder], step)
+    return values[0] if len(values) == 1 else values
+
+
+def is_size_of(holder: Any, step: Step) -> bool:
+    """Whether a step from a list gives its size, and not a field of its items."""
+    return step.is_key and step.name in SIZE_NAMES and not any(_may_have(item, step) for item in holder)
 
 
 def _keyed(holder: Mapping[Any, Any], step: Step) -> Any:
