@@ -193,7 +193,7 @@ def _report(plan: Reformation, lost: list[int], of_others: str = "nodes that are
     }
     show(f"node {plan.tag} knows the cluster's state up to index {plan.known_index}")
     if not plan.removed:
-        show("it is the only node already. What an earlier re-formation has lost is counted as kept below.")
+        show("it is the only node already. If it was re-formed before, what that has lost is counted as kept below.")
     show(*(f"{what}: {', '.join(names)}" for what, names in lines.items() if names))
     if plan.started:
         show(f"shards that are kept: {len(plan.started) - len(lost)} of {len(plan.started)}")

@@ -10,6 +10,7 @@ from pynori import limits
 from pynori.cli.main import cli
 from pynori.cluster.model import topology
 from pynori.cluster.state import folder_marks
+from pynori.cluster.state.identity import identify
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.errors import CannotStart
 from pynori.security.key_ring import is_encrypted
@@ -52,6 +53,25 @@ async def with_a_document(cluster):
 def have_their_addresses(nodes):
     urls = {node.state.node_tag: node.server.url for node in nodes}
     return all(topology.urls(node.state.topology) == urls and not node.state.away() for node in nodes)
+
+
+def test_a_clone_asks_a_slow_original_again(tmp_path, monkeypatch):
+    async def steps(cluster):
+        _, _, c = nodes = await with_a_document(cluster)
+        clone, asked_urls = await clone_of(c, nodes, tmp_path / "clone"), []
+
+        async def miss_the_first_response(url, tls, hello=None):
+            asked_urls.append(url)
+            if len(asked_urls) > 1:
+                return await identify(url, tls, hello)
+            await asyncio.sleep(limits.NODE_QUESTION_MS / 1_000)
+            return None
+
+        monkeypatch.setattr("pynori.server.services.addresses.identify", miss_the_first_response)
+        with pytest.raises(CannotStart, match="copy of that of node C"):
+            await clone.start()
+
+    run(tmp_path, steps)
 
 
 def test_a_clone_starts_only_when_it_is_detached(tmp_path):

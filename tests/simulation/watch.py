@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 EXPECTED = (
     "has changes that others lack: its files stay",  # an instance that was deleted while it had more
     "cannot be applied: the cluster",  # a transaction, while there is no leader
+    "another cluster counts this node as a member",  # an emptied node; any other one would keep it as a problem
     "databases refuse documents: the disk of",
     "cannot be applied: the disk of",  # a transaction, until there is room
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -12,7 +13,7 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.folder_marks import Origin
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.nodes import SEED_OPERATION
-from pynori.cluster.state.questions import answer_with, ask_node
+from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected
 from pynori.errors import CannotStart, InvalidArgument, NodesNotReachable, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
@@ -80,7 +81,10 @@ class Addresses(Service):
 
     async def _has_this_node(self, url: str) -> bool:
         state = self._state
-        identity = await identify(url, state.tls, {"starts_as": state.driver.node_id})
+        ask = partial(identify, url, state.tls, {"starts_as": state.driver.node_id})
+        slow_from_ms = self._clock.monotonic_ms() + limits.NODE_QUESTION_MS / 2
+        # A refusal comes at once. Silence may be a stall of either process, and is no proof that the original is gone.
+        identity = await ask_while_connected(ask, lambda: self._clock.monotonic_ms() < slow_from_ms)
         if identity is None or identity.is_told:
             return identity is not None and identity.id == state.driver.node_id
         try:
