@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -68,7 +67,7 @@ def desk() -> Callable[[Callable[[Desk], Awaitable[None]]], None]:
     def run(test: Callable[[Desk], Awaitable[None]]) -> None:
         async def main() -> None:
             async with opened_desk() as opened:
-                await asyncio.wait_for(test(opened), 30)
+                await test(opened)  # each request has its deadline. One for their sum would time the machine.
 
         uvloop.run(main())
 
