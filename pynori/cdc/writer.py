@@ -92,6 +92,7 @@ class Writer:
         while start < len(changes):
             space, end = Workspace(self.database), start
             assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
+            may_split = may_split or (start > 0 and _is_within(changes, start))  # it is divided already
             try:
                 for change in changes[start : _end_of_commit(changes, start, count, may_split)]:
                     self.interrupt.check()

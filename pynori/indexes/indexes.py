@@ -189,7 +189,9 @@ class Indexes:
     ) -> None:
         """New indexes go first, so that no step closes another circle."""
         earlier = {definition.name: before.get(definition.name.lower()) for definition in definitions}
-        await self._record.set(earlier, "LockMode", "Unlock")
+        for name in earlier:
+            with contextlib.suppress(IndexDoesNotExist):  # another node may take back the same request
+                await self._record.set([name], "LockMode", "Unlock")
         for name in (name for name, definition in earlier.items() if definition is None):
             await self._record.delete(name)
         if restored := [definition for definition in earlier.values() if isinstance(definition, IndexDefinition)]:
