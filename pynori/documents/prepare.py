@@ -206,8 +206,8 @@ class Preparer:
         return group, batch
 
     def _is_on_its_way(self, view: PreparedView) -> bool:
-        """Whether a view has read or changed what is being written now."""
-        return self._on_its_way is not None and self._on_its_way.meets(view)
+        """Whether a view has read or changed what is being written now, or has missed what its group writes."""
+        return view.missed_unwritten or (self._on_its_way is not None and self._on_its_way.meets(view))
 
     async def _run_each(self, group: list[PatchRequest], refusal: PynoriError) -> None:
         self.is_calm.clear()

@@ -6,8 +6,10 @@ and changes it gets a guard of its own. One that only reads it gets none: increm
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
+from typing import Any
 
 from pynori_core.documents import DocumentSnapshot
 
@@ -34,7 +36,8 @@ class ScriptReads:
         if not name.startswith(QUESTION):
             return self._view.load(name)
         with closing(self._database.snapshot()) as snapshot:
-            return answer(snapshot, name, ANSWERS | {"counter": self._counter})
+            stored = {topic: partial(self._stored, read) for topic, read in ANSWERS.items()}
+            return answer(snapshot, name, stored | {"counter": self._counter})
 
     def guards(self, command: ExtensionCommand) -> Iterator[ExtensionCommand]:
         """What has to stand before a command that the script has ordered."""
@@ -43,6 +46,10 @@ class ScriptReads:
                 value = self._counters.pop((key(command.id), lower(name)))
                 action = CounterAction.EXPECT_NONE if value is None else CounterAction.EXPECT
                 yield counter_command(command.id, [(action, name, value or 0)])
+
+    def _stored(self, read: Callable[..., Any], snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+        self._view.note_stored_read(id)
+        return read(snapshot, id, *values)
 
     def _counter(self, snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
         """The value with the changes that are prepared."""

@@ -57,7 +57,7 @@ class ViewedDocument:
 class PreparedView:
     """The database with changes that are not written yet."""
 
-    __slots__ = ("_below", "_changed", "_database", "_extensions", "rested_on", "saw_unwritten")
+    __slots__ = ("_below", "_changed", "_database", "_extensions", "missed_unwritten", "rested_on", "saw_unwritten")
 
     def __init__(self, database: PreparedDatabase, below: PreparedView | None = None) -> None:
         self._database = database
@@ -67,6 +67,7 @@ class PreparedView:
         # By key: id and change vector ("": none) of what was read from the database.
         self.rested_on: dict[bytes, tuple[str, str]] = {}
         self.saw_unwritten = False  # a document came with changes of other requests
+        self.missed_unwritten = False  # what a document carries was read without their changes
 
     def find(self, id: str) -> ViewedDocument | None:
         """The document of an id, with all changes. The request expects it to be the same when it is written."""
@@ -122,6 +123,11 @@ class PreparedView:
         """The changes of what a document carries, in their order; None stands for its deletion."""
         below = [] if self._below is None else self._below.extensions_of(id)
         return below + self._extensions.get(key(id), [])
+
+    def note_stored_read(self, id: str) -> None:
+        """Note that what a document carries is read from the database, and so without the changes of other requests."""
+        self.load(id)
+        self.missed_unwritten |= self._below is not None and bool(self._below.extensions_of(id))
 
     def checks(self) -> list[CheckCommand]:
         """Checks for the documents that were read and are not written."""

@@ -213,3 +213,20 @@ def test_a_full_disk_refuses_no_read_and_no_deletion(posts) -> None:
         assert await values(api, "a") == {}
 
     posts(steps)
+
+
+@pytest.mark.parametrize(
+    ("read", "write"),
+    [
+        ("Object.values(counterRaw(this, 'c') ?? {})[0] ?? 0", "incrementCounter(this, 'c', 1)"),
+        ("timeseries(this, 's').getStats().Count", "timeseries(this, 's').append(new Date(this.seen.length), 1)"),
+    ],
+)
+def test_patches_of_one_group_see_all_of_each_other(posts, read: str, write: str) -> None:
+    async def steps(api: Any) -> None:
+        database = api.server.databases.find("db").database
+        script = PatchScript(f"this.seen = [...this.seen ?? [], {read}]; {write}")
+        await asyncio.gather(*(database.prepare([PatchCommand("a", script)]) for _ in range(6)))
+        assert json.loads(database.get("a").json)["seen"] == list(range(6))
+
+    posts(steps)
