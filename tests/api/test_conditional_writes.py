@@ -336,7 +336,9 @@ def test_a_write_is_refused_where_rql_computes_a_property(memory: pynori.Databas
     people = memory.collection("People")
     P = people.fields
     people.put({"name": "ada", "born": "2020-05-01T00:00:00", "options": {"a": 1}, "marks": [5], "stock": {"value": 2}})
-    for condition in (P.name.Length != 3, P["born.Year"] != 2020, ~(P.options.Count > 0), P.marks.count != 1):
+    people.where().update(stays=[{"from": "2020-05-01", "nights": 2}], late="-1.00:00:00")
+    nested = P.stays["from"].Year != 2020, P["stays[].from.Length"] != 10, P.late.Days != -1, P.options.count != 1
+    for condition in (*nested, P.name.Length != 3, P["born.Year"] != 2020, ~(P.options.Count > 0), P.marks.count != 1):
         with pytest.raises(errors.InvalidArgument, match="RQL computes"):
             people.where(condition).delete()
     with pytest.raises(errors.InvalidArgument, match="new key or a field"):
@@ -345,4 +347,19 @@ def test_a_write_is_refused_where_rql_computes_a_property(memory: pynori.Databas
         people.where().group_by(P["stock.value"], marks=pynori.Sum(P.marks))
     sizes = people.where().group_by(P.marks.Count, marks=pynori.Sum(P.marks.Count))
     assert sizes == [{"marks.Count": 1, "marks": 1}]
+    assert people.where().group_by(P.stays.Count, nights=pynori.Sum(P.stays.nights)) == [
+        {"stays.Count": 1, "nights": 2}
+    ]
     assert people.where(P.stock.value != 1, P.marks.Count != 2, P.options.date == None).delete() == 1  # noqa: E711
+
+
+def test_a_delete_is_refused_where_rql_sorts_otherwise(memory: pynori.Database) -> None:
+    backups = memory.collection("Backups")
+    P = backups.fields
+    backups.put_many({"at": at} for at in ("2026-05-01T18:00:00+09:00", "2026-05-01T12:00:00Z"))
+    for key, cause in ((-P.at, "sorted as text"), (P.at.Hour, "only RQL")):
+        with pytest.raises(errors.InvalidArgument, match=cause):
+            backups.where().order_by(key).offset(1).delete()
+    backups.put({"at": "2026-05-02T00:00:00Z"})
+    assert backups.where(P.at.endswith("Z")).order_by(-P.at).offset(1).delete() == 1
+    assert len(backups) == 2

@@ -202,6 +202,7 @@ def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group
     elif is_size_of(holder, steps[0]):
         yield len(holder)
     else:
+        keys = {place: rest for place, rest in keys.items() if not (rest and is_size_of(holder, rest[0]))}
         wanted = {place: group[place] for place in keys}
         for item in holder:
             if wanted in _combinations(item, keys):
@@ -211,6 +212,7 @@ def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group
 def _member(holder: Any, step: Step) -> Any:
     """A dotted name hides its lists, so keys and aggregates could not be matched by item. Raises: InvalidArgument."""
     first, dot, _ = step.name.partition(".")
-    if dot and isinstance(holder, dict) and step.name not in holder and first.removesuffix("[]") in holder:
+    is_nested = dot and isinstance(holder, dict) and isinstance(holder.get(first.removesuffix("[]")), dict | list)
+    if is_nested and step.name not in holder:
         raise InvalidArgument(f"group_by() needs each part of '{step.name}' as a field of its own, as in P.a.b")
     return member_of(holder, step)

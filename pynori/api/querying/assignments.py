@@ -101,18 +101,17 @@ class Assignments:
             if isinstance(record, dict) and isinstance(name, str) and name in record:  # as tables have them, with a dot
                 record[name], names = value, [name]
             else:
-                _refuse_two_places(record, path)
                 names = _assign(record, path.steps, value, path)
             placed.append(_Placed(names, value, source, not isinstance(given, Computed)))
         return placed
 
 
-def _refuse_two_places(record: Any, path: FieldPath) -> None:
+def _refuse_two_places(record: Any, key: str) -> None:
     """A dotted key that a dict lacks is read from the nested field, so it must not be written beside that."""
-    first, dot, _ = (key := path.steps[0].name).partition(".")
+    first, dot, _ = key.partition(".")
     if dot and isinstance(record, dict) and key not in record and isinstance(record.get(first), dict):
         raise InvalidArgument(
-            f"'{key}' may mean a new key or a field of '{first}'. For the field, pass the string '{key}'."
+            f"'{key}' may mean a new key or a field of '{first}'. For the field, give each part, as in P.a.b."
         )
 
 
@@ -207,6 +206,7 @@ def _target(root: FieldPath, name: object) -> FieldPath:
 
 def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> list[str]:
     """Returns the path in the document. A nested object is replaced by a copy, for it may be a shared default."""
+    _refuse_two_places(holder, steps[0].name)
     names = [stored_name(holder, steps[0])]
     name = key_in(holder, steps[0]) if isinstance(holder, dict) else steps[0].attribute
     shape = shape_of(type(holder))

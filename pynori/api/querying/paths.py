@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,6 +28,7 @@ from pynori.errors import UnknownField
 
 LISTS = (list, tuple, set, frozenset, deque)
 SIZE_NAMES = ("Count", "Length")  # by which RQL knows the size of a list
+_TIME = re.compile(r"-?\d+[-.:]\d\d[-:]")  # how a timestamp or a duration begins
 _NORMALIZING_OPTIONS = ("str_to_lower", "str_to_upper", "str_strip_whitespace", "coerce_numbers_to_str")
 
 
@@ -179,25 +181,23 @@ class FieldPath:
         if self.start or not self.steps or not self.steps[-1].is_key:
             return False
         holder, _, name = self.title.rpartition(".")
-        return bool(holder) and name.lower() in map(str.lower, PROPERTIES)
+        return bool(holder) and (name in PROPERTIES or name.capitalize() in SIZE_NAMES)
 
     def is_computed_by_rql(self, record: Any) -> bool:
         """Whether RQL may take such a path for a property in an object, where `values_of` gives something else."""
-        *leading, last = self.title.split(".") if "." in self.steps[-1].name else (step.name for step in self.steps)
         holders = [record]
-        for step in self.steps[:-1] if len(leading) < len(self.steps) else (Step(name, name, name) for name in leading):
+        for step in self.steps[:-1]:
             holders = _members(holders, step)
-        is_size = last.lower() in ("count", "length")
-        for holder in holders:
-            if isinstance(holder, str) and (is_size or holder[:1].isdigit()):
+        leading, _, name = self.steps[-1].name.rpartition(".")
+        if leading:
+            holders = _members(holders, Step(leading, leading, leading, is_key=True))
+        is_size = name.capitalize() in SIZE_NAMES
+        for holder in (*holders, *(item for item in items_of(holders) if isinstance(item, str))):
+            if isinstance(holder, str) and (is_size or _TIME.match(holder)):
                 return True
-            if isinstance(holder, dict) and is_size and last not in holder and last in SIZE_NAMES:
+            if isinstance(holder, dict) and is_size and name not in holder:
                 return True
-            if (
-                isinstance(holder, LISTS)
-                and is_size
-                and _members([holder], Step(last, last, last, is_key=True)) != [len(holder)]
-            ):
+            if isinstance(holder, LISTS) and is_size and not is_size_of(holder, Step(name, name, name, is_key=True)):
                 return True
         return False
 

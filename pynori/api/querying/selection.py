@@ -26,6 +26,7 @@ from pynori.api.querying.late_count import LateCount
 from pynori.api.querying.list_guard import unambiguous
 from pynori.api.querying.matching import ALIAS, EVERYTHING, Matching, Row
 from pynori.api.querying.nearest import nearest_rows, vector_path
+from pynori.api.querying.order_guard import refuse_doubtful_order
 from pynori.api.querying.ordering import SortKey
 from pynori.api.querying.paths import FieldPath, Reading
 from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped
@@ -360,6 +361,8 @@ class Selection(Generic[T]):
                 self._scope.delete(record)
             return len(records)
         database.refuse_in_transaction()
+        if self._query.is_paged:
+            refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)

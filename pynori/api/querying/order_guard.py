@@ -1,0 +1,37 @@
+"""Keeps a delete from a page that has its documents only because Python and RQL sort them differently.
+
+Python sorts timestamps in strings by their spelling, and has no `P.born.Year`. For programs written for version 0.2.0,
+"all but the newest" would then include the newest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Any
+
+from pynori.api.querying import ordering
+from pynori.api.querying.matching import Matching
+from pynori.api.querying.ordering import SortKey
+from pynori.api.values import moment_of
+from pynori.errors import InvalidArgument
+
+ROWS_BEYOND_PAGE = 100  # that are looked at too, because the other order may put them first
+
+
+def refuse_doubtful_order(matching: Matching[Any], keys: Sequence[SortKey], offset: int, limit: int | None) -> None:
+    """Raises: InvalidArgument."""
+    if not (paths := [key.path for key in keys if key.path.is_untyped or key.path.may_be_property]):
+        return
+    rows = ordering.page(matching, keys, 0, None if limit is None else offset + limit + ROWS_BEYOND_PAGE)
+    for path in paths:
+        if path.may_be_property and any(path.is_computed_by_rql(row.record) for row in rows):
+            raise InvalidArgument(f"nothing was deleted, because only RQL can sort by '{path.title}'")
+        values = (value for row in rows for value in path.values_of(row.record))
+        timestamps = sorted((value, moment) for value in values if (moment := moment_of(value)) is not None)
+        for (first, first_moment), (second, second_moment) in pairwise(timestamps):
+            if second_moment < first_moment:
+                raise InvalidArgument(
+                    f"nothing was deleted, because '{path.title}' is sorted as text, which puts {first!r} before the "
+                    f"earlier {second!r}. To sort by time, declare the field as a datetime in a class."
+                )
