@@ -159,3 +159,20 @@ def test_the_notes_of_level_4_are_read_as_they_were_written(tmp_path):
         assert forks.trusted_etags(database, [database.id], "C") == {database.id: trusted["etag"]}
 
     run(tmp_path, steps)
+
+
+def test_a_node_that_is_removed_while_it_adds_another_gives_up(tmp_path):
+    async def steps(cluster):
+        a, b, _ = await cluster.of(3)
+        new, nodes = await cluster.add(), b.server.nodes
+
+        async def remove_b_meanwhile(url):
+            await command(a, "cluster", "remove", "B")
+            await until(lambda: b.state.is_passive)
+
+        nodes.admit = remove_b_meanwhile
+        with pytest.raises(OperationFailed, match="removed from its cluster meanwhile"):
+            await nodes.add(new.server.url)
+        assert b.state.is_passive and new.state.is_passive
+
+    run(tmp_path, steps)

@@ -72,7 +72,10 @@ class Mishaps:
         return condition()
 
     async def _hang_disk(self, node: Node) -> None:
-        world, server = self._world, node.server
+        world = self._world
+        if self._chance.random() < 0.5:  # only a leader has a lead to give up
+            node = next((other for other in world.nodes if other.server and other.server.state.driver.is_leader), node)
+        server = node.server
         assert server is not None
         node.storage.hang()
         world.clients.start(node, "write value", world.db)

@@ -78,7 +78,7 @@ class Nodes:
         """
         state = self._state
         await state.found()
-        known = state.topology
+        known, topology_id = state.topology, state.topology_id
         topology.check_room(known)
         url = url.rstrip("/")
         if is_secure(url) != (state.tls is not None):
@@ -95,15 +95,22 @@ class Nodes:
         if shard_table.NODES in state.tables["cluster"]:
             await self._require_shard_commands(url)
         level = await self._level_at(url)
-        levels.check_newcomer(state.used_level, level, url)
+
+        def check() -> None:
+            if state.topology_id != topology_id:
+                raise OperationFailed("this node was removed from its cluster meanwhile. Use one of the members.")
+            levels.check_newcomer(state.used_level, level, url)
+
+        check()
         if self.admit is not None:
             await self.admit(url)
+        check()
         node_id = await self._invite(url, tag)
         role = topology.WATCHER if is_watcher else topology.PROMOTABLE
         await self._change(
             topology.addition(tag, node_id, url, role, level=level),
             lambda: topology.nodes(state.topology).get(tag, {}).get("id") == node_id,
-            lambda: levels.check_newcomer(state.used_level, level, url),
+            check,
         )
         log.info("cluster", f"node {tag} at {url} has joined as {role.lower()}")
         return tag
