@@ -10,7 +10,7 @@ from pynori.cluster.consensus.store import Store
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.hand_over import CopyReport, Delete, LastCopy, Survey, Terms, Wait, next_step
 from pynori.cluster.state import peer_notes, roll_call
-from pynori.errors import DiskFull, OperationFailed
+from pynori.errors import DiskFull, OperationFailed, OutcomeNotKnown
 from pynori.replication import forks
 from tests.cluster.cluster_of_nodes import make_leader, run
 from tests.recovery.test_slips import GOLDEN
@@ -174,5 +174,27 @@ def test_a_node_that_is_removed_while_it_adds_another_gives_up(tmp_path):
         with pytest.raises(OperationFailed, match="removed from its cluster meanwhile"):
             await nodes.add(new.server.url)
         assert b.state.is_passive and new.state.is_passive
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("request_kind", ["remove", "demote"])
+def test_a_node_that_is_removed_during_a_request_reports_no_success(tmp_path, monkeypatch, request_kind):
+    async def steps(cluster):
+        a, b, _ = await cluster.of(3)
+        nodes = b.server.nodes
+
+        async def remove_b_meanwhile(guard):
+            await command(a, "cluster", "remove", "B")
+            await until(lambda: b.state.is_passive)
+            return guard
+
+        monkeypatch.setattr(nodes, "_if_supported", remove_b_meanwhile)
+        with pytest.raises(OutcomeNotKnown, match="removed from its cluster"):
+            await (nodes.remove("C") if request_kind == "remove" else nodes.set_role("C", topology.WATCHER))
+        with pytest.raises(OutcomeNotKnown):
+            await nodes.wait_for_removal("C")
+        assert await nodes.wait_for_removal("B") == 0
+        assert "C" in topology.urls(a.state.topology, topology.MEMBER)
 
     run(tmp_path, steps)

@@ -42,7 +42,7 @@ from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
 from pynori.cluster.state.transactions import ClusterWideTransactions
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, OutcomeNotKnown
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
@@ -131,6 +131,7 @@ class ClusterState(Replica):
         self._high_water: HighWater | None = None  # of the applied index
         self.was_removed = False  # from its cluster since its start, and it has joined no other
         self.not_handed_over: list[str] = []  # the databases of several nodes that it still served at its removal
+        self._removed_tag = ""  # that it had before it was removed
         self._is_moving = False  # to another cluster, or out of one
 
     @classmethod
@@ -526,11 +527,19 @@ class ClusterState(Replica):
         if self._is_moving or self.is_passive:
             return
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
-        self.was_removed = True
+        self.was_removed, self._removed_tag = True, self.node_tag
         self.not_handed_over = [name for name in self.records.names() if self._shares(name)]
         node_id = _new_id(self._rand)
         node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id}
         await self._become(node, Membership(frozenset((node_id,))), 1, keeps_copy=True)
+
+    def refuse_after_removal(self, unless_tag: str = "") -> None:
+        """Raise OutcomeNotKnown if this node has turned passive, so that its empty tables tell nothing of the cluster.
+
+        Administrative requests call it after they have waited. unless_tag: the node whose removal is the request.
+        """
+        if self.was_removed and self.is_passive and unless_tag != self._removed_tag:
+            raise OutcomeNotKnown("this node was removed from its cluster meanwhile. Ask one of the members.")
 
     def _shares(self, name: str) -> bool:
         """Return whether this node takes writes to a database that other nodes have too."""

@@ -186,6 +186,7 @@ class Nodes:
             removals.check_vacated(state.tables["records"].values(), tag, guard.given_up)
 
         def is_removed() -> bool:
+            state.refuse_after_removal(unless_tag=tag)
             # This node may be told of its own removal before it has applied it.
             return not topology.tag_of(state.topology, node_id) or (is_own and state.was_removed)
 
@@ -219,6 +220,7 @@ class Nodes:
                     await self.preview_removal(tag)  # raises what keeps the leader from removing it
                 return max(1, held)
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
+        self._state.refuse_after_removal(unless_tag=tag)
         return 0
 
     async def set_role(self, tag: str, role: str) -> None:
@@ -317,6 +319,7 @@ class Nodes:
                 raise OutcomeNotKnown("the cluster did not agree on the change; it is not known whether it will")
             is_leaving = self._state.was_removed and not was_removed  # its driver is closed, and not replaced yet
             if now >= next_try and not is_leaving:
+                self._state.refuse_after_removal()
                 check()
                 try:
                     driver.propose_change(change)

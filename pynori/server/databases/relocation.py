@@ -145,6 +145,7 @@ async def replace_node(
         for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS if is_seeking else 0):
             if not _tag_at(state, url):
                 await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+        state.refuse_after_removal()
         if not _tag_at(state, url):
             await nodes.add(url, tag, is_watcher=old is not None and old["role"] == topology.WATCHER)
     new = _tag_at(state, url)
@@ -266,6 +267,7 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
             name for name, known in _topologies(state).items() if tag in known["Members"] and known["Members"][1:]
         ]
         await for_databases(served, partial(databases.removal.wait_until_sent, tag=tag))
+    state.refuse_after_removal()
     node = {name: value for name, value in _node(state, tag).items() if name != topology.DRAINED}
     await state.driver.propose(
         "cluster.node", {"tag": tag, "node": node | ({topology.DRAINED: True} if is_drained else {})}
