@@ -13,6 +13,7 @@ from typing import Any
 from pynori.api.querying import ordering
 from pynori.api.querying.matching import Matching
 from pynori.api.querying.ordering import SortKey
+from pynori.api.querying.paths import Form
 from pynori.api.values import moment_of
 from pynori.errors import InvalidArgument
 
@@ -21,7 +22,9 @@ ROWS_BEYOND_PAGE = 100  # that are looked at too, because the other order may pu
 
 def refuse_doubtful_order(matching: Matching[Any], keys: Sequence[SortKey], offset: int, limit: int | None) -> None:
     """Raises: InvalidArgument."""
-    if not (paths := [key.path for key in keys if key.path.is_untyped or key.path.may_be_property]):
+    if not (
+        paths := [key.path for key in keys if key.path.form in (Form.TEXT, Form.MIXED) or key.path.may_be_property]
+    ):
         return
     rows = ordering.page(matching, keys, 0, None if limit is None else offset + limit + ROWS_BEYOND_PAGE)
     for path in paths:

@@ -355,14 +355,14 @@ class Selection(Generic[T]):
         """
         matching, database = self._matching(writes=True), self._documents.database
         self._check_classes(matching)
+        if self._query.is_paged:
+            refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if self._scope is not None:
             records = self._tracked(matching, self._query.limit)
             for record in records:
                 self._scope.delete(record)
             return len(records)
         database.refuse_in_transaction()
-        if self._query.is_paged:
-            refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
