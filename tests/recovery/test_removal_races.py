@@ -198,3 +198,17 @@ def test_a_node_that_is_removed_during_a_request_reports_no_success(tmp_path, mo
         assert "C" in topology.urls(a.state.topology, topology.MEMBER)
 
     run(tmp_path, steps)
+
+
+def test_a_node_that_was_removed_before_really_leaves_its_next_cluster(tmp_path):
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await command(a, "cluster", "remove", "B")
+        await until(lambda: b.state.is_passive)
+        new = await cluster.add()
+        await b.server.nodes.add(new.server.url)
+        await until(lambda: len(topology.urls(new.state.topology, topology.MEMBER)) == 2)
+        await b.server.nodes.remove(b.state.node_tag)
+        await until(lambda: list(topology.urls(new.state.topology).values()) == [new.server.url])
+
+    run(tmp_path, steps)

@@ -179,7 +179,8 @@ class Nodes:
     async def _leave(self, tag: str, node_id: int, guard: topology.Guard) -> None:
         """Take a node that has handed over its instances out of the membership."""
         state = self._state
-        is_own = node_id == state.driver.node_id
+        # An earlier removal, from another cluster, says nothing about this one.
+        is_first_own = node_id == state.driver.node_id and not state.was_removed
 
         def check() -> None:
             removals.check_majority(state.topology, tag, guard.live)
@@ -188,7 +189,7 @@ class Nodes:
         def is_removed() -> bool:
             state.refuse_after_removal(unless_tag=tag)
             # This node may be told of its own removal before it has applied it.
-            return not topology.tag_of(state.topology, node_id) or (is_own and state.was_removed)
+            return not topology.tag_of(state.topology, node_id) or (is_first_own and state.was_removed)
 
         await self._change(topology.removal(tag, node_id, await self._if_supported(guard)), is_removed, check)
 
@@ -196,7 +197,9 @@ class Nodes:
         """Return what `remove` would give up now, by database. Raises OperationFailed if it would refuse."""
         self._node(tag)
         call = await self._roll_call(tag)
-        return await self.vacate(tag, Terms(force=force, is_lost=is_lost), call.silent, True)
+        losses = await self.vacate(tag, Terms(force=force, is_lost=is_lost), call.silent, True)
+        self._state.refuse_after_removal(unless_tag=tag)
+        return losses
 
     def _databases_on(self, tag: str) -> set[str]:
         records = self._state.records
@@ -248,6 +251,7 @@ class Nodes:
     async def _roll_call(self, leaving: str) -> RollCall:
         """Ask all nodes. Raises OperationFailed unless those that can vote are a majority without `leaving`."""
         call = await RollCall.take(self._state)
+        self._state.refuse_after_removal(unless_tag=leaving)
         call.check_majority(leaving)
         return call
 
