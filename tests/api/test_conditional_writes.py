@@ -332,15 +332,39 @@ def test_rql_cannot_judge_an_object_with_unsaved_changes(memory: pynori.Database
     assert sorted(job["worker"] for job in memory.collection("Jobs")) == ["a", "none"]
 
 
-def test_a_write_is_refused_where_rql_computes_a_property(memory: pynori.Database) -> None:
+def test_a_string_has_the_properties_of_rql(db: pynori.Database) -> None:
+    people = db.collection("People")
+    P = people.fields
+    for name, born, late in (("ada", "2020-05-01T00:00:00", "-1.00:00:00"), ("robert", "1999-01-01T00:00:00", None)):
+        people.put({"name": name, "born": born, "late": late, "stays": [{"from": born[:10]}], "names": [name]})
+    for condition in (
+        P.born.Year == 2020,
+        P["born.Year"] > 2000,
+        P.born.Date.Year == 2020,
+        P.name.Length == 3,
+        P["names[].Length"] == 3,
+        P.late.Days == -1,
+        P.stays["from"].Month == 5,
+        P.stays.any(lambda stay: stay["from"].Year == 2020),
+    ):
+        assert [person["name"] for person in people.where(condition)] == ["ada"], condition
+        assert [person["name"] for person in people.where(~condition)] == ["robert"], condition
+        assert people.where(~condition).update(seen=True) == 1
+    assert people.where().group_by(P.born.Year, n=pynori.Count())[0] == {"born.Year": 1999, "n": 1}
+    assert people.where().order_by(P.born.Year).claim(year=P.born.Year)["year"] == 1999
+    assert people.where().order_by(P.name.Length).offset(1).delete() == 1
+    assert [person["name"] for person in people] == ["ada"]
+
+
+def test_a_write_is_refused_where_a_missing_key_is_a_size_in_rql(memory: pynori.Database) -> None:
     people = memory.collection("People")
     P = people.fields
-    people.put({"name": "ada", "born": "2020-05-01T00:00:00", "options": {"a": 1}, "marks": [5], "stock": {"value": 2}})
-    people.where().update(stays=[{"from": "2020-05-01", "nights": 2}], late="-1.00:00:00")
-    nested = P.stays["from"].Year != 2020, P["stays[].from.Length"] != 10, P.late.Days != -1, P.options.count != 1
-    for condition in (*nested, P.name.Length != 3, P["born.Year"] != 2020, ~(P.options.Count > 0), P.marks.count != 1):
-        with pytest.raises(errors.InvalidArgument, match="RQL computes"):
+    people.put({"name": "ada", "options": {"a": 1}, "marks": [5], "stock": {"value": 2}, "stays": [{"nights": 2}]})
+    for condition in (P.options.count != 1, ~(P.options.Count > 0), P.marks.count != 1, P["name.length"] != 3):
+        with pytest.raises(errors.InvalidArgument, match="a size in RQL"):
             people.where(condition).delete()
+    assert people.where(P.options.count != 5).update(seen=True) == 1
+    assert people.where(P.options.count == None).update({P.options.count: 0}) == 1  # noqa: E711
     with pytest.raises(errors.InvalidArgument, match="new key or a field"):
         people.where().update({P["stock.value"]: P["stock.value"] - 1})
     with pytest.raises(errors.InvalidArgument, match="each part"):
@@ -356,10 +380,20 @@ def test_a_write_is_refused_where_rql_computes_a_property(memory: pynori.Databas
 def test_a_delete_is_refused_where_rql_sorts_otherwise(memory: pynori.Database) -> None:
     backups = memory.collection("Backups")
     P = backups.fields
-    backups.put_many({"at": at} for at in ("2026-05-01T18:00:00+09:00", "2026-05-01T12:00:00Z"))
-    for key, cause in ((-P.at, "sorted as text"), (P.at.Hour, "only RQL")):
+    backups.put_many({"at": at, "files": {}} for at in ("2026-05-01T18:00:00+09:00", "2026-05-01T12:00:00Z"))
+    for key, cause in ((-P.at, "sorted as text"), (P.files.Count, "only RQL")):
         with pytest.raises(errors.InvalidArgument, match=cause):
             backups.where().order_by(key).offset(1).delete()
     backups.put({"at": "2026-05-02T00:00:00Z"})
     assert backups.where(P.at.endswith("Z")).order_by(-P.at).offset(1).delete() == 1
     assert len(backups) == 2
+
+
+def test_the_offset_of_a_write_in_a_session_skips_only_what_is_left(memory: pynori.Database) -> None:
+    scores = memory.collection("Scores")
+    P = scores.fields
+    scores.put_many({"n": n} for n in range(5))
+    with memory.session() as session:
+        assert session.where("Scores", P.n >= 3).delete() == 2
+        assert session.where("Scores").order_by(-P.n).offset(2).delete() == 1
+    assert sorted(score["n"] for score in scores) == [1, 2]

@@ -1,7 +1,7 @@
 """Keeps a write by condition from the documents that match only because Python and RQL disagree about them.
 
 `P.tags != "keep"` holds for `["keep"]`, as in Python. In RQL, and for programs written for version 0.2.0, it spares
-that document. Likewise `~P.tags.contains("keep")` holds for `"keep"`, and `P.born.Year != 2020` for any string.
+that document. Likewise `~P.tags.contains("keep")` holds for `"keep"`, and `P.options.Count != 1` for `{"a": 5}`.
 A write cannot know which is meant and cannot be undone, so it is refused.
 """
 
@@ -26,13 +26,12 @@ from pynori.api.querying.conditions import (
     Range,
 )
 from pynori.api.querying.matching import Matching
-from pynori.api.querying.paths import FieldPath
 from pynori.errors import InvalidArgument
 
 
 def unambiguous(documents: Documents[Any], condition: Condition, options: Options) -> Condition:
     """The condition for a write, which no document with two meanings matches. Raises: InvalidArgument if one exists."""
-    _refuse_computed_properties(documents, condition, options)
+    _refuse_sizes(documents, condition, options)
     item_tests: list[AnyItem | Among] = []
     by_items = _by_items(condition, False, item_tests)
     if not item_tests:
@@ -54,27 +53,28 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
     return AllOf.of(condition, by_items)
 
 
-def _refuse_computed_properties(documents: Documents[Any], condition: Condition, options: Options) -> None:
-    if not (paths := list(_paths_of_properties(condition, False))):
+def _refuse_sizes(documents: Documents[Any], condition: Condition, options: Options) -> None:
+    if not (tests := list(_tests_of_sizes(condition, False))):
         return
     for row in Matching(documents, condition, options, is_for_write=True).stream():
-        for path in paths:
-            if path.is_computed_by_rql(row.record):
+        for test in tests:
+            if any(test.accepts(size) != test.accepts(None) for size in test.path.sizes_in_rql(row.record)):
                 raise InvalidArgument(
-                    f"nothing was written, because RQL computes '{path.title}' for document '{row.stored.id}', and "
-                    "Python does not. For that property, write the condition in RQL. For a key, pass its matches by id."
+                    f"nothing was written, because '{test.path.title}' is a missing key in document "
+                    f"'{row.stored.id}', and a size in RQL. For the size, write the condition in RQL. For the key, "
+                    f"add {test.path.title} != None, and handle the other documents with {test.path.title} == None."
                 )
 
 
-def _paths_of_properties(condition: Condition, is_negated: bool) -> Iterator[FieldPath]:
-    """The paths with the name of a property of RQL, in tests that hold if the key is missing."""
+def _tests_of_sizes(condition: Condition, is_negated: bool) -> Iterator[FieldTest]:
+    """The negated tests of keys that are named like a size. A test for None is about the key."""
     if isinstance(condition, Not):
-        yield from _paths_of_properties(condition.operand, not is_negated)
+        yield from _tests_of_sizes(condition.operand, not is_negated)
     elif isinstance(condition, AllOf | AnyOf):
         for operand in condition.operands:
-            yield from _paths_of_properties(operand, is_negated)
-    elif isinstance(condition, FieldTest) and condition.path.may_be_property and condition.accepts(None) != is_negated:
-        yield condition.path
+            yield from _tests_of_sizes(operand, is_negated)
+    elif is_negated and isinstance(condition, FieldTest) and condition.path.may_be_size and not condition.accepts(None):
+        yield condition
 
 
 def _by_items(condition: Condition, is_negated: bool, item_tests: list[AnyItem | Among]) -> Condition:

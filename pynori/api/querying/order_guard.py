@@ -1,7 +1,7 @@
 """Keeps a delete from a page that has its documents only because Python and RQL sort them differently.
 
-Python sorts timestamps in strings by their spelling, and has no `P.born.Year`. For programs written for version 0.2.0,
-"all but the newest" would then include the newest.
+Python sorts timestamps in strings by their spelling, and takes `P.options.Count` for a key. For programs written for
+version 0.2.0, "all but the newest" would then include the newest.
 """
 
 from __future__ import annotations
@@ -22,13 +22,12 @@ ROWS_BEYOND_PAGE = 100  # that are looked at too, because the other order may pu
 
 def refuse_doubtful_order(matching: Matching[Any], keys: Sequence[SortKey], offset: int, limit: int | None) -> None:
     """Raises: InvalidArgument."""
-    if not (
-        paths := [key.path for key in keys if key.path.form in (Form.TEXT, Form.MIXED) or key.path.may_be_property]
-    ):
+    paths = [key.path for key in keys if key.path.form in (Form.TEXT, Form.MIXED) or key.path.may_be_size]
+    if not paths:
         return
     rows = ordering.page(matching, keys, 0, None if limit is None else offset + limit + ROWS_BEYOND_PAGE)
     for path in paths:
-        if path.may_be_property and any(path.is_computed_by_rql(row.record) for row in rows):
+        if path.may_be_size and any(path.sizes_in_rql(row.record) for row in rows):
             raise InvalidArgument(f"nothing was deleted, because only RQL can sort by '{path.title}'")
         values = (value for row in rows for value in path.values_of(row.record))
         timestamps = sorted((value, moment) for value in values if (moment := moment_of(value)) is not None)

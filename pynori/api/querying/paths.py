@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -28,7 +27,6 @@ from pynori.errors import UnknownField
 
 LISTS = (list, tuple, set, frozenset, deque)
 SIZE_NAMES = ("Count", "Length")  # by which RQL knows the size of a list
-_TIME = re.compile(r"-?\d+[-.:]\d\d[-:]")  # how a timestamp or a duration begins
 _NORMALIZING_OPTIONS = ("str_to_lower", "str_to_upper", "str_strip_whitespace", "coerce_numbers_to_str")
 
 
@@ -174,32 +172,32 @@ class FieldPath:
         return self.steps[0].attribute if is_top_level and not shapes.is_a(self.root, (dict, *LISTS)) else None
 
     @cached_property
-    def may_be_property(self) -> bool:
-        """Whether it ends with a key that has the name of a property which RQL computes, such as `Year`."""
-        from pynori_core.expressions import PROPERTIES
-
+    def may_be_size(self) -> bool:
+        """Whether it ends with a key that RQL takes for the size of its holder, if that lacks the key."""
         if self.start or not self.steps or not self.steps[-1].is_key:
             return False
         holder, _, name = self.title.rpartition(".")
-        return bool(holder) and (name in PROPERTIES or name.capitalize() in SIZE_NAMES)
+        return bool(holder) and name.capitalize() in SIZE_NAMES
 
-    def is_computed_by_rql(self, record: Any) -> bool:
-        """Whether RQL may take such a path for a property in an object, where `values_of` gives something else."""
+    def sizes_in_rql(self, record: Any) -> list[int]:
+        """The sizes that RQL takes such a path for in an object, where `values_of` finds a missing key."""
         holders = [record]
         for step in self.steps[:-1]:
             holders = _members(holders, step)
         leading, _, name = self.steps[-1].name.rpartition(".")
         if leading:
-            holders = _members(holders, Step(leading, leading, leading, is_key=True))
-        is_size = name.capitalize() in SIZE_NAMES
-        for holder in (*holders, *(item for item in items_of(holders) if isinstance(item, str))):
-            if isinstance(holder, str) and (is_size or _TIME.match(holder)):
-                return True
-            if isinstance(holder, dict) and is_size and name not in holder:
-                return True
-            if isinstance(holder, LISTS) and is_size and not is_size_of(holder, Step(name, name, name, is_key=True)):
-                return True
-        return False
+            holders = _members(holders, _key_step(leading))
+        sizes = []
+        for holder in holders:
+            if isinstance(holder, dict):
+                is_missing = name not in holder
+            elif isinstance(holder, LISTS):
+                is_missing = name not in SIZE_NAMES and not any(_may_have(item, _key_step(name)) for item in holder)
+            else:
+                is_missing = name not in SIZE_NAMES and isinstance(holder, str)
+            if is_missing:
+                sizes.append(len(holder))
+        return sizes
 
     # ---- values
 
@@ -367,12 +365,30 @@ def _members(holders: Iterable[Any], step: Step) -> list[Any]:
             members += [holder[step.attribute]] if step.attribute in holder else _without_key(holder, step)
         elif isinstance(holder, LISTS):
             members += [len(holder)] if is_size_of(holder, step) else _members(holder, step)
-        elif holder is None or isinstance(holder, str | int | float):
+        elif holder is None:
             members.append(None)
+        elif isinstance(holder, str | int | float):
+            members.append(_property_of(holder, step.name) if step.is_key else None)
         else:
             member = getattr(holder, step.attribute, None)
             members.append(None if member is msgspec.UNSET else member)
     return members
+
+
+def _property_of(value: str | float, name: str) -> Any:
+    """A string or a number has no keys, so a name such as `Year` or `Length` can only mean what it does in RQL."""
+    if name == "Value":
+        return value
+    if not name[:1].isupper():
+        return None
+    from pynori.rql.members import computed_name, computed_value  # few programs need it, and it is slow to import
+
+    known_name = computed_name(name)
+    return None if known_name is None else computed_value(to_json(value), known_name)
+
+
+def _key_step(name: str) -> Step:
+    return Step(name, name, name, is_key=True)
 
 
 def _may_have(item: Any, step: Step) -> bool:
@@ -385,13 +401,14 @@ def _without_key(holder: dict[Any, Any], step: Step) -> list[Any]:
         return [_keyed(holder, step)]
     if isinstance(holder, Document) and step.name in (METADATA, "id()"):
         return [holder.id if step.name == "id()" else _whole_metadata(holder)]
-    names = [part.removesuffix("[]") for part in step.name.split(".")]
-    if names == [step.name]:
+    if "." not in step.name and not step.name.endswith("[]"):
         return [None]
     values = [holder]
-    for name in names:
-        values = _members(values, Step(name, name, name, is_key=True))
-    return list(items_of(values)) if step.name.endswith("[]") else values
+    for part in step.name.split("."):
+        values = _members(values, _key_step(part.removesuffix("[]")))
+        if part.endswith("[]"):
+            values = list(items_of(values))
+    return values
 
 
 def _whole_metadata(document: Document) -> dict[str, Any]:

@@ -449,19 +449,21 @@ class Selection(Generic[T]):
         """The objects of a session whose stored versions match, and which still do with their unsaved changes."""
         scope, query = self._scope, self._query
         assert scope is not None
-        expression, count = without_rql(matching.condition), limit
+        expression = without_rql(matching.condition)
+        end = None if limit is None else query.offset + limit
+        count = end
         while True:
-            rows = ordering.page(matching, query.order, query.offset, count)
+            rows = ordering.page(matching, query.order, 0, count)
             records = [scope.track(self._documents, row.stored) for row in rows if not scope.is_deleted(row.stored.id)]
             records = [record for record in records if expression._holds(record, ())]
-            if count is None or limit is None or len(records) >= limit or len(rows) < count:
+            if count is None or end is None or len(records) >= end or len(rows) < count:
                 has_rql = any(condition._rql_parts() for condition in query.conditions)
-                if has_rql and any(map(scope.has_changed, records[:limit])):
+                if has_rql and any(map(scope.has_changed, records[:end])):
                     raise InvalidArgument(
                         "nothing was changed, because RQL and search() cannot judge an object with unsaved changes. "
                         "Use field expressions, or save first."
                     )
-                return records[:limit]
+                return records[query.offset : end]
             count *= 2
 
 
