@@ -217,6 +217,7 @@ ETL_SCRIPTS_MAX: Final = 64  # of one task; each has a connection to the target
 ETL_FAILURES: Final = 100  # failed documents that a script lists before it stops, unless its task says otherwise
 ETL_FAILURES_MAX: Final = 1_000  # the list is stored with each position
 ETL_ERROR_SIZE_MAX: Final = 300  # characters of the reason for a failure
+ETL_VERIFY_LISTED_MAX: Final = 10_000  # differences that a verification lists; it counts all
 ETL_BATCH_ITEMS: Final = 8_192
 ETL_BATCH_SIZE_BYTES: Final = 8 * MIB  # a batch ends with the document that goes beyond it
 ETL_READ_ITEMS_MAX: Final = 262_144  # that one read, or one count of the lag, examines

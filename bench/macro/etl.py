@@ -1,9 +1,10 @@
-"""ETL into PostgreSQL beside psycopg on its own, the cost of idle tasks, and the memory of a backlog.
+"""ETL into PostgreSQL beside psycopg on its own, the cost of idle tasks, the memory of a backlog, and verification.
 
-    python bench/macro/etl.py [--documents 100000] [--rounds 3] [speed|idle|memory ...]
+    python bench/macro/etl.py [--documents 100000] [--rounds 3] [speed|idle|memory|verify ...]
 
 PostgreSQL is started with its default durability. psycopg gets rows that are already in memory, 4,000 for each
 transaction. Pynori's time runs from the request that enables the task until its statistics count the last document.
+`verify` takes ten times the documents. On its own it also verifies a CDC sink, which needs `wal_level = logical`.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Any
 from harness import ROOT, Served, private_megabytes, processor_seconds, seconds
 
 sys.path.insert(0, str(ROOT))
+from tests.cdc.sinks import root
 from tests.sql.servers import PostgreSql
 
 DB, TRANSACTION_ROWS, IDLE_TASKS = "/databases/bench", 4_000, 20
@@ -129,15 +131,64 @@ def memory(server: Served, database: Any, count: int, rounds: int) -> None:
         print(f"a backlog of {backlog:,}: {sizes[0]} MB before, at most {max(sizes)} MB")
 
 
+def time_verification(server: Served, base: str, name: str, count: int) -> None:
+    def private_size() -> int:
+        return private_megabytes(server.process.pid)
+
+    while (
+        server.call("GET", f"{base}/etl/stats?name={name}")["Results"][0]["Stats"][0]["Statistics"]["LoadSuccesses"]
+        < count
+    ):
+        time.sleep(0.5)
+    time.sleep(2)
+    sizes, began, cpu_before = [private_size()], time.perf_counter(), processor_seconds(server.process.pid)
+    id = server.call("POST", f"{base}/admin/etl/verify?configurationName={name}")["OperationId"]
+    while (state := server.call("GET", f"{base}/operations/state?id={id}"))["Status"] == "InProgress":
+        sizes.append(private_size())
+        time.sleep(0.2)
+    took, cpu = time.perf_counter() - began, processor_seconds(server.process.pid) - cpu_before
+    assert (state["Result"].get("Outcome"), state["Result"].get("Checked")) == ("Equal", count), state
+    print(
+        f"{name:10} {took:5.1f} s, {cpu:5.1f} s of the server's CPU time, {sizes[0]} MB before, at most {max(sizes)} MB"
+    )
+
+
+def verify(server: Served, database: Any, count: int, rounds: int) -> None:
+    store(server, count, 10 * count)
+    database.execute("TRUNCATE users")
+    print(f"verification of {10 * count:,} documents")
+    task = define(server, "sql", SIMPLE)
+    server.call("POST", f"{DB}/admin/tasks/state?key={task}&type=SqlEtl&disable=false")
+    time_verification(server, DB, "sql", 10 * count)
+
+    server.call("PUT", "/admin/databases?name=copy", {"DatabaseName": "copy"})
+    string = {"Type": "Raven", "Name": "copy", "Database": "copy", "TopologyDiscoveryUrls": [server.url]}
+    server.call("PUT", f"{DB}/admin/connection-strings", string)
+    transforms = [{"Name": "s", "Collections": ["Users"]}]
+    copying = {"EtlType": "Raven", "Name": "database", "ConnectionStringName": "copy", "Transforms": transforms}
+    server.call("PUT", f"{DB}/admin/etl", copying)
+    time_verification(server, DB, "database", 10 * count)
+
+    if database.execute("SHOW wal_level") == [("logical",)]:
+        base = "/databases/sink"
+        server.call("PUT", "/admin/databases?name=sink", {"DatabaseName": "sink"})
+        string = {"Type": "Sql", "Name": "pg", "ConnectionString": database.url}
+        server.call("PUT", f"{base}/admin/connection-strings", string)
+        tables = [root("users", "id name age city")]
+        server.call("PUT", f"{base}/admin/cdc-sink", {"Name": "cdc", "ConnectionStringName": "pg", "Tables": tables})
+        time_verification(server, base, "cdc", 10 * count)
+
+
 def main() -> None:
-    parts = {"speed": speed, "idle": idle, "memory": memory}
+    parts = {"speed": speed, "idle": idle, "memory": memory, "verify": verify}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--documents", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("parts", nargs="*", default=list(parts))
     options = parser.parse_args()
+    wal_level = "logical" if options.parts == ["verify"] else "replica"
     with contextlib.ExitStack() as stack:
-        postgresql = PostgreSql(fsync="on", shared_buffers="128MB", max_wal_size="1GB", wal_level="replica")
+        postgresql = PostgreSql(fsync="on", shared_buffers="128MB", max_wal_size="1GB", wal_level=wal_level)
         stack.callback(postgresql.remove)
         database = postgresql.new_database()
         database.execute("CREATE TABLE users (id text PRIMARY KEY, name text, age integer, city text)")

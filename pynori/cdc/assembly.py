@@ -284,3 +284,8 @@ def _deleted_row(change: Change, item: Body) -> bytes:
     sent = decode(table.row_json({name: value for name, value in change.values.items() if value is not None}))
     stored = {each.column: item.get(each.name) for each in table.definition.columns if each.type == "Default"}
     return encode(dict.fromkeys(table.types) | stored | sent)
+
+
+# A verification finds items and attachments by the same rules.
+normal_key = _normal
+attachment_prefix = _attachment_prefix

@@ -69,13 +69,12 @@ class Loader:
         writer.commit()
 
     def _refresh(self, root: MappedTable, keys: list[Key]) -> None:
-        if not self._are_valid(root, keys):  # a key that no row can have is the application's
-            keys = [key for key in keys if self._are_valid(root, [key])]
+        keys = valid_keys(self._session, root, keys)
         if not keys:
             return
         found: set[Key | None] = set()
         for table in root.walk():
-            for piece in self._read(table, self._among(table, keys)):
+            for piece in self._read(table, among(self._session, table, keys)):
                 changes = _changes(table, piece)
                 found.update(root.key(each.values, root.places[0]) for each in changes if table is root)
                 self._writer.write(changes)
@@ -84,22 +83,6 @@ class Loader:
                 gone = (key for key in keys if key not in found)
                 self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in gone])
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
-
-    def _are_valid(self, root: MappedTable, keys: list[Key]) -> bool:
-        try:
-            self._session.query(root.select(root.places[0], self._among(root, keys)) + " LIMIT 0", patient=True)
-        except StatementFailed as error:
-            if not error.sqlstate.startswith("22"):  # data exception
-                raise
-            return False
-        except ValueError:
-            return False
-        return True
-
-    def _among(self, table: MappedTable, keys: list[Key]) -> str:
-        columns = table.places[0]
-        rows = (", ".join(map(self._session.literal, map(table.printed, columns, key))) for key in keys)
-        return f"({sql_names(columns)}) IN (({'), ('.join(rows)}))"
 
     def _begin(self, root: MappedTable, collection: CollectionState, progress: TableState) -> None:
         """A reload knows the documents that it has not written by their etags, which hold on one instance only."""
@@ -162,6 +145,32 @@ class Loader:
 
     def _write(self, table: MappedTable, progress: TableState, piece: Piece) -> None:
         self._writer.write(_changes(table, piece), lambda count: _advance(table, progress, piece, count))
+
+
+def among(session: Session, table: MappedTable, keys: list[Key]) -> str:
+    """Return the condition for the rows of some documents."""
+    columns = table.places[0]
+    rows = (", ".join(map(session.literal, map(table.printed, columns, key))) for key in keys)
+    return f"({sql_names(columns)}) IN (({'), ('.join(rows)}))"
+
+
+def valid_keys(session: Session, root: MappedTable, keys: list[Key]) -> list[Key]:
+    """Return the keys that a row can have. Any other is the application's."""
+    if not keys or _are_valid(session, root, keys):
+        return keys
+    return [key for key in keys if _are_valid(session, root, [key])]
+
+
+def _are_valid(session: Session, root: MappedTable, keys: list[Key]) -> bool:
+    try:
+        session.query(root.select(root.places[0], among(session, root, keys)) + " LIMIT 0", patient=True)
+    except StatementFailed as error:
+        if not error.sqlstate.startswith("22"):  # data exception
+            raise
+        return False
+    except ValueError:
+        return False
+    return True
 
 
 def _changes(table: MappedTable, piece: Piece) -> list[Change]:

@@ -30,11 +30,16 @@ def documents(database: Database, prefix: str, etag_max: int | None = None) -> I
         yield page
 
 
+def key_in_id(root: MappedTable, id: str) -> Key:
+    """Return the key that an id spells after the name of the collection."""
+    return tuple(_ESCAPE.sub(r"\1", part) for part in _KEY_PART.findall(id, len(root.collection)))
+
+
 def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
     """None: the document is not made from a row, since its id does not follow from its properties."""
     if lower(id[: len(root.collection) + 1]) != lower(root.collection) + "/":
         return None
-    key = tuple(_ESCAPE.sub(r"\1", part) for part in _KEY_PART.findall(id, len(root.collection)))
+    key = key_in_id(root, id)
     is_same = list(map(lower, root.key_of(body))) == list(map(lower, key))
     is_scripted = bool(root.definition.patch) and "null" in root.key_of(body) and len(key) == len(root.places[0])
     if is_scripted and root.types[root.places[0][-1]].is_integer:  # a script may have removed the key's property

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
+from concurrent.futures import Future
+from dataclasses import dataclass, field
 from datetime import datetime
+from queue import SimpleQueue
 
 from pynori import limits
 from pynori.cdc import pgoutput
 from pynori.cdc.catalog import read_tables
 from pynori.cdc.loading import Loader
-from pynori.cdc.mapping import Change, Keys, MappedTable, Values
+from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values
 from pynori.cdc.slots import Names, Slot, format_lsn, missing_setup, parse_lsn, read_slot
 from pynori.cdc.stored import doubt_conflicts, truncate
 from pynori.cdc.visibility import Visibility
@@ -40,6 +42,8 @@ class Activity:
     heard_at: datetime | None = None
     slot: Slot | None = None
     lag_seconds: float = 0.0
+    # Others add to this: the collections and keys of documents to repair, and a future for the end of that.
+    repairs: SimpleQueue[tuple[list[tuple[str, Key]], Future[None]]] = field(default_factory=SimpleQueue)
 
 
 class Stream:
@@ -223,6 +227,7 @@ class Stream:
             doubt_conflicts(writer, self._roots)
         while writer.state.refreshing and self._visibility.is_complete():
             self._loader.refresh()
+        self._repair()
         self._confirm(always=now_ms - self._sent_ms >= limits.CDC_CHECK_PERIOD_MS)
         writer.report()
         if is_check_due:
@@ -231,6 +236,16 @@ class Stream:
         if is_busy or is_check_due:
             self._measure()
         self._tick_ms = self._now_ms() + (_BUSY_TICK_MS if is_busy else _IDLE_TICK_MS)
+
+    def _repair(self) -> None:
+        """Read the documents that a verification names from the source again."""
+        repairs, state = self._activity.repairs, self._writer.state
+        while not repairs.empty() and not state.refreshing and self._visibility.is_complete():
+            documents, done = repairs.get()
+            if done.set_running_or_notify_cancel():
+                state.refreshing = documents
+                self._loader.refresh()
+                done.set_result(None)
 
     def _measure(self) -> None:
         self._activity.slot = read_slot(self._session, self._names.slot)

@@ -3,61 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import IO, Any
 
 import click
 import msgspec
 
 from pynori import limits
-from pynori.cli import etl_cdc, exit_codes
+from pynori.cli import etl_cdc, etl_verify, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.etl_remote import Remote, Task, remote_at
 from pynori.cli.etl_targets import connection_string, kind_fields, sql_tables
-from pynori.cli.place import ending_on_errors
-from pynori.cli.server import node_with, server_at, with_tls
+from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
-from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
-from pynori.runtime.net.address import SERVER, parse_database_address
 
 DATABASE = click.argument("database")
 NAME = click.argument("name")
 SCRIPT_NAME = "main"  # of the one script that `create` gives a task
-Task = dict[str, Any]  # one result of /etl/stats
-
-
-class Remote:
-    """A database on a server."""
-
-    def __init__(self, client: HttpClient, name: str) -> None:
-        self.client, self.name = client, name
-
-    def call(self, method: str, path: str, body: object = None, **query: object) -> Any:
-        return self.client.call(method, database_path(self.name, path, query), body)
-
-    def task(self, name: str) -> Task:
-        found: list[Task] = self.call("GET", "/etl/stats", name=name)["Results"]
-        if not found:
-            end(exit_codes.NOT_FOUND, f"there is no ETL task '{name}'")
-        return found[0]
-
-    def definition(self, name: str) -> dict[str, Any]:
-        task = self.task(name)
-        found = self.call("GET", "/task", key=task["TaskId"], type=task["TaskType"])["Configuration"]
-        is_outgoing = task["TaskType"].endswith("Etl")
-        return {**found, **({"EtlType": task["TaskType"].removesuffix("Etl")} if is_outgoing else {})}
-
-
-@contextmanager
-def remote_at(database: str) -> Iterator[Remote]:
-    try:
-        address, name = parse_database_address(database)
-    except ValueError:
-        name = ""
-    if not name:
-        end(exit_codes.FAILED, f"ETL runs on a server, so DATABASE must be a URL such as {SERVER}/Shop")
-    with ending_on_errors(), server_at(node_with(str(address), name)) as client:
-        yield Remote(client, name)
 
 
 @click.group
@@ -399,5 +363,6 @@ def _text_of(file: IO[bytes] | None) -> str:
         end(exit_codes.FAILED, "the script must be saved as UTF-8")
 
 
+command.add_command(etl_verify.command)
 command.add_command(etl_cdc.command)
 command.add_command(etl_cdc.forget_slot)

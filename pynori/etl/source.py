@@ -174,6 +174,16 @@ class Source:
         return changes, end
 
 
+def etag_of(snapshot: DocumentSnapshot, id: str) -> int:
+    """Return the etag of an id's document, tombstone or conflict; 0: there is none."""
+    item = snapshot.newest(id) if is_possible_id(id) else None
+    return 0 if item is None else item.etag
+
+
+def is_possible_id(id: str) -> bool:
+    return 0 < len(id.encode(errors="replace")) <= limits.ID_SIZE_BYTES_MAX
+
+
 def _deletion(tombstone: StreamItem) -> Departure:
     return Departure(tombstone.etag, tombstone.id, tombstone.collection, tombstone.change_vector)
 

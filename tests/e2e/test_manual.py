@@ -72,6 +72,7 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
         "dumps",
         "encryption",
         "etl",
+        "etl-verify",
         "import",
         "key-value-operations",
         "monitoring",

@@ -61,6 +61,13 @@ def test_a_cdc_sink_into_an_encrypted_database(node, folder, postgresql, capfd):
     postgresql.execute("update t set j = '2'")
     wait_until(lambda: [each["j"] for each in reader.call("GET", f"{BASE}/docs?startsWith=T/")["Results"]] == [2, 2])
     assert reader.call("GET", f"{BASE}/attachments?id=T/1&name=b") == b"plain-marker"
+    verify = f"{BASE}/admin/etl/verify?configurationName=legacy"
+    writer.refusal("POST", verify)
+    writer.call("DELETE", f"{BASE}/docs?id=T/1", None, 204)
+    state = f"{BASE}/operations/state?id={admin.call('POST', verify, {'Repair': True})['OperationId']}"
+    reader.refusal("GET", state)
+    wait_until(lambda: admin.call("GET", state)["Status"] != "InProgress")
+    assert admin.call("GET", state)["Result"]["Repaired"] == 1
 
     paths = ("tasks", "etl/stats", f"task?key={task_id}&type=CdcSink", "docs")
     shown = [client.call("GET", f"{BASE}/{path}") for client in (admin, reader) for path in paths]

@@ -7,11 +7,11 @@ and inserted into after them, so parents come first in `SqlTables`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import compress
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 from pynori import limits
 from pynori.documents.attachments import find_attachment
@@ -23,7 +23,7 @@ from pynori.etl.targets.base import METADATA, HalvingTarget, Refused, Setting, o
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Duplicate, Relation
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
-from pynori.sql.addresses import SqlAddress, parse_address
+from pynori.sql.addresses import Kind, SqlAddress, parse_address
 from pynori.sql.connections import quote_name, require_driver
 
 Fields = dict[str, Any]
@@ -40,6 +40,7 @@ class Table(NamedTuple):
 
 class SqlTarget(HalvingTarget):
     is_raw = False
+    dialects: ClassVar[Mapping[Kind, Callable[[SqlAddress, str], Dialect]]] = DIALECTS
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
@@ -103,7 +104,7 @@ class SqlTarget(HalvingTarget):
     def open(self) -> None:
         if self._dialect is None:
             address = self._allowed(_address_of(self.setting.string, self.setting.task))
-            self._dialect = DIALECTS[address.kind](address, self.setting.identity.rpartition("/")[0])
+            self._dialect = self.dialects[address.kind](address, self.setting.identity.rpartition("/")[0])
 
     def close(self) -> None:
         dialect, self._dialect, self._relations = self._dialect, None, {}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import Future
 from contextlib import closing, suppress
 from datetime import datetime
 from typing import Any
@@ -10,8 +11,9 @@ from typing import Any
 from pynori import limits
 from pynori.cdc.capture import Capture, Plan
 from pynori.cdc.definition import parse_sink
+from pynori.cdc.mapping import Key
 from pynori.cdc.slots import OWNER, Names, names_of, parse_lsn, read_slot
-from pynori.cdc.state import state_id
+from pynori.cdc.state import State, read_state, state_id
 from pynori.cdc.streaming import Activity
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
@@ -149,6 +151,25 @@ class CdcSink(Pipeline):
         accepted = self.site.replicated()
         others = (accepted.get(tag, 0) for tag in topology["Members"] if tag != state.node_tag)
         return min(others, default=self.site.database.last_etag)
+
+    # ---- for a verification
+
+    def source_address(self) -> SqlAddress:
+        """Blocks. Raises: BadRequest."""
+        return source_address(self._string, self.site.folders)
+
+    def read_state(self) -> State | None:
+        """Return the state of this generation, if the instance has one. Raises: OperationFailed."""
+        state, _ = read_state(self.site.database, self._state_name)
+        return state if state is not None and state.generation == self.generation else None
+
+    async def refresh(self, documents: list[tuple[str, Key]]) -> None:
+        """Have the stream read documents, given by collection and key, from the source again. Raises: Unavailable."""
+        if not self._is_running or self._activity.phase != "streaming":
+            raise Unavailable("the task is not following its source")
+        done: Future[None] = Future()
+        self._activity.repairs.put((documents, done))
+        await asyncio.wrap_future(done)
 
     # ---- for operators
 

@@ -9,8 +9,9 @@ from typing import Any
 from pynori_core.documents import DocumentSnapshot, now_ticks
 
 from pynori.documents.stream.follower import Follower
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, Unavailable
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
+from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
 from pynori.etl.targets.base import Setting, Target
 from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
@@ -77,6 +78,20 @@ class Export(Pipeline):
                 run, self._run = self._run, None
                 await run.close()
                 self._last = run.stored, run.progress
+
+    @property
+    def setting(self) -> Setting:
+        return self._setting
+
+    @property
+    def target_class(self) -> type[Target]:
+        return self._make_target
+
+    async def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
+        """Write a repair, as in `resends.py`. Raises: Unavailable."""
+        if self._run is None:
+            raise Unavailable("the task is not running")
+        return await self._run.resends.ask(entries, etags)
 
     async def tend(self) -> None:
         async with self._tending:

@@ -20,6 +20,7 @@ class DatabaseEtl(Part):
         self.site = site
         self._runner = runner
         self._pipelines: dict[str, Pipeline] = {}  # by key
+        self.verifications: dict[str, int] = {}  # the ids of the running operations, by the name of their task
 
     def follow(self, record: Record) -> None:
         tasks, before = etl_tasks(record), self._pipelines

@@ -28,6 +28,7 @@ from pynori.runtime.clock import wire_time
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
+from pynori.server.tasks.etl.resends import Resends
 
 T = TypeVar("T")
 MEMORY = "Target"  # the field of a position that holds what the target remembers
@@ -64,6 +65,7 @@ class Run:
         self._is_cut = False  # a batch has ended early, so what is read ahead does not follow it
         self._has_caught_up = False
         self._count = target.batch_items[0]  # of the changes in the next batch
+        self.resends = Resends()
 
     def look_at(self, stored: Progress) -> None:
         if stored not in self._known and not self._foreign.done():
@@ -85,7 +87,7 @@ class Run:
                 await asyncio.wait([self._foreign])
                 break
             self._reading = reading = self._reading or asyncio.create_task(self._read())
-            waits: list[asyncio.Future[Any]] = [reading, self._foreign]
+            waits: list[asyncio.Future[Any]] = [reading, self._foreign, self.resends.next]
             is_settled = self.progress is self.stored and not self._is_connected
             timeout = None if is_settled else limits.ETL_TEND_INTERVAL_MS / 1_000
             await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
@@ -95,6 +97,8 @@ class Run:
                 await self._finish(batch)
                 if self._is_cut:
                     return self.progress
+            if not self._foreign.done():
+                await self.resends.serve(self._database, self._resend)
             await self._settle()
         return self._foreign.result()
 
@@ -102,6 +106,7 @@ class Run:
         """Gives a batch that is being written some time, so that it is not sent twice."""
         ended = OperationCanceled("the ETL task has ended")
         self._reading_job.cancel(ended)
+        self.resends.close()
         try:
             if self._writing is not None and not self._writing.done():
                 await asyncio.wait([self._writing], timeout=limits.ETL_STOP_MS / 1_000)
@@ -201,6 +206,23 @@ class Run:
             await self._store()
         if entries or batch.is_last:
             self._export.is_working = True
+
+    async def _resend(self, entries: list[Entry]) -> list[Failed]:
+        """Write a repair. What the target refuses is not listed, for that could stop the task."""
+        refused: list[Failed] = []
+
+        async def write() -> None:
+            refused.extend(await self._load(entries, len(entries) + 1))
+            refused_ids = {failed.change.id for failed in refused}
+            written = [entry for entry in entries if entry[0].id not in refused_ids]
+            loaded = self.progress.loaded + len(written)
+            self.progress = replace(self.progress, loaded=loaded, failures=self._failures(written, []))
+            await self._store()
+
+        if entries:
+            self._writing = asyncio.create_task(write())
+            await asyncio.shield(self._writing)
+        return refused
 
     async def _load(self, entries: list[Entry], room: int) -> list[Failed]:
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:  # it may have been frozen or cut off

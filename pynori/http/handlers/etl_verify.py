@@ -1,0 +1,45 @@
+"""The verification of an ETL task or a CDC sink, as an operation."""
+
+from __future__ import annotations
+
+from pynori.errors import AlreadyExists, InvalidArgument
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.core.shapes import as_pynori_error
+from pynori.http.handlers.databases import record_of
+from pynori.server.tasks.etl.kinds import etl_tasks
+from pynori.server.tasks.responsible import responsible_node
+
+
+def verify(request: Request) -> Response:
+    """Start to compare the source and the target of an ETL task or a CDC sink, and to repair the target if asked."""
+    from pynori.server.tasks.etl.verifying import Verifying
+    from pynori.verify.report import Options
+
+    name, record, server = request.required("configurationname"), record_of(request), request.server
+    options = request.decoded(Options) if request.body else Options()
+    task = next((task for _, task in etl_tasks(record) if task["Name"].lower() == name.lower()), None)
+    if task is None:
+        raise InvalidArgument(f"database '{record['DatabaseName']}' has no ETL task '{name[:60]}'")
+    node = responsible_node(record, task["TaskId"])
+    if node and node != server.node_tag:
+        raise InvalidArgument(f"node {node} runs the task '{task['Name']}'. Send the request there.")
+    opened = request.open_database()
+    part = opened.etl
+    verifying = Verifying(part, [pipeline for pipeline in part.pipelines() if pipeline.id == task["TaskId"]], options)
+    if (running := part.verifications.get(task["Name"])) is not None:
+        raise AlreadyExists(f"the task '{task['Name']}' is being verified already, by operation {running}")
+    request.note(repair=options.repair, unknown=options.unknown)
+    operation = request.start_operation(opened.operations, "EtlVerification", f"Verification of {task['Name']}")
+    part.verifications[task["Name"]] = operation.id
+
+    async def run() -> None:
+        try:
+            operation.complete(await verifying.run(operation))
+        except Exception as error:
+            operation.fail(as_pynori_error(error, request.url))
+        finally:
+            del part.verifications[task["Name"]]
+
+    server.tasks.start(f"verification in {opened.name}", run())
+    return json_response({"OperationId": operation.id, "OperationNodeTag": server.node_tag})

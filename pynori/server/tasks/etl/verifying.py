@@ -1,0 +1,195 @@
+"""Runs the verification of an ETL task or a CDC sink in a thread, and is its way to the running pipelines."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
+
+from pynori import limits
+from pynori.cdc.definition import parse_sink
+from pynori.cdc.mapping import Key, bind
+from pynori.cdc.state import State
+from pynori.errors import InvalidArgument, OperationCanceled, Unavailable, with_our_errors
+from pynori.etl.script import Entry, Failed
+from pynori.etl.source import Position, Source
+from pynori.etl.targets.documents import DocumentTarget
+from pynori.etl.targets.sql import SqlTarget
+from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.base.operations import Operation
+from pynori.server.tasks.etl.cdc_sinks import CdcSink
+from pynori.server.tasks.etl.export import Export, check_channel
+from pynori.server.tasks.etl.part import DatabaseEtl
+from pynori.server.tasks.etl.pipeline import Pipeline
+from pynori.sql.postgresql import Interrupt, Session
+from pynori.verify.captured import CapturedComparison
+from pynori.verify.documents import DocumentComparison
+from pynori.verify.outgoing import Sides
+from pynori.verify.report import Options
+from pynori.verify.tables import TableComparison
+from pynori.verify.verification import Comparison, Verification
+
+Result = TypeVar("Result")
+Watched = TypeVar("Watched", bound=Pipeline)
+
+_COMPARISONS: Final[dict[type, Callable[[Sides], Comparison]]] = {
+    SqlTarget: TableComparison,
+    DocumentTarget: DocumentComparison,
+}
+
+
+class Verifying:
+    """One verification of the pipelines of a task. Make it on the event loop. Raises: InvalidArgument."""
+
+    def __init__(self, part: DatabaseEtl, pipelines: Sequence[Pipeline], options: Options) -> None:
+        self._part = part
+        self._pipelines = pipelines
+        self._options = options
+        self._loop = asyncio.get_running_loop()
+        self._job = Job(part.site.database.id)
+        self._interrupt = Interrupt()
+        self._exports = [pipeline for pipeline in part.pipelines() if isinstance(pipeline, Export)]
+        if not pipelines:
+            raise InvalidArgument("the definition of the task is invalid, so it cannot be verified")
+        for pipeline in pipelines:
+            if isinstance(pipeline, Export):
+                if pipeline.target_class not in _COMPARISONS:
+                    raise InvalidArgument("only SQL targets, other databases and CDC sinks can be verified")
+                pipeline.target_class.admit(pipeline.task, pipeline.setting.string)
+                check_channel(part.site, pipeline.target_class, pipeline.task, pipeline.setting.string)
+
+    async def run(self, operation: Operation) -> dict[str, Any]:
+        """Return the report, unless the operation is killed first. Raises: PynoriError."""
+
+        def show_progress(checked: int) -> None:
+            self._loop.call_soon_threadsafe(setattr, operation, "progress", {"Checked": checked})
+
+        verification = Verification(self._options, self._part.site.clock, show_progress)
+        ended: Future[None] = Future()
+        threads.start("verify", threads.run_once, ended, [partial(self._job.step, partial(self._work, verification))])
+        work = asyncio.wrap_future(ended)
+        killed = asyncio.ensure_future(operation.killed.wait())
+        waits: list[asyncio.Future[Any]] = [work, killed]
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+            operation.check_killed()
+            work.result()
+        finally:
+            killed.cancel()
+            work.cancel()  # nothing interrupts a driver, so its thread may be left behind
+            self._job.cancel(OperationCanceled("the verification has ended"))
+            self._interrupt.set()
+        report = verification.report
+        return {"Outcome": report.outcome, **msgspec.to_builtins(report)}
+
+    def on_loop(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+        """Run a coroutine on the event loop, and wait for its result."""
+        future = asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+        try:
+            return self._job.wait_for(future)
+        finally:
+            future.cancel()
+
+    async def why_stopped(self, pipeline: Pipeline) -> str:
+        if pipeline not in self._part.own():
+            return "the task was changed or has moved to another node"
+        if not pipeline.is_enabled:
+            return "the task is disabled"
+        return "the task is stopped by failed documents" if pipeline.is_stopped(pipeline.stored()) else ""
+
+    @with_our_errors
+    def _work(self, verification: Verification) -> None:
+        for pipeline in self._pipelines:
+            if isinstance(pipeline, CdcSink):
+                self._verify_sink(verification, pipeline)
+            elif isinstance(pipeline, Export):
+                # Another identity, or its transactions would wait for the lock of the task's.
+                setting = replace(pipeline.setting, identity=f"verify/{pipeline.setting.identity}")
+                setting = replace(setting, tls=self._part.site.state.tls)
+                sides = Sides(setting, _Sending(self, pipeline), self._neighbours(pipeline), self._options)
+                with closing(_COMPARISONS[pipeline.target_class](sides)) as comparison:
+                    verification.run(comparison)
+
+    def _verify_sink(self, verification: Verification, sink: CdcSink) -> None:
+        with closing(Session(sink.source_address(), self._interrupt)) as session:
+            session.query("SET row_security = off; SET statement_timeout = 0")
+            for root in bind(session, parse_sink(sink.task).enabled_tables):
+                task = _Capturing(self, sink)
+                verification.run(CapturedComparison(sink.site.database, session, root, task, self._options))
+
+    def _neighbours(self, export: Export) -> list[Source]:
+        """Return the sources of the other scripts that load to some of the same tables or collections."""
+        return [
+            Source(export.site.database, other.setting.transform.collections)
+            for other in self._exports
+            if other is not export and _loads_together(export, other)
+        ]
+
+
+def _loads_together(first: Export, second: Export) -> bool:
+    def place(export: Export) -> list[Any]:
+        shape = export.target_class.shape(export.setting.string)
+        return [export.target_class, *(value for name, value in shape.items() if name.startswith("Destination"))]
+
+    def names(export: Export) -> set[str]:
+        transform = export.setting.transform
+        return {name.lower() for name in transform.loaded() or transform.collections}
+
+    is_overlapping = not names(first) or not names(second) or not names(first).isdisjoint(names(second))
+    return place(first) == place(second) and is_overlapping
+
+
+class _Watching(Generic[Watched]):
+    """A `WatchedTask`. The thread of the verification calls it."""
+
+    def __init__(self, verifying: Verifying, pipeline: Watched) -> None:
+        self._verifying = verifying
+        self._pipeline = pipeline
+
+    def why_stopped(self) -> str:
+        return self._verifying.on_loop(self._verifying.why_stopped(self._pipeline))
+
+    def failures(self) -> dict[str, str]:
+        return {failure.document_id: failure.error for failure in self._read(self._pipeline.stored).failures}
+
+    def _read(self, read: Callable[[], Result]) -> Result:
+        async def call() -> Result:
+            return read()
+
+        return self._verifying.on_loop(call())
+
+    def _request(self, request: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+        """Have the running task write. Raises: Unavailable."""
+
+        async def call() -> Result:
+            if reason := await self._verifying.why_stopped(self._pipeline):
+                raise Unavailable(reason)
+            try:
+                return await asyncio.wait_for(request(), limits.ETL_TIMEOUT_MS / 1_000)
+            except TimeoutError:
+                raise Unavailable("the task has not written it in time") from None
+
+        return self._verifying.on_loop(call())
+
+
+class _Sending(_Watching[Export]):
+    def position(self) -> Position:
+        return Position.of(self._read(self._pipeline.stored).position, self._pipeline.site.database)
+
+    def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
+        return self._request(partial(self._pipeline.resend, entries, etags))
+
+
+class _Capturing(_Watching[CdcSink]):
+    def state(self) -> State | None:
+        return self._pipeline.read_state()
+
+    def refresh(self, collection: str, keys: Sequence[Key]) -> None:
+        self._request(partial(self._pipeline.refresh, [(collection, key) for key in keys]))

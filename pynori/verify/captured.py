@@ -1,0 +1,350 @@
+"""Compares a root table of a CDC sink, with the tables that it embeds, with the documents of its collection.
+
+Only what is mapped counts: the application may add properties. Scripts are not run, since their results depend on the
+history of a document. A mapped property that a script assigns is left out.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import Final, Protocol
+
+from pynori_core.documents import DocumentSnapshot, key_of
+
+from pynori import limits
+from pynori.cdc.assembly import attachment_prefix, normal_key
+from pynori.cdc.loading import among, valid_keys
+from pynori.cdc.mapping import Body, Key, Keys, MappedTable, RowFailed, Values, decode, document_id, sql_names
+from pynori.cdc.slots import parse_lsn
+from pynori.cdc.state import State
+from pynori.cdc.stored import key_in_id, key_of_document
+from pynori.documents.attachments import find_attachment
+from pynori.documents.contents import read_content
+from pynori.documents.database import Database
+from pynori.etl.source import etag_of, is_possible_id
+from pynori.runtime.scheduling import jobs, threads
+from pynori.sql.postgresql import Session
+from pynori.verify.report import Finding, Kind, Options, combined
+from pynori.verify.values import ABSENT, is_same_value
+from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
+
+Rows = dict[MappedTable, dict[Keys, dict[Key, Values]]]  # by table, by the place of their parent, by their own key
+
+PAGE_ROWS: Final = 8_192  # of the root table
+PAGE_SIZE_BYTES: Final = 4 * limits.MIB  # a page of several documents may have four times as much
+_FIRST_PAGE_ROWS: Final = 64
+_VERSION: Final = "xmin"  # PostgreSQL's column for the transaction that has written a row
+_ASSIGNED: Final = re.compile(
+    r"""(?:\.\s*([\w$]+)|\[\s*['"`]([^'"`]*)['"`]\s*\])\s*(?:[-+*/%|&?]{0,2}=(?![=>])|\+\+|--)"""
+    r"""|(?:\bdelete\s|\+\+|--)[\w$.\s]*?(?:\.([\w$]+)|\[\s*['"`]([^'"`]*)['"`]\s*\])(?![\w$.\[])"""
+)
+
+
+class CapturingTask(WatchedTask, Protocol):
+    def state(self) -> State | None:
+        """Return the state that this instance has of the task's present generation."""
+
+    def refresh(self, collection: str, keys: Sequence[Key]) -> None:
+        """Have the task read documents from the source again. Raises: Unavailable."""
+
+
+class _TooLarge(Exception):
+    """The rows of a page do not fit into memory together."""
+
+
+class CapturedComparison(Comparison):
+    def __init__(
+        self, database: Database, session: Session, root: MappedTable, task: CapturingTask, options: Options
+    ) -> None:
+        super().__init__(root.collection, task)
+        self._database = database
+        self._session = session
+        self._root = root
+        self._capturing = task
+        self._key_names = sql_names(root.places[0])
+        scripts = [
+            script for table in root.walk() for script in (table.definition.patch, table.definition.on_delete.patch)
+        ]
+        self._has_scripts = any(scripts)
+        self._assigned = {"".join(match) for script in scripts for match in _ASSIGNED.findall(script)}
+        self._ignored = {name.lower() for name in options.ignore}
+        self._size_bytes = 0  # of the last page
+
+    def scan(self) -> Iterator[Page]:
+        yield from self._scan_rows()
+        if not self._root.definition.on_delete.ignore_deletes:
+            yield from self._scan_documents()
+        has_null = " OR ".join(f"{sql_names([column])} IS NULL" for column in self._root.places[0])
+        if self._session.query(self._root.select(self._root.places[0], has_null) + " LIMIT 1", patient=True):
+            finding = Finding(Kind.FAILED, "the primary key of some rows has a NULL")
+            yield Page(0, (), {document_id(self.name, ("NULL",)): finding})
+
+    def compare(self, ids: Sequence[str]) -> Findings:
+        findings: Findings = {}
+        for start in range(0, len(ids), limits.CDC_REFRESH_DOCUMENTS_MAX):
+            findings |= self._compare_in_halves(ids[start : start + limits.CDC_REFRESH_DOCUMENTS_MAX])
+        return findings
+
+    def barrier(self) -> Callable[[], bool]:
+        lsn = self._committed_lsn()
+
+        def has_caught_up() -> bool:
+            state = self._capturing.state()
+            if state is None or state.refreshing or self.name not in state.collections:
+                return False
+            is_loaded = all(table.initial_load_completed for table in state.tables.values())
+            return is_loaded and parse_lsn(state.last_lsn) >= lsn
+
+        return has_caught_up
+
+    def repair(self, findings: Findings) -> dict[str, str]:
+        keys = [key_in_id(self._root, id) for id in findings]
+        for start in range(0, len(keys), limits.CDC_REFRESH_DOCUMENTS_MAX):
+            self._capturing.refresh(self.name, keys[start : start + limits.CDC_REFRESH_DOCUMENTS_MAX])
+        return {}  # the task lists what fails
+
+    def notes(self) -> list[str]:
+        if not self._has_scripts:
+            return []
+        names = sorted({name for table in self._root.walk() for name in _mapped_names(table)} & self._assigned)
+        ending = f", including the mapped properties {', '.join(names)}" if names else ""
+        return [f"What the scripts of {self.name} write is not compared{ending}."]
+
+    def close(self) -> None:
+        """The session belongs to the caller."""
+
+    # ---- the source
+
+    def _scan_rows(self) -> Iterator[Page]:
+        root, session, count = self._root, self._session, _FIRST_PAGE_ROWS
+        after = " AND ".join(f"{sql_names([column])} IS NOT NULL" for column in root.places[0])
+        while True:
+            statement = f"{root.select(root.places[0], after)} ORDER BY {self._key_names} OFFSET {count - 1} LIMIT 1"
+            ends = session.query(statement, patient=True)
+            end = ", ".join(session.literal(value or "") for row in ends for value in row)
+            try:
+                rows, failed = self._read(f"{after} AND ({self._key_names}) <= ({end})" if ends else after, count > 1)
+            except _TooLarge:
+                count = max(1, count // 8)
+                continue
+            roots = rows[root][()]
+            with closing(self._database.snapshot()) as snapshot:
+                suspects = [id for id, finding in self._findings(snapshot, rows) if finding]
+            yield Page(len(roots), [*failed, *suspects])
+            if not ends:
+                return
+            after = f"({self._key_names}) > ({end}) AND ({self._key_names}) IS NOT NULL"
+            count = min(2 * count, count * PAGE_SIZE_BYTES // (self._size_bytes + 1) + 1, PAGE_ROWS)
+
+    def _scan_documents(self) -> Iterator[Page]:
+        root, after = self._root, ""
+        while True:
+            with closing(self._database.snapshot()) as snapshot:
+                scan = snapshot.by_prefix(f"{self.name}/", start_after=after, count=limits.CDC_REFRESH_DOCUMENTS_MAX)
+                ids = [document.id for document in scan]
+            if not ids:
+                return
+            after = ids[-1]
+            rows = []
+            if keys := self._keys_of(ids):
+                rows = self._session.query(root.select(root.places[0], among(self._session, root, keys)), patient=True)
+            known = (root.key(dict(zip(root.places[0], row, strict=True)), root.places[0]) for row in rows)
+            present = {key_of(document_id(self.name, key)) for key in known if key}
+            yield Page(0, [id for id in ids if key_of(id) not in present])
+
+    def _keys_of(self, ids: Sequence[str]) -> list[Key]:
+        """Return the keys in the ids that a row can have."""
+        keys = (key_in_id(self._root, id) for id in ids)
+        return valid_keys(self._session, self._root, [key for key in keys if len(key) == len(self._root.places[0])])
+
+    def _read(self, condition: str, is_bounded: bool) -> tuple[Rows, Findings]:
+        """Return the root rows that meet a condition with all their embedded rows. Raises: _TooLarge."""
+        root, session = self._root, self._session
+        rows: Rows = {table: defaultdict(dict) for table in root.walk()}
+        failed: Findings = {}
+        self._size_bytes = 0
+        session.query("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        for table in root.walk():
+            if self._is_too_large(is_bounded):
+                break
+            within = f"({sql_names(table.places[0])}) IN ({root.select(root.places[0], condition)})"
+            columns = [*table.used_columns, _VERSION]
+            statement = table.select(columns, condition if table is root else within)
+            for piece in session.copy(statement, len(columns), limits.CDC_BATCH_ROWS_MAX, PAGE_SIZE_BYTES):
+                self._size_bytes += sum(len("".join(filter(None, cells))) + 16 * len(cells) for cells in piece)
+                if not self._is_too_large(is_bounded):  # the rest has to be read all the same
+                    _add_rows(table, columns, piece, rows[table], failed)
+        session.query("COMMIT")
+        if self._is_too_large(is_bounded):
+            raise _TooLarge
+        return rows, failed
+
+    def _is_too_large(self, is_bounded: bool) -> bool:
+        return is_bounded and self._size_bytes > 4 * PAGE_SIZE_BYTES
+
+    def _committed_lsn(self) -> int:
+        """Return a position in the WAL that is past all commits that queries see now.
+
+        An asynchronous commit is visible before it is flushed, which takes at most three times `wal_writer_delay`.
+        """
+        session = self._session
+        inserted = parse_lsn(session.value("SELECT pg_current_wal_insert_lsn()"))
+        delay_ms = int(session.value("SELECT setting FROM pg_settings WHERE name = 'wal_writer_delay'"))
+        for _ in range(4):
+            if parse_lsn(session.value("SELECT pg_current_wal_flush_lsn()")) >= inserted:
+                break
+            threads.sleep(delay_ms)
+        return min(inserted, parse_lsn(session.value("SELECT pg_current_wal_flush_lsn()")))
+
+    # ---- the documents
+
+    def _compare_in_halves(self, ids: Sequence[str]) -> Findings:
+        """The version has the document's etag from before and after the read of its rows, and those of the rows."""
+        jobs.check()
+        root = self._root
+        with closing(self._database.snapshot()) as snapshot:
+            etags = {id: etag_of(snapshot, id) for id in ids}
+        keys = self._keys_of(ids)
+        try:
+            rows, failed = self._read(among(self._session, root, keys) if keys else "false", len(ids) > 1)
+        except _TooLarge:
+            return self._compare_in_halves(ids[: len(ids) // 2]) | self._compare_in_halves(ids[len(ids) // 2 :])
+        versions = _versions(root, rows)
+        findings: Findings = {}
+        with closing(self._database.snapshot()) as snapshot:
+            of_rows = dict(self._findings(snapshot, rows)) | failed
+            spellings = {key_of(id) for id in of_rows}
+            possible = set(keys)
+            for id in ids:
+                finding = of_rows.get(id)
+                if key_of(id) not in spellings and key_in_id(root, id) in possible:
+                    finding = self._extra(snapshot, id)
+                if finding is not None:
+                    findings[id] = finding._replace(version=(etags[id], versions.get(id), etag_of(snapshot, id)))
+        return findings
+
+    def _findings(self, snapshot: DocumentSnapshot, rows: Rows) -> Iterator[tuple[str, Finding | None]]:
+        for key, values in rows[self._root][()].items():
+            id = document_id(self.name, key)
+            try:
+                yield id, self._finding(snapshot, id, key, values, rows)
+            except RowFailed as error:
+                yield id, Finding(Kind.FAILED, str(error))
+
+    def _finding(self, snapshot: DocumentSnapshot, id: str, key: Key, values: Values, rows: Rows) -> Finding | None:
+        root = self._root
+        if not is_possible_id(id):
+            raise RowFailed("its id is too long")
+        document = snapshot.get(id)
+        if document is None:
+            item = snapshot.newest(id)
+            is_conflict = item is not None and item.kind == "CONFLICT"
+            return Finding(Kind.DIFFERENT, "in conflict") if is_conflict else Finding(Kind.MISSING, "the document")
+        if document.collection != root.collection and key_of(document.collection) != key_of(root.collection):
+            raise RowFailed(f"a document of the collection '{document.collection}' has its id")
+        if document.id != id and normal_key(root, key_in_id(root, document.id)) != normal_key(root, key):
+            raise RowFailed(f"the document '{document.id}' has its id, since ids are case-insensitive")
+        differences = self._differences(snapshot, id, root, (key,), values, decode(document.json), rows)
+        if not (findings := list(islice(differences, 10))):
+            return None
+        is_rebuilt = any(table.definition.patch for table in root.walk() if table is not root)
+        obstacle = "with a script on an embedded table, the task would remove the properties that are not mapped"
+        return combined(findings)._replace(obstacle=obstacle if is_rebuilt else "")
+
+    def _differences(
+        self,
+        snapshot: DocumentSnapshot,
+        id: str,
+        table: MappedTable,
+        keys: Keys,
+        values: Values,
+        item: Body,
+        rows: Rows,
+    ) -> Iterator[Finding]:
+        """Compare a row with its document or item, and then the rows that it embeds."""
+        for name, value in table.fields(values).items():
+            stored = item.get(name, ABSENT)
+            is_plainly_same = type(value) is type(stored) and type(value) not in (list, dict) and value == stored
+            if not is_plainly_same and not self._is_ignored(name) and not is_same_value(value, stored):
+                yield Finding(Kind.DIFFERENT, attachment_prefix(table, keys) + name)
+        for column in table.attachments:
+            name, text = attachment_prefix(table, keys) + column.name, values[column.column]
+            attachment = find_attachment(snapshot, id, name)
+            content = None if attachment is None else read_content(snapshot, attachment.content)
+            expected = None if text is None else table.content(column.column, text)[0]
+            if content != expected and not self._is_ignored(column.name):
+                yield Finding(Kind.DIFFERENT, f"attachment {name}")
+        for child in table.children:
+            if self._is_ignored(child.name):
+                continue
+            listed = child.items(item)
+            items = {normal_key(child, child.key_of(each)): each for each in listed}
+            embedded = rows[child].get(_place(table, keys), {})
+            if child.definition.type == "Value":  # it holds any one of its rows
+                held = {key: row for key, row in embedded.items() if normal_key(child, key) in items}
+                embedded = held or dict(islice(embedded.items(), 1))
+            if len(items) < len(listed):
+                yield Finding(Kind.EXTRA, f"a repeated item in {child.name}")
+            for key, row in embedded.items():
+                if (stored := items.pop(normal_key(child, key), None)) is None:
+                    yield Finding(Kind.MISSING, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
+                else:
+                    yield from self._differences(snapshot, id, child, (*keys, key), row, stored, rows)
+            for key in () if child.definition.on_delete.ignore_deletes else items:
+                yield Finding(Kind.EXTRA, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
+
+    def _extra(self, snapshot: DocumentSnapshot, id: str) -> Finding | None:
+        """Return the finding for an id without a row. A document whose properties give another id is not the task's."""
+        root = self._root
+        document = snapshot.get(id) if is_possible_id(id) else None
+        if document is None or key_of(document.collection) != key_of(self.name):
+            return None
+        if root.definition.on_delete.ignore_deletes or key_of_document(root, id, decode(document.json)) is None:
+            return None
+        return Finding(Kind.EXTRA, "the document", is_unknown=True)
+
+    def _is_ignored(self, name: str) -> bool:
+        return name in self._assigned or name.lower() in self._ignored
+
+
+def _add_rows(
+    table: MappedTable,
+    columns: Sequence[str],
+    piece: Sequence[Sequence[str | None]],
+    rows: dict[Keys, dict[Key, Values]],
+    failed: Findings,
+) -> None:
+    for row in zip(*piece, strict=True):
+        values = dict(zip(columns, row, strict=True))
+        try:
+            keys = table.keys(values)
+        except RowFailed as error:
+            id = document_id(table.collection, table.key(values, table.places[0]) or ())
+            failed[id] = Finding(Kind.FAILED, f"a row of {table.source.title}: {error}")
+            continue
+        if keys is not None:
+            rows[_place(table.parent, keys[:-1]) if table.parent else ()][keys[-1]] = values
+
+
+def _place(table: MappedTable, keys: Keys) -> Keys:
+    return tuple(map(normal_key, table.chain, keys))
+
+
+def _versions(root: MappedTable, rows: Rows) -> dict[str, int]:
+    """Return a hash of the versions of all rows of each document."""
+    versions: dict[Key, list[str]] = defaultdict(list)
+    for places in rows.values():
+        for place, embedded in places.items():
+            for key, values in embedded.items():
+                versions[place[0] if place else normal_key(root, key)].append(values[_VERSION] or "")
+    ids = {document_id(root.collection, key): normal_key(root, key) for key in rows[root][()]}
+    return {id: hash(tuple(sorted(versions[key]))) for id, key in ids.items()}
+
+
+def _mapped_names(table: MappedTable) -> list[str]:
+    links = [link.property_name for link in table.definition.linked_tables]
+    return [*(name for _, name, _ in table.properties), *links, *(child.name for child in table.children)]

@@ -1,0 +1,254 @@
+"""Compares the documents of an ETL script with those of another database.
+
+The commands that the task would send say what the target must have, and what it must not have.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot, key_of
+
+from pynori.client.http import RequestFailed, ServerNotReachable, database_path
+from pynori.documents.stream.readers import Departure
+from pynori.errors import Unavailable
+from pynori.etl.script import Entry
+from pynori.etl.source import Change, is_possible_id
+from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
+from pynori.etl.targets.commands import Command
+from pynori.etl.targets.documents import DocumentTarget
+from pynori.verify.outgoing import OutgoingComparison, Sides
+from pynori.verify.report import Finding, Kind, combined
+from pynori.verify.values import ABSENT, is_same_value
+from pynori.verify.verification import Findings
+
+Fields = dict[str, msgspec.Raw]
+
+_REQUEST_IDS: Final = 1_024
+_MAINTAINED: Final = ("@collection", "@attachments", "@counters", "@timeseries")  # are compared by other rules
+
+
+class _Loaded(msgspec.Struct, rename="pascal"):
+    results: list[Fields | None]
+
+
+class _Metadata(msgspec.Struct):
+    id: str = msgspec.field(name="@id")
+    collection: str = msgspec.field(name="@collection", default="@empty")
+
+
+class _Head(msgspec.Struct):
+    metadata: _Metadata = msgspec.field(name=METADATA)
+
+
+class _Listed(msgspec.Struct, rename="pascal"):
+    results: list[_Head]
+
+
+@dataclass(slots=True)
+class _Copy:
+    """A document that the target must have."""
+
+    owner: str
+    fields: dict[str, Any]
+    attachments: dict[str, str] = field(default_factory=dict)  # their hashes, by lower-case name
+    extensions: set[str] = field(default_factory=set)  # as in "counter views"
+
+
+class _ReadTarget(DocumentTarget):
+    """The task's own commands and connection."""
+
+    def commands(self, snapshot: DocumentSnapshot, entry: Entry) -> Iterator[Command]:
+        """Raises: Refused."""
+        return self._commands_of(snapshot, entry, is_test=False)
+
+    def read(self, query: dict[str, object], ids: Sequence[str] = ()) -> bytes:
+        """Return a response of `/docs`. Raises: Unavailable; Refused if it is too large."""
+        self.open()
+        assert self._client is not None
+        path = database_path(self._name, "/docs", query)
+        try:
+            return (
+                self._client.request("POST", path, encode({"Ids": ids})) if ids else self._client.request("GET", path)
+            )
+        except (RequestFailed, ServerNotReachable) as error:
+            reason = str(error).partition("\n")[0]
+            if isinstance(error, RequestFailed) and error.status == 404 and len(ids) == 1 and not error.wire_name:
+                return b'{"Results":[null]}'
+            if isinstance(error, RequestFailed) and error.status == 200 and len(ids) > 1:
+                raise Refused(reason) from None
+            raise Unavailable(f"cannot read from {self.address(self.setting.string)}: {reason}") from None
+
+
+class DocumentComparison(OutgoingComparison):
+    def __init__(self, sides: Sides) -> None:
+        self._target = _ReadTarget(sides.setting)
+        super().__init__(sides, self._target)
+        self._loaded = {key_of(name) for name in self.transform.loaded()}
+        self._has_extensions = False
+        names = "|".join(re.escape(name) for name in self.transform.loaded())
+        postfix = re.escape(self.transform.id_postfix.rstrip("/") + "/") if self.transform.id_postfix else ""
+        self._derived = re.compile(rf"(.+)/({names})/{postfix}(?:\d+-)?\d+", re.IGNORECASE | re.DOTALL)
+
+    def close(self) -> None:
+        self._target.close()
+
+    def compare_entries(self, entries: Sequence[Entry]) -> Findings:
+        copies: dict[str, _Copy] = {}
+        filtered: dict[str, str] = {}  # the collections of the documents that must have no copy under their own id
+        with closing(self.database.snapshot()) as snapshot:
+            for entry in entries:
+                change = entry[0]
+                for command in self._target.commands(snapshot, entry):
+                    if command["Type"] == "PUT":
+                        copies[command["Id"]] = _Copy(change.id, command["Document"])
+                    elif command["Type"] != "DELETE":
+                        self._add_extension(copies[command["Id"]], command)
+                    elif not command.get("IdPrefixed"):
+                        filtered[change.id] = change.collection
+        parts: dict[str, list[Finding]] = defaultdict(list)
+        for id, stored in self._load(list(copies), metadata_only=False):
+            copy = copies[id]
+            if stored is None:
+                parts[copy.owner].append(Finding(Kind.MISSING, f"document {id}"))
+            elif names := self._differing_names(copy, stored):
+                parts[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} ({', '.join(names)})"))
+        for id, collection in self._collections_of([id for id in filtered if id not in copies]).items():
+            if key_of(collection) == key_of(filtered[id]):
+                parts[id].append(Finding(Kind.EXTRA, f"document {id}"))
+        return {id: combined(findings) for id, findings in parts.items()}
+
+    def stray_pages(self) -> Iterator[list[str]]:
+        query: dict[str, object] = {"startsWith": "", "metadataOnly": "true", "pageSize": _REQUEST_IDS}
+        while heads := msgspec.json.decode(self._target.read(query), type=_Listed).results:
+            query["startAfter"] = heads[-1].metadata.id
+            yield self.strays_among([head.metadata.id for head in heads if self._is_written(head.metadata.collection)])
+
+    def compare_strays(self, ids: Sequence[str]) -> Findings:
+        """A stray is extra if the task would delete it, and not write it again."""
+        with closing(self.database.snapshot()) as snapshot:
+            owners = {id: self.owner_of(snapshot, id) for id in ids}
+            documents = filter(None, (snapshot.get(owner) for owner in set(owners.values())))
+            entries, _ = self.expected(snapshot, [each for each in documents if self.source.has(each.collection)])
+            commands = {key_of(entry[0].id): self._deletions_and_puts(snapshot, entry) for entry in entries}
+        written = {key_of(each["Id"]) for listed in commands.values() for each in listed if each["Type"] == "PUT"}
+        findings: Findings = {}
+        collections = self._collections_of([id for id in ids if key_of(id) not in written])
+        with closing(self.database.snapshot()) as snapshot:
+            for id, collection in collections.items():
+                item = snapshot.newest(owners[id])
+                is_own = item is not None and self.source.has(item.collection)
+                if item is not None and (item.kind == "CONFLICT" or self.is_neighbours(item.collection)):
+                    continue
+                if item is not None and is_own and item.kind == "DOCUMENT":
+                    planned = commands.get(key_of(item.id), [])
+                elif departure := self._departure(snapshot, id, collection):
+                    planned = self._deletions_and_puts(snapshot, (departure, ()))
+                else:
+                    continue
+                if self._is_written(collection) and any(_deletes(command, id) for command in planned):
+                    findings[id] = Finding(Kind.EXTRA, f"document {id}", is_unknown=not is_own)
+        return findings
+
+    def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
+        document = snapshot.get(self.owner_of(snapshot, id))
+        if document is not None and self.source.has(document.collection):
+            return [document]
+        departures = (self._departure(snapshot, id, collection) for collection in self._collections_of([id]).values())
+        return [departure for departure in departures if departure is not None]
+
+    def owner_of(self, snapshot: DocumentSnapshot, id: str) -> str:
+        match = self._derived.fullmatch(id) if self._loaded else None
+        if match is None or not is_possible_id(id):
+            return id
+        item = snapshot.newest(id)
+        return id if item is not None and self.source.has(item.collection) else match[1]
+
+    def notes(self) -> list[str]:
+        note = "Counters and time series are compared by name, not by their values."
+        return super().notes() + ([note] if self._has_extensions else [])
+
+    def _is_written(self, collection: str) -> bool:
+        return key_of(collection) in self._loaded if self._loaded else self.source.has(collection)
+
+    def _departure(self, snapshot: DocumentSnapshot, id: str, collection: str) -> Departure | None:
+        """Return the deletion that would remove a document of the target; None: the script cannot have made it."""
+        owner = self.owner_of(snapshot, id)
+        item = snapshot.newest(owner)
+        if item is not None and self.source.has(item.collection):
+            is_fitting = (owner == id) == (key_of(item.collection) == key_of(collection))
+            return Departure(0, owner, item.collection, "") if is_fitting else None
+        if owner == id:
+            return Departure(0, id, collection, "") if self.source.has(collection) else None
+        others = (name for name in self.transform.collections or ("@empty",) if key_of(name) != key_of(collection))
+        return next((Departure(0, owner, name, "") for name in others), None)
+
+    def _deletions_and_puts(self, snapshot: DocumentSnapshot, entry: Entry) -> list[Command]:
+        try:
+            return [
+                command for command in self._target.commands(snapshot, entry) if command["Type"] in ("DELETE", "PUT")
+            ]
+        except Refused:  # the task would change nothing
+            return []
+
+    def _add_extension(self, copy: _Copy, command: Command) -> None:
+        if command["Type"] == "AttachmentPUT":
+            copy.attachments[command["Name"].lower()] = command["content"].hash
+            return
+        self._has_extensions = True
+        if command["Type"] == "Counters":
+            operations = command["Counters"]["Operations"]
+            copy.extensions.update(f"counter {operation['CounterName'].lower()}" for operation in operations)
+        else:
+            copy.extensions.add(f"time series {command['TimeSeries']['Name'].lower()}")
+
+    def _differing_names(self, copy: _Copy, stored: Fields) -> list[str]:
+        expected = copy.fields
+        names = [name for name in expected | stored if expected.get(name) != stored.get(name) and name != METADATA]
+        names = [name for name in names if not is_same_value(expected.get(name, ABSENT), stored.get(name, ABSENT))]
+        wanted, present = expected[METADATA], own_metadata(stored[METADATA])
+        collection = _value_of(wanted.get("@collection", "@empty"))
+        if str(collection).lower() != str(_value_of(present.get("@collection", "@empty"))).lower():
+            names.append("@collection")
+        for name in sorted((wanted.keys() | present.keys()).difference(_MAINTAINED)):
+            if not is_same_value(wanted.get(name, ABSENT), present.get(name, ABSENT)):
+                names.append(METADATA)
+        if copy.attachments or copy.extensions:
+            names += _lacking_extensions(copy, present)
+        return [name for name in dict.fromkeys(names) if not self.is_ignored(str(collection), name)]
+
+    def _load(self, ids: Sequence[str], metadata_only: bool) -> Iterator[tuple[str, Fields | None]]:
+        for start in range(0, len(ids), _REQUEST_IDS):
+            part = ids[start : start + _REQUEST_IDS]
+            response = self._target.read({"metadataOnly": str(metadata_only).lower()}, part)
+            yield from zip(part, msgspec.json.decode(response, type=_Loaded).results, strict=True)
+
+    def _collections_of(self, ids: Sequence[str]) -> dict[str, str]:
+        """Return the collection of each id that the target has."""
+        loaded = self._load([id for id in ids if is_possible_id(id)], metadata_only=True)
+        return {id: msgspec.json.decode(stored[METADATA], type=_Metadata).collection for id, stored in loaded if stored}
+
+
+def _deletes(command: Command, id: str) -> bool:
+    if command["Type"] != "DELETE":
+        return False
+    key = key_of(command["Id"])
+    return key_of(id).startswith(key) if command.get("IdPrefixed") else key_of(id) == key
+
+
+def _value_of(value: Any) -> Any:
+    return msgspec.json.decode(value) if isinstance(value, msgspec.Raw) else value
+
+
+def _lacking_extensions(copy: _Copy, metadata: dict[str, Any]) -> list[str]:
+    hashes = {each["Name"].lower(): each["Hash"] for each in _value_of(metadata.get("@attachments", ()))}
+    present = {f"counter {name.lower()}" for name in _value_of(metadata.get("@counters", ()))}
+    present |= {f"time series {name.lower()}" for name in _value_of(metadata.get("@timeseries", ()))}
+    attachments = [f"attachment {name}" for name, hash in copy.attachments.items() if hashes.get(name) != hash]
+    return attachments + sorted(copy.extensions - present)

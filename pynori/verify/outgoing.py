@@ -1,0 +1,248 @@
+"""The source's side of a comparison for ETL: the documents, what the script makes of them, and their versions.
+
+An id is either that of a document which the script reads, or a *stray*: the target has it, but no such document.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import Final, NamedTuple, Protocol
+
+from pynori_core.documents import DocumentSnapshot, StoredDocument
+
+from pynori import limits
+from pynori.etl.script import Entry, Failed
+from pynori.etl.source import Change, Position, Source, etag_of, is_possible_id
+from pynori.etl.targets.base import Refused, Setting, Target
+from pynori.runtime.scheduling import jobs
+from pynori.verify.report import Finding, Kind, Options
+from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
+from pynori.verify.volatile import variants_of
+
+PAGE_ITEMS: Final = 4_096
+_FIRST_PAGE_ITEMS: Final = 64  # later pages grow while what the script makes of them fits
+_SCAN_PASSES: Final = 2  # the second one reads what has changed during the first
+
+
+class SendingTask(WatchedTask, Protocol):
+    def position(self) -> Position:
+        """Return up to where the target has the changes."""
+
+    def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
+        """Write the entries whose ids still have these etags, and return the refused ones. Raises: Unavailable."""
+
+
+class Sides(NamedTuple):
+    """What a comparison is made of."""
+
+    setting: Setting
+    task: SendingTask
+    neighbours: Sequence[Source]  # of the other scripts that load to the same tables or collections
+    options: Options
+
+
+class OutgoingComparison(Comparison):
+    def __init__(self, sides: Sides, target: Target) -> None:
+        setting = sides.setting
+        super().__init__(setting.transform.name, sides.task)
+        self.database = setting.database
+        self.transform = setting.transform
+        self.source = Source(self.database, self.transform.collections)
+        self._sides = sides
+        self._followed = Source(self.database, self.transform.collections, target.extensions)
+        self._script = target.script()
+        variants = variants_of(self.transform)
+        self._variants = [type(target)(replace(setting, transform=variant)).script() for variant in variants]
+        self._ignored = {name.lower() for name in sides.options.ignore}
+        self._volatile: dict[str, set[str]] = {}  # the names of fields, by the lower-case name of their loadTo
+        self._count = _FIRST_PAGE_ITEMS
+
+    # ---- for the kinds of targets
+
+    @abstractmethod
+    def compare_entries(self, entries: Sequence[Entry]) -> Findings:
+        """Compare what the script has made of documents with the target. Raises: Refused for any of them."""
+
+    @abstractmethod
+    def stray_pages(self) -> Iterator[list[str]]:
+        """Return the strays in the target's tables or collections, each once."""
+
+    @abstractmethod
+    def compare_strays(self, ids: Sequence[str]) -> Findings:
+        """Return those that the target has and should not have."""
+
+    @abstractmethod
+    def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
+        """Return the changes with which the task removes a stray."""
+
+    def owner_of(self, snapshot: DocumentSnapshot, id: str) -> str:
+        """Return the id of the document from which the target's id would be made."""
+        return id
+
+    def strays_among(self, ids: Sequence[str]) -> list[str]:
+        with closing(self.database.snapshot()) as snapshot:
+            return [id for id in ids if not self._is_document(snapshot, id)]
+
+    def is_ignored(self, load_name: str, field: str) -> bool:
+        return field.lower() in self._ignored or field in self._volatile.get(load_name.lower(), ())
+
+    def is_neighbours(self, collection: str) -> bool:
+        return any(neighbour.has(collection) for neighbour in self._sides.neighbours)
+
+    def expected(self, snapshot: DocumentSnapshot, changes: Sequence[Change]) -> tuple[list[Entry], Findings]:
+        """Return what the script loads, and the findings for the documents of which that is not known."""
+        script = self._variants[0]
+        entries, failed = script.run(snapshot, changes)
+        fitting = len(changes) * limits.ETL_BATCH_SIZE_BYTES // (script.size_bytes + 1) + 1
+        self._count = min(2 * self._count, fitting, PAGE_ITEMS) if changes else self._count
+        findings = {change.id: Finding(Kind.FAILED, f"the script fails: {reason}") for change, _, reason in failed}
+        if len(self._variants) == 1:
+            return entries, findings
+        other_loads = {change.id: loads for change, loads in self._variants[1].run(snapshot, changes)[0]}
+        for change, loads in entries:
+            others = other_loads.get(change.id)
+            if others is None or [load.name for load in loads] != [load.name for load in others]:
+                reason = "whether the script loads it depends on the time or on random numbers"
+                findings[change.id] = Finding(Kind.UNVERIFIED, "not compared", reason)
+                continue
+            for load, other in zip(loads, others, strict=True):
+                names = load.fields.keys() | other.fields.keys()
+                if volatile := {name for name in names if load.fields.get(name) != other.fields.get(name)}:
+                    self._volatile.setdefault(load.name.lower(), set()).update(volatile)
+        return [entry for entry in entries if entry[0].id not in findings], findings
+
+    # ---- the comparison
+
+    def scan(self) -> Iterator[Page]:
+        position = Position(0, "")
+        for _ in range(_SCAN_PASSES):
+            last_etag = self.database.last_etag
+            while position.etag < last_etag:
+                with closing(self.database.snapshot()) as snapshot:
+                    changes, etag = self.source.read(snapshot, position, self._count, limits.ETL_BATCH_SIZE_BYTES)
+                    documents = [change for change in changes if isinstance(change, StoredDocument)]
+                    entries, findings = self.expected(snapshot, documents)
+                position = Position(etag, "")
+                yield Page(len(documents), [*findings, *self._compare_in_halves(entries)])
+        for strays in self.stray_pages():
+            yield Page(0, list(self.compare_strays(strays)) if strays else ())
+        yield from self._conflicts()
+        self.has_skipped = self._has_changes(self.source, position, self.database.last_etag)
+
+    def compare(self, ids: Sequence[str]) -> Findings:
+        findings: Findings = {}
+        start = 0
+        while start < len(ids):
+            jobs.check()
+            with closing(self.database.snapshot()) as snapshot:
+                part, documents, strays = self._read(snapshot, ids[start : start + self._count])
+                before = {id: self._version(snapshot, id) for id in part}
+                entries, differing = self.expected(snapshot, documents)
+            differing |= self._compare_in_halves(entries)
+            differing |= self.compare_strays(strays) if strays else {}
+            shared = {document.id for document in documents if self.is_neighbours(document.collection)}
+            with closing(self.database.snapshot()) as snapshot:
+                for id, finding in differing.items():
+                    obstacle = "another script writes the same id there" if id in shared else finding.obstacle
+                    findings[id] = finding._replace(
+                        obstacle=obstacle, version=(before[id], self._version(snapshot, id))
+                    )
+            start += len(part)
+        return findings
+
+    def barrier(self) -> Callable[[], bool]:
+        last_etag = self.database.last_etag
+        return lambda: not self._has_changes(self._followed, self._sides.task.position(), last_etag)
+
+    def repair(self, findings: Findings) -> dict[str, str]:
+        ids, start = list(findings), 0
+        refusals: dict[str, str] = {}
+        while start < len(ids):
+            with closing(self.database.snapshot()) as snapshot:
+                part, _, _ = self._read(snapshot, ids[start : start + self._count])
+                changes: dict[str, Change] = {}
+                for id in part:
+                    version = self._version(snapshot, id)
+                    if findings[id].version == (version, version):
+                        changes |= {change.id: change for change in self._changes_for(snapshot, id)}
+                etags = {id: etag_of(snapshot, id) for id in changes}
+                entries, _ = self._script.run(snapshot, list(changes.values()))
+            refusals |= {change.id: reason for change, _, reason in self._sides.task.resend(entries, etags)}
+            start += len(part)
+        return refusals
+
+    def notes(self) -> list[str]:
+        notes = []
+        if names := sorted(f"{load}.{name}" for load, fields in self._volatile.items() for name in fields):
+            notes.append(f"Not compared, because they depend on the time or on random numbers: {', '.join(names)}.")
+        if self.transform.mentions("load", "cmpxchg"):
+            notes.append(
+                f"The script '{self.name}' reads other documents or values. "
+                "The task does not follow their changes, so these show as differences."
+            )
+        return notes
+
+    def _read(
+        self, snapshot: DocumentSnapshot, ids: Sequence[str]
+    ) -> tuple[Sequence[str], list[StoredDocument], list[str]]:
+        """Return as many of the ids as fit into a page, the documents among them, and the strays."""
+        documents: list[StoredDocument] = []
+        strays: list[str] = []
+        size_bytes = 0
+        for id in ids:
+            document = snapshot.get(self.owner_of(snapshot, id)) if is_possible_id(id) else None
+            size_bytes += document.size_bytes if document else 0
+            if document is not None and self._is_document(snapshot, id):
+                documents.append(document)
+            else:
+                strays.append(id)
+            if size_bytes > limits.ETL_BATCH_SIZE_BYTES:
+                break
+        return ids[: len(documents) + len(strays)], documents, strays
+
+    def _is_document(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        head = snapshot.head(id) if is_possible_id(id) else None
+        return head is not None and head.id == id and self.source.has(head.collection)
+
+    def _changes_for(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
+        document = snapshot.get(id) if self._is_document(snapshot, id) else None
+        return self.changes_for_stray(snapshot, id) if document is None else [document]
+
+    def _version(self, snapshot: DocumentSnapshot, id: str) -> tuple[int, int]:
+        """Return the etag, and a hash of the metadata, which lists the extensions."""
+        owner = self.owner_of(snapshot, id)
+        return etag_of(snapshot, owner), hash(snapshot.json(owner, True)) if is_possible_id(owner) else 0
+
+    def _compare_in_halves(self, entries: Sequence[Entry]) -> Findings:
+        jobs.check()
+        try:
+            return self.compare_entries(entries) if entries else {}
+        except Refused as refusal:
+            if len(entries) == 1:
+                return {entries[0][0].id: Finding(Kind.FAILED, str(refusal))}
+        middle = len(entries) // 2
+        return self._compare_in_halves(entries[:middle]) | self._compare_in_halves(entries[middle:])
+
+    def _conflicts(self) -> Iterator[Page]:
+        """The task sends a document in conflict when that is resolved."""
+        after = ""
+        finding = Finding(Kind.UNVERIFIED, "not compared", "the document is in conflict")
+        while ids := self.database.conflicted(after, PAGE_ITEMS):
+            after = ids[-1]
+            with closing(self.database.snapshot()) as snapshot:
+                items = [item for item in map(snapshot.newest, ids) if item is not None]
+            yield Page(0, (), {item.id: finding for item in items if self.source.has(item.collection)})
+
+    def _has_changes(self, source: Source, position: Position, last_etag: int) -> bool:
+        """Return whether there is a change for the script after a position, up to an etag."""
+        while position.etag < last_etag:
+            with closing(self.database.snapshot()) as snapshot:
+                changes, etag = source.read(snapshot, position, 1, 1)
+            if changes:
+                # A change beyond the etag may have replaced one before it, but its document has another version then.
+                return changes[0].etag <= last_etag
+            position = position._replace(etag=etag)
+        return False

@@ -1,0 +1,145 @@
+"""Reads the rows of a SQL target, and what the target would make of the rows of a script.
+
+Only the database knows how it rounds, pads and converts. So the expected rows pass through a temporary table with the
+types of the real one, by the statements of the task itself. Both sides are then read in the same exact form.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, ClassVar, Final
+
+from pynori.etl.targets.dialects import Column, Dialect, MySql, PostgreSql, Relation, Sqlite
+from pynori.sql.addresses import Kind, SqlAddress
+
+Row = tuple[Any, ...]  # the id, and the values of some columns
+Group = tuple[list[str], list[dict[str, Any]]]  # the ids of some rows, and their fields, which have the same names
+
+_EXPECTED: Final = "pynori_expected"
+
+
+class Reader(Dialect):
+    """Call its methods within a transaction that is rolled back."""
+
+    temporary_schema: ClassVar[str] = ""
+    drop: ClassVar[str] = "DROP TABLE IF EXISTS"
+    has_copy: ClassVar[bool] = False
+
+    def stored(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], count_max: int) -> list[Row]:
+        """Return the rows that the task would replace for these ids. It stops once it has more than `count_max`."""
+        rows: list[Row] = []
+        select = self._select(relation, columns)
+        for condition, parameters in self._matching(relation, ids):
+            rows += self._fetch(f"{select} WHERE {condition} LIMIT {count_max + 1 - len(rows)}", parameters)
+            if len(rows) > count_max:
+                break
+        return rows
+
+    def converted(self, relation: Relation, columns: Sequence[Column], groups: Sequence[Group]) -> list[list[Row]]:
+        """Return the rows of each group as the table would hold them. Raises: Refused."""
+        temporary = relation._replace(quoted=self.temporary_schema + _EXPECTED, takes_copy=self.has_copy)
+        names = ", ".join(f"target.{self._name(column)}" for column in (relation.id_column, *columns))
+        # The outer join makes the columns nullable, for a group may lack some.
+        source = f"(SELECT 1 AS one) one LEFT JOIN {self._escaped(relation.quoted)} target ON 1 = 0"
+        self._cursor.execute(f"{self.drop} {temporary.quoted}")
+        self._cursor.execute(f"CREATE TEMPORARY TABLE {_EXPECTED} AS SELECT {names} FROM {source} LIMIT 0", [])
+        converted = []
+        for ids, rows in groups:
+            self.insert(temporary, ids, rows)
+            converted.append(self._fetch(self._select(temporary, columns), []))
+            if len(converted) < len(groups):
+                self._cursor.execute(f"DELETE FROM {temporary.quoted}")
+        return converted
+
+    def spellings(self, relation: Relation, ids: Sequence[str]) -> list[str]:
+        """Return the ids of the rows that the task would replace for these ids, as the table has them."""
+        conditions = self._matching(relation, ids)
+        return [id for condition, parameters in conditions for id in self._ids_where(relation, condition, parameters)]
+
+    def id_pages(self, relation: Relation, count: int) -> Iterator[list[str]]:
+        """Return all ids of a table. Each page has a transaction of its own."""
+        name, select = self._name(relation.id_column), self._select(relation, ())
+        condition = f"{name} IS NOT NULL"
+        last: list[Any] = []
+        while True:
+            with self.transaction(keeps=False):
+                self._cursor.execute(f"{select} WHERE {condition} ORDER BY {name} LIMIT {count}", last)
+                rows = self._cursor.fetchall()
+                if not rows:
+                    return
+                condition, last = f"{name} > {self.mark}", list(rows[-1])
+                # The collation may take other ids for equal to the last one, and the next page would leave them out.
+                ids = [_id_of(id) for (id,) in rows] + self._ids_where(relation, f"{name} = {self.mark}", last)
+            yield list(dict.fromkeys(ids))
+
+    @abstractmethod
+    def _distinct(self, column: Column) -> str:
+        """Return an expression for the id that compares byte by byte."""
+
+    def _exact(self, column: Column) -> str:
+        """Return an expression that the driver reads without loss."""
+        return self._name(column)
+
+    def _ids_where(self, relation: Relation, condition: str, parameters: Sequence[Any]) -> list[str]:
+        select = f"SELECT DISTINCT {self._distinct(relation.id_column)} FROM {self._escaped(relation.quoted)}"
+        return [id for (id,) in self._fetch(f"{select} WHERE {condition}", parameters)]
+
+    def _select(self, relation: Relation, columns: Sequence[Column]) -> str:
+        listed = ", ".join([f"{self._exact(relation.id_column)} AS pynori_id", *map(self._exact, columns)])
+        return f"SELECT {listed} FROM {self._escaped(relation.quoted)}"
+
+    def _fetch(self, statement: str, parameters: Sequence[Any]) -> list[Row]:
+        self._cursor.execute(statement, parameters)
+        return [row if type(row[0]) is str else (_id_of(row[0]), *row[1:]) for row in self._cursor.fetchall()]
+
+
+class PostgreSqlReader(Reader, PostgreSql):
+    temporary_schema = "pg_temp."
+    has_copy = True
+
+    def _begin(self) -> None:
+        super()._begin()
+        self._cursor.execute("SET LOCAL extra_float_digits = 3; SET LOCAL client_min_messages = warning")
+
+    def _distinct(self, column: Column) -> str:
+        return f'{self._exact(column)} COLLATE "C"'
+
+    def _exact(self, column: Column) -> str:
+        return f"{self._name(column)}::text"
+
+
+class MySqlReader(Reader, MySql):
+    drop = "DROP TEMPORARY TABLE IF EXISTS"
+
+    def _distinct(self, column: Column) -> str:
+        is_text = "char" in column.type or "text" in column.type
+        name = self._name(column)
+        return f"CAST(CONVERT({name} USING utf8mb4) AS BINARY)" if is_text else name
+
+    def _exact(self, column: Column) -> str:
+        """The server prints only six digits of a FLOAT."""
+        return f"{self._name(column)} + 0e0" if column.type.startswith("float") else self._name(column)
+
+
+class SqliteReader(Reader, Sqlite):
+    temporary_schema = "temp."
+
+    def _begin(self) -> None:
+        """It takes no write lock, and puts no document into a temporary file."""
+        self._cursor.execute("PRAGMA temp_store = MEMORY")
+        self._cursor.execute("BEGIN")
+
+    def _distinct(self, column: Column) -> str:
+        return f"{self._name(column)} COLLATE BINARY"
+
+
+READERS: dict[Kind, Callable[[SqlAddress, str], Reader]] = {
+    "postgresql": PostgreSqlReader,
+    "mysql": MySqlReader,
+    "sqlite": SqliteReader,
+}
+
+
+def _id_of(value: object) -> str:
+    return value.decode(errors="replace") if isinstance(value, bytes) else str(value)

@@ -1,0 +1,231 @@
+"""Compares the documents of an ETL script with the rows of its SQL tables.
+
+Only the columns that a row is loaded with count. An insert-only table must have a document's rows, and may have more.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import Any, Final, NamedTuple
+
+from pynori_core.documents import DocumentSnapshot, key_of
+
+from pynori.documents.stream.readers import Departure
+from pynori.etl.script import Entry
+from pynori.etl.source import Change, is_possible_id
+from pynori.etl.targets.base import Refused
+from pynori.etl.targets.dialects import Column, Relation
+from pynori.etl.targets.sql import Rows, SqlTarget, Table
+from pynori.verify.outgoing import PAGE_ITEMS, OutgoingComparison, Sides
+from pynori.verify.readers import READERS, Group, Reader, Row
+from pynori.verify.report import Finding, Kind, combined
+from pynori.verify.verification import Findings
+
+SURPLUS_ROWS_MAX: Final = 100_000  # that are read for a page, beyond the expected ones
+_ALL_ROWS: Final = 2**31
+
+
+class _ReadTarget(SqlTarget):
+    """The task's own way from loads to rows, with a connection that only reads."""
+
+    dialects = READERS
+
+    @property
+    def tables(self) -> list[Table]:
+        return self._tables
+
+    @property
+    def reader(self) -> Reader:
+        self.open()
+        assert isinstance(self._dialect, Reader)
+        return self._dialect
+
+    def relation(self, table: Table) -> Relation:
+        return self._relation(table)
+
+    def rows(self, entries: Sequence[Entry]) -> dict[Table, Rows]:
+        """Return the rows with the contents of their attachments. Raises: Refused."""
+        rows = self._rows(entries)
+        for groups in rows.values() if self._has_attachments else ():
+            for names, (ids, fields) in groups.items():
+                groups[names] = ids, self._with_attachments(ids, fields)
+        return rows
+
+
+class _Expected(NamedTuple):
+    """A row, and the positions of the values that the script has given."""
+
+    row: Row
+    positions: tuple[int, ...]
+
+
+class TableComparison(OutgoingComparison):
+    def __init__(self, sides: Sides) -> None:
+        self._target = _ReadTarget(sides.setting)
+        super().__init__(sides, self._target)
+        self._replaced = [table for table in self._target.tables if not table.is_insert_only]
+
+    def close(self) -> None:
+        self._target.close()
+
+    def compare_entries(self, entries: Sequence[Entry]) -> Findings:
+        findings: Findings = {}
+        for part in self._target.parts(entries):
+            findings |= self._compare_part(part)
+        return findings
+
+    def stray_pages(self) -> Iterator[list[str]]:
+        reader = self._target.reader
+        for index, table in enumerate(self._replaced):
+            with reader.transaction(keeps=False):
+                relation = self._target.relation(table)
+            for ids in reader.id_pages(relation, PAGE_ITEMS):
+                strays = self.strays_among(ids)
+                earlier = self._tables_with(strays, self._replaced[:index])
+                yield [id for id in strays if id not in earlier]
+
+    def compare_strays(self, ids: Sequence[str]) -> Findings:
+        findings: Findings = {}
+        spellings: dict[str, str] = {}  # the documents' own, where an id differs from that only in case
+        with closing(self.database.snapshot()) as snapshot:
+            for id in ids:
+                item = snapshot.newest(id) if is_possible_id(id) else None
+                is_own = item is not None and self.source.has(item.collection)
+                if item is not None and (item.kind == "CONFLICT" or self.is_neighbours(item.collection)):
+                    continue
+                if item is not None and is_own and item.kind == "DOCUMENT":
+                    spellings[id] = item.id
+                findings[id] = Finding(Kind.EXTRA, "", is_unknown=not is_own)
+        tables = self._tables_with(list(findings), self._replaced)
+        covered = self._tables_with(list(spellings.values()), self._replaced)
+        for id, finding in list(findings.items()):
+            names = [name for name in tables.get(id, ()) if name not in covered.get(id, ())]
+            if not names:
+                del findings[id]
+                continue
+            is_repeated = id in spellings and self._replaced != self._target.tables
+            obstacle = "the rows of an insert-only table would be repeated" if is_repeated else ""
+            findings[id] = finding._replace(detail=f"rows in {', '.join(names)}", obstacle=obstacle)
+        return findings
+
+    def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
+        """A case-insensitive table also loses the rows of the id's document, so that follows."""
+        document = snapshot.get(id) if is_possible_id(id) else None
+        departure = Departure(0, id, next(iter(self.transform.collections), ""), "")
+        return [departure, document] if document and self.source.has(document.collection) else [departure]
+
+    def notes(self) -> list[str]:
+        names = [table.name for table in self._target.tables if table.is_insert_only]
+        return super().notes() + [f"Extra rows are allowed in the insert-only table {name}." for name in names]
+
+    def _tables_with(self, ids: Sequence[str], tables: Sequence[Table]) -> dict[str, list[str]]:
+        """Return the names of the tables in which these ids select rows, by the id that the rows have."""
+        names: dict[str, list[str]] = defaultdict(list)
+        if ids and tables:
+            reader = self._target.reader
+            with reader.transaction(keeps=False):
+                for table in tables:
+                    for id in reader.spellings(self._target.relation(table), ids):
+                        names[id].append(table.name)
+        return names
+
+    def _compare_part(self, entries: Sequence[Entry]) -> Findings:
+        ids = [change.id for change, _ in entries]
+        parts: dict[str, list[Finding]] = defaultdict(list)
+        inserted: set[str] = set()  # they have some of their rows in an insert-only table
+        with self._target.reader.transaction(keeps=False):
+            for table, rows in self._target.rows(entries).items():
+                findings, absent = self._compare_table(table, ids, rows)
+                for id, finding in findings.items():
+                    parts[id].append(finding)
+                if table.is_insert_only:
+                    inserted |= {id for owners, _ in rows.values() for id in owners} - absent
+        obstacle = "the rows that an insert-only table has of it would be repeated"
+        return {id: combined(parts[id])._replace(obstacle=obstacle if id in inserted else "") for id in parts}
+
+    def _compare_table(self, table: Table, ids: Sequence[str], rows: Rows) -> tuple[Findings, set[str]]:
+        """Return the findings, and the ids of which no expected row is there."""
+        reader, relation = self._target.reader, self._target.relation(table)
+        groups = [self._without_ignored(table, group) for group in rows.values()]
+        loaded = [_columns_of(relation, fields[0]) for _, fields in groups]
+        columns = list(dict.fromkeys(column for group in loaded for column in group))
+        converted = reader.converted(relation, columns, groups) if groups else []
+        count_max = sum(map(len, converted)) + SURPLUS_ROWS_MAX if len(ids) > 1 else _ALL_ROWS
+        stored = reader.stored(relation, columns, ids, count_max)
+        if len(stored) > count_max:
+            raise Refused("the documents have too many rows to be read together")
+        differing = _differing_keys(converted, stored)
+        if not differing:
+            return {}, set()
+        expected_by_key: dict[bytes, list[_Expected]] = defaultdict(list)
+        for group, given in zip(converted, loaded, strict=True):
+            positions = tuple(columns.index(column) + 1 for column in given)
+            for row in group:
+                expected_by_key[key_of(row[0])].append(_Expected(row, positions))
+        stored_by_key: dict[bytes, list[Row]] = defaultdict(list)
+        for row in stored:
+            stored_by_key[key_of(row[0])].append(row)
+        ids_by_key = {key_of(id): id for id in ids}
+        findings: Findings = {}
+        absent: set[str] = set()
+        for key in differing:
+            missing, extra = _unmatched(expected_by_key[key], stored_by_key[key])
+            if not missing and (not extra or table.is_insert_only):
+                continue
+            if key in ids_by_key:
+                findings[ids_by_key[key]] = _finding(table, columns, missing, extra)
+                if len(missing) == len(expected_by_key[key]):
+                    absent.add(ids_by_key[key])
+            elif missing:  # extra rows of another id are strays
+                raise Refused(f"the column {relation.id_column.name} of {table.name} changes the id")
+        return {id: findings[id] for id in ids if id in findings}, absent
+
+    def _without_ignored(self, table: Table, group: Group) -> Group:
+        ids, rows = group
+        kept = [name for name in rows[0] if not self.is_ignored(table.name, name)]
+        return group if len(kept) == len(rows[0]) else (ids, [{name: row[name] for name in kept} for row in rows])
+
+
+def _columns_of(relation: Relation, fields: dict[str, Any]) -> list[Column]:
+    columns = (relation.columns.get(name) or relation.columns.get(name.lower()) for name in fields)
+    return [column for column in columns if column is not None and column != relation.id_column]
+
+
+def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[bytes]:
+    """Return the keys of the ids whose rows are not plainly the same on both sides."""
+    if len(converted) > 1:
+        return {key_of(row[0]) for rows in (*converted, stored) for row in rows}
+    expected = Counter(converted[0] if converted else ())
+    return {key_of(row[0]) for row, _ in expected.items() ^ Counter(stored).items()}
+
+
+def _unmatched(expected: Sequence[_Expected], stored: Sequence[Row]) -> tuple[list[_Expected], list[Row]]:
+    """Pair the rows of one document, and return those of each side that are left. Fuller rows choose first."""
+    missing: list[_Expected] = []
+    left = list(stored)
+    for positions in sorted({row.positions for row in expected}, key=len, reverse=True):
+        candidates: dict[Row, list[Row]] = defaultdict(list)
+        for row in left:
+            candidates[tuple(row[position] for position in positions)].append(row)
+        for wanted in expected:
+            if wanted.positions == positions:
+                if equal := candidates.get(tuple(wanted.row[position] for position in positions)):
+                    equal.pop()
+                else:
+                    missing.append(wanted)
+        left = [row for rows in candidates.values() for row in rows]
+    return missing, left
+
+
+def _finding(table: Table, columns: Sequence[Column], missing: Sequence[_Expected], extra: Sequence[Row]) -> Finding:
+    if not missing or not extra:
+        count = len(missing) or len(extra)
+        return Finding(
+            Kind.MISSING if missing else Kind.EXTRA, f"{count} {'rows' if count > 1 else 'row'} in {table.name}"
+        )
+    wanted, positions = missing[0]
+    differences = ([position for position in positions if wanted[position] != row[position]] for row in extra)
+    names = (columns[position - 1].name for position in min(differences, key=len))
+    return Finding(Kind.DIFFERENT, f"{table.name} ({', '.join(names)})")

@@ -1,0 +1,198 @@
+"""Tells the differences between a source and its target from the changes that are merely in flight.
+
+A scan compares both sides page by page, and holds no snapshot between pages. What differs is only a suspect. It is
+compared again before and after the task has caught up with the source, and counts if it has not changed in between.
+Memory holds one page, a bounded list of suspects, and the differences that are to be listed.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from pynori_core.documents import key_of
+
+from pynori import limits
+from pynori.errors import Unavailable
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling import jobs, threads
+from pynori.verify.report import Difference, Finding, Kind, Options, Report
+
+Findings = dict[str, Finding]  # by id
+
+SUSPECTS_MAX: Final = 16_384  # that share one wait for the task
+ROUNDS: Final = 3  # of comparing a document that keeps changing
+_POLL_MS: Final = 50
+
+
+class Page(NamedTuple):
+    """One step of a scan."""
+
+    checked: int
+    suspects: Sequence[str]
+    settled: Mapping[str, Finding] = {}  # these need no confirmation
+
+
+class WatchedTask(Protocol):
+    """The task whose work is verified. The methods block."""
+
+    def why_stopped(self) -> str:
+        """Return why waiting for the task is useless, as in "the task is disabled"; "": it may go on."""
+
+    def failures(self) -> dict[str, str]:
+        """Return the reason for each document that the task lists as failed, by id."""
+
+
+class Comparison(ABC):
+    """The two sides of one script, or of one collection of a CDC sink. Its methods block, and raise PynoriError."""
+
+    def __init__(self, name: str, task: WatchedTask) -> None:
+        self.name = name
+        self.task = task
+        self.has_skipped = False  # the scan has left out documents, because they changed while it ran
+
+    @abstractmethod
+    def scan(self) -> Iterator[Page]:
+        """Compare everything once."""
+
+    @abstractmethod
+    def compare(self, ids: Sequence[str]) -> Findings:
+        """Return those that differ now, with their versions."""
+
+    @abstractmethod
+    def barrier(self) -> Callable[[], bool]:
+        """Return a test of whether the task has dealt with all that the source has committed until now."""
+
+    @abstractmethod
+    def repair(self, findings: Findings) -> dict[str, str]:
+        """Have the task write these documents again. Return the target's refusals by id. Raises: Unavailable."""
+
+    @abstractmethod
+    def notes(self) -> list[str]:
+        """Return sentences about what was not compared."""
+
+    @abstractmethod
+    def close(self) -> None: ...
+
+
+class Verification:
+    """Runs the comparisons of one task, one after the other, in the step of a job."""
+
+    def __init__(self, options: Options, clock: Clock, on_progress: Callable[[int], None]) -> None:
+        self.report = Report()
+        self._options = options
+        self._clock = clock
+        self._on_progress = on_progress
+        self._has_waited_in_vain = False  # later pages do not wait again
+
+    def run(self, comparison: Comparison) -> None:
+        """Add what a comparison finds to the report. Raises: PynoriError."""
+        self._has_waited_in_vain = False
+        suspects: list[str] = []
+        for page in comparison.scan():
+            jobs.check()
+            self.report.checked += page.checked
+            self._on_progress(self.report.checked)
+            self._record(comparison, page.settled)
+            suspects += page.suspects
+            if len(suspects) >= SUSPECTS_MAX:
+                self._settle(comparison, suspects)
+                suspects = []
+        self._settle(comparison, suspects)
+        if comparison.has_skipped:
+            self._catch_up(comparison)
+        self.report.notes += [note for note in comparison.notes() if note not in self.report.notes]
+
+    def _settle(self, comparison: Comparison, suspects: Sequence[str]) -> None:
+        findings, in_flight = self._confirm(comparison, list(dict.fromkeys(suspects)))
+        self.report.in_flight += len(in_flight)
+        repairable = {id: finding for id, finding in findings.items() if not self._why_unrepairable(finding)}
+        if not self._options.repair or not repairable:
+            self._record(comparison, findings)
+            return
+        try:
+            reasons = comparison.repair(repairable)
+        except Unavailable as error:
+            reasons = dict.fromkeys(repairable, str(error))
+        remaining, in_flight = self._confirm(comparison, list(repairable))
+        self.report.in_flight += len(in_flight)
+        for id, finding in repairable.items():
+            del findings[id]
+            if id not in remaining and id not in in_flight:
+                self.report.repaired += 1
+                self._list(Difference(id, finding.kind, comparison.name, finding.detail, True, None))
+        for id, finding in remaining.items():
+            reason = finding.obstacle or reasons.get(id) or "it still differs after the task has written it again"
+            findings[id] = finding._replace(obstacle=reason[: limits.ETL_ERROR_SIZE_MAX])
+        self._record(comparison, findings)
+
+    def _confirm(self, comparison: Comparison, ids: Sequence[str]) -> tuple[Findings, Findings]:
+        """Return those that differ or cannot be verified, and those that are still in flight."""
+        confirmed: Findings = {}
+        earlier = self._compare(comparison, ids)
+        for _ in range(ROUNDS):
+            if not earlier:
+                break
+            reason = self._catch_up(comparison)
+            later = self._compare(comparison, list(earlier))
+            if reason:
+                return confirmed | {id: _unverified(finding, reason) for id, finding in later.items()}, {}
+            failures = {key_of(id): error for id, error in comparison.task.failures().items()}
+            for id, finding in list(later.items()):
+                error = failures.get(key_of(id))
+                if error and finding.kind is not Kind.FAILED:
+                    finding = finding._replace(detail=f"{finding.detail}; the task lists it as failed: {error}")
+                if error or finding.version == earlier[id].version:
+                    confirmed[id] = finding
+                    del later[id]
+            earlier = later
+        return confirmed, earlier
+
+    def _compare(self, comparison: Comparison, ids: Sequence[str]) -> Findings:
+        findings = comparison.compare(ids) if ids else {}
+        if self._options.unknown == "ignore":
+            return {id: finding for id, finding in findings.items() if not finding.is_unknown}
+        return findings
+
+    def _catch_up(self, comparison: Comparison) -> str:
+        """Wait until the task has dealt with the present state of the source. Return why it has not, or ""."""
+        seconds = self._options.wait_seconds
+        deadline_ms = self._clock.monotonic_ms() + (0 if self._has_waited_in_vain else seconds * 1_000)
+        has_caught_up = comparison.barrier()
+        while not has_caught_up():
+            reason = comparison.task.why_stopped()
+            if not reason and self._clock.monotonic_ms() >= deadline_ms:
+                self._has_waited_in_vain = True
+                reason = f"the task has not caught up within {seconds} seconds"
+            if reason:
+                if reason not in self.report.obstacles:
+                    self.report.obstacles.append(reason)
+                return reason
+            threads.sleep(_POLL_MS)
+            jobs.check()
+        self._has_waited_in_vain = False
+        return ""
+
+    def _why_unrepairable(self, finding: Finding) -> str:
+        if finding.is_unknown and self._options.unknown != "delete":
+            return finding.obstacle or "nothing shows that this task has written it. See --unknown."
+        if finding.kind is Kind.FAILED:
+            return "it would fail again"
+        return finding.obstacle
+
+    def _record(self, comparison: Comparison, findings: Mapping[str, Finding]) -> None:
+        for id, finding in findings.items():
+            self.report.counts[finding.kind] += 1
+            has_reason = self._options.repair or finding.kind is Kind.UNVERIFIED
+            reason = self._why_unrepairable(finding) if has_reason else None
+            self._list(Difference(id, finding.kind, comparison.name, finding.detail, False, reason or None))
+
+    def _list(self, difference: Difference) -> None:
+        if len(self.report.differences) < self._options.limit:
+            difference.detail = difference.detail[: 2 * limits.ETL_ERROR_SIZE_MAX].encode(errors="replace").decode()
+            self.report.differences.append(difference)
+
+
+def _unverified(finding: Finding, reason: str) -> Finding:
+    return Finding(Kind.UNVERIFIED, f"seems {finding.kind.lower()}: {finding.detail}", reason)

@@ -1,0 +1,455 @@
+"""`pynori etl verify` names what differs between a source and its target, and repairs only what is the task's."""
+
+import asyncio
+import contextlib
+import itertools
+import json
+import sqlite3
+import threading
+
+import pytest
+from click.testing import CliRunner
+
+from pynori import limits
+from pynori.cli.etl import command
+from pynori.client.http import RequestFailed
+from pynori.server.tasks.etl.export import Export
+from pynori.verify import captured, outgoing, tables
+from tests.cdc.sinks import Target, child, root
+from tests.etl.conftest import Db
+from tests.waiting import wait_until
+from tests.walk.stage import Stage
+
+COPY = "loadTot({ n: this.n })"
+ORDERS = """
+if (!this.draft) loadToorders({ price: this.price, ratio: this.price, code: 'ab', at: '2024-03-01T01:00:00.7+09:00' });
+for (const n of this.lines) loadTo('items', n % 2 ? { n } : { n, note: { even: true } });
+"""
+
+
+@pytest.fixture(autouse=True)
+def small_pages(monkeypatch):
+    monkeypatch.setattr(limits, "BACKUP_POLL_MS", 10)
+    monkeypatch.setattr(limits, "CDC_IDLE_CONFIRM_PERIOD_MS", 100)
+    monkeypatch.setattr("pynori.cdc.streaming._IDLE_TICK_MS", 200)
+    for module, name in ((outgoing, "PAGE_ITEMS"), (tables, "PAGE_ITEMS"), (captured, "PAGE_ROWS")):
+        monkeypatch.setattr(module, name, 7)
+    monkeypatch.setattr(outgoing, "_FIRST_PAGE_ITEMS", 3)
+    monkeypatch.setattr(captured, "_FIRST_PAGE_ROWS", 3)
+
+
+@pytest.fixture(params=["postgresql", "mariadb", "sqlite"])
+def sql(request):
+    return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def sink(db, postgresql):
+    return Target(db.server_url, db.name, postgresql)
+
+
+def verify(db, *words, name="task"):
+    """Return the report, with the exit code and the differences by id."""
+    result = CliRunner().invoke(command, ["verify", db.url, name, "--json", *words], catch_exceptions=False)
+    assert result.stdout, result.output
+    report = json.loads(result.stdout)
+    assert result.exit_code == {"Equal": 0, "Different": 7, "Incomplete": 8}[report["Outcome"]]
+    return report | {"ById": {difference["Id"]: difference for difference in report["Differences"]}}
+
+
+def found(report):
+    return {id: f"{each['Kind']}: {each['Detail']}" for id, each in report["ById"].items()}
+
+
+def unrepaired(report):
+    return {id: each["Reason"] for id, each in report["ById"].items() if not each["IsRepaired"]}
+
+
+def switch(db, task, on):
+    db.call("POST", "/admin/tasks/state", key=task["TaskId"], type="SqlEtl", disable=str(not on).lower())
+
+
+@contextlib.contextmanager
+def repeating(step):
+    """Call a function with 0, 1, 2 and so on, in a thread."""
+    ended = threading.Event()
+
+    def repeat():
+        for number in itertools.count():
+            step(number)
+            if ended.wait(0.005):
+                return
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
+# ---- SQL targets
+
+
+def test_rows_are_compared_as_the_target_converts_them_and_repaired(db, sql):
+    stamp = "datetime" if sql.url.startswith("mysql") else "timestamp"
+    sql.execute(
+        "CREATE TABLE orders (id varchar(50) PRIMARY KEY, price numeric(10, 2), ratio float(24), code char(5), "
+        f"at {stamp}, own integer DEFAULT 7)"
+    )
+    sql.execute("CREATE TABLE items (id varchar(50), n integer, note varchar(50) DEFAULT 'none')")
+    db.put_all({f"orders/{n}": {"price": 1_234_567.891 + n, "lines": [1, 2, 2], "draft": n == 5} for n in range(30)})
+    db.define_sql(sql.url, ORDERS, "orders", "items")
+    db.delete("orders/29")
+    db.settle()
+    sql.execute("UPDATE orders SET own = 8")
+    report = verify(db)
+    assert (report["Outcome"], report["Checked"], report["Differences"]) == ("Equal", 29, [])
+
+    sql.execute("DELETE FROM orders WHERE id = 'orders/1'")
+    sql.execute("UPDATE orders SET code = 'AB' WHERE id = 'orders/2'")
+    sql.execute("UPDATE orders SET ratio = ratio + 0.125 WHERE id = 'orders/3'")
+    sql.execute("INSERT INTO items (id, n) VALUES ('orders/4', 1), ('orders/29', 1), ('theirs/1', 1), (NULL, 1)")
+    sql.execute("INSERT INTO orders (id) VALUES ('orders/5'), ('orders/29')")
+    sql.execute("UPDATE items SET note = NULL WHERE id = 'orders/6' AND n = 2")
+    expected = {
+        "orders/1": "Missing: 1 row in orders",
+        "orders/2": "Different: orders (code)",
+        "orders/3": "Different: orders (ratio)",
+        "orders/4": "Extra: 1 row in items",
+        "orders/5": "Extra: 1 row in orders",
+        "orders/6": "Different: items (note)",
+        "orders/29": "Extra: rows in orders, items",
+        "theirs/1": "Extra: rows in items",
+    }
+    assert found(verify(db)) == expected
+    limited = verify(db, "--limit=1", "--ignore=CODE", "--unknown=ignore")
+    assert (len(limited["Differences"]), sum(limited["Counts"].values())) == (1, 6)
+
+    report = verify(db, "--repair")
+    assert (found(report), list(unrepaired(report)), report["Repaired"]) == (expected, ["theirs/1"], 7)
+    assert verify(db, "--repair", "--unknown=delete")["Outcome"] == "Equal"
+    assert sql.execute("SELECT count(*) FROM items")[0][0] == 29 * 3 + 1
+
+
+def test_an_id_that_the_collation_takes_for_another_is_extra(db, sql):
+    sql.execute("CREATE TABLE t (id varchar(50), n integer)")
+    db.put_all({f"e/{n}": {"n": n} for n in range(9)})
+    db.define_sql(sql.url, COPY, "t")
+    db.settle()
+    sql.execute("INSERT INTO t VALUES " + ", ".join(f"('é/{n}', {n})" for n in range(9)) + ", ('E/1', 1)")
+    assert len(verify(db, "--repair", "--unknown=delete")["Differences"]) == 10
+    assert sorted(sql.execute("SELECT * FROM t")) == [(f"e/{n}", n) for n in range(9)]
+
+
+def test_a_repair_spares_other_tasks_and_repeats_no_inserted_rows(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    sqlite.execute("CREATE TABLE log (id text, n integer)")
+    db.put_all({"orders/1": {"n": 1}, "orders/2": {"n": 2}})
+    db.put("quotes/1", "Quotes", n=3)
+    db.define_sql(sqlite.url, COPY, "t")
+    db.define_sql(sqlite.url, COPY, "t", name="quotes", collections=["Quotes"])
+    db.define_sql(sqlite.url, "loadTolog({ n: this.n }); loadTolog({ n: 0 })", "log", name="log", is_insert_only=True)
+    for name in ("task", "quotes", "log"):
+        db.settle(name)
+    assert verify(db, "--repair", "--unknown=delete")["Differences"] == []
+    sqlite.execute("DELETE FROM log WHERE id = 'orders/1' OR n = 2")
+    sqlite.execute("INSERT INTO log VALUES ('orders/7', 7)")
+    report = verify(db, "--repair", "--unknown=delete", name="log")
+    assert report["Repaired"] == 1 and "would be repeated" in unrepaired(report)["orders/2"]
+    rows = [("orders/1", 0), ("orders/1", 1), ("orders/2", 0), ("orders/7", 7)]
+    assert sqlite.execute("SELECT * FROM log ORDER BY 1, 2") == rows
+
+
+def test_the_clock_and_random_numbers_make_no_difference_but_a_loaded_document_does(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, at text, day integer, dice real, born text, name text)")
+    db.put("people/1", "People", name="Ann")
+    db.put_all({"orders/1": {}, "orders/2": {"sampled": True}})
+    script = """if (!this.sampled || Math.random() < 0.5) loadTot({
+        at: new Date(), day: Math.floor(Date.now() / 864e5), dice: Math.random(), born: new Date(2000, 1, 1),
+        name: load('people/1').name })"""
+    db.define_sql(sqlite.url, script, "t")
+    db.settle()
+    report = verify(db)
+    assert (report["Outcome"], found(report)) == ("Incomplete", {"orders/2": "Unverified: not compared"})
+    assert "t.at, t.day, t.dice." in report["Notes"][0]
+    db.delete("orders/2")
+    db.put("people/1", "People", name="Bo")
+    report = verify(db, "--repair")
+    assert (report["Outcome"], found(report)) == ("Equal", {"orders/1": "Different: t (name)"})
+    assert sqlite.execute("SELECT name, at > '2026', dice > 0 FROM t") == [("Bo", 1, 1)]
+
+
+def test_failed_documents_are_named_and_a_refused_repair_does_not_stop_the_task(db, postgresql):
+    postgresql.execute("CREATE TABLE t (id text, n integer CHECK (n > 0))")
+    db.put_all({"a/1": {"n": "x"}, "a/2": {"n": -1}, "a/3": {}, "a/4": {"n": 4}})
+    db.define_sql(postgresql.url, f"if (!this.n) throw new Error('no n'); {COPY}", "t")
+    db.settle()
+    report = verify(db)
+    assert {id: each["Kind"] for id, each in report["ById"].items()} == {
+        "a/1": "Failed",
+        "a/2": "Missing",
+        "a/3": "Failed",
+    }
+    assert "check constraint" in found(report)["a/2"] and "no n" in found(report)["a/3"]
+    db.retry(discard="true")
+    wait_until(lambda: not db.failures())
+    assert "check constraint" in unrepaired(verify(db, "--repair"))["a/2"]
+    assert not db.failures()
+
+
+def test_a_task_that_is_behind_leaves_its_changes_unverified(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    db.put_all({"a/1": {"n": 1}, "a/2": {"n": 2}})
+    task = db.define_sql(sqlite.url, COPY, "t")
+    db.settle()
+    switch(db, task, on=False)
+    assert verify(db)["Outcome"] == "Equal"
+    sqlite.execute("UPDATE t SET n = 0 WHERE id = 'a/1'")
+    assert unrepaired(verify(db, "--repair")) == {"a/1": "the task is disabled"}
+    db.put("a/1", n=3)
+    result = CliRunner().invoke(command, ["verify", db.url, "task"])
+    assert (result.exit_code, result.stdout.splitlines()) == (
+        8,
+        [
+            "unverified  a/1  seems different: t (n)  [the task is disabled]",
+            "incomplete: 2 checked, 1 unverified; the task is disabled",
+        ],
+    )
+
+    with contextlib.closing(write_lock(sqlite)):
+        switch(db, task, on=True)
+        assert verify(db, "--wait=0")["Obstacles"] == ["the task has not caught up within 0 seconds"]
+        id = db.call("POST", "/admin/etl/verify", configurationName="task")["OperationId"]
+        assert CliRunner().invoke(command, ["verify", db.url, "task"]).exit_code == 6
+        db.call("POST", "/operations/kill", id=id)
+        wait_until(lambda: db.call("GET", "/operations/state", id=id)["Status"] == "Canceled")
+    assert verify(db)["Outcome"] == "Equal"
+
+
+def write_lock(sqlite):
+    """Return a connection that keeps writers out until it is closed."""
+    connection = sqlite3.connect(sqlite.path, timeout=30, isolation_level=None)
+    connection.execute("BEGIN IMMEDIATE")
+    return connection
+
+
+def test_a_repair_never_overwrites_a_newer_change(db, sqlite, monkeypatch):
+    """The document changes, and the task sends that, just before the repair reaches the task."""
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    db.put("a/1", n=1)
+    db.define_sql(sqlite.url, COPY, "t")
+    db.settle()
+    sqlite.execute("DELETE FROM t")
+    resend = Export.resend
+
+    async def resend_late(self, entries, etags):
+        await asyncio.to_thread(lambda: (db.put("a/1", n=2), db.settle()))
+        return await resend(self, entries, etags)
+
+    monkeypatch.setattr(Export, "resend", resend_late)
+    assert verify(db, "--repair")["Outcome"] == "Equal"
+    assert sqlite.execute("SELECT n FROM t") == [(2,)]
+
+
+def test_changes_in_flight_are_no_differences(db, postgresql):
+    postgresql.execute("CREATE TABLE t (id text PRIMARY KEY, n integer)")
+    db.put_all({f"a/{n}": {"n": 0} for n in range(20)})
+    db.define_sql(postgresql.url, COPY, "t")
+    db.settle()
+    postgresql.execute("UPDATE t SET n = 5 WHERE id = 'a/9'")
+    writer = Db(db.server_url, db.name, create=False)
+
+    def change(n):
+        writer.put(f"a/{n % 3}", n=n % 2) if n % 5 else writer.delete(f"a/{n % 3}")
+
+    with writer.client, repeating(change):
+        for _ in range(3):
+            assert list(verify(db)["ById"]) == ["a/9"]
+
+
+def test_wrong_requests(db, tmp_path):
+    db.define({"Type": "Olap", "LocalSettings": {"FolderPath": str(tmp_path)}}, "loadTot(noPartition(), {})")
+    with pytest.raises(RequestFailed, match="only SQL targets"):
+        db.call("POST", "/admin/etl/verify", configurationName="task")
+    with pytest.raises(RequestFailed, match="Repiar"):
+        db.call("POST", "/admin/etl/verify", {"Repiar": True}, configurationName="task")
+    assert CliRunner().invoke(command, ["verify", db.url, "other"]).exit_code == 5
+    db.define_sql(f"sqlite:///{tmp_path}/empty.db", COPY, "t", name="absent")
+    result = CliRunner().invoke(command, ["verify", db.url, "absent"])
+    assert result.exit_code == 1 and "there is no table 't'" in result.output
+
+
+# ---- other databases
+
+
+def define_copy(db, copy, script, **fields):
+    db.define({"Type": "Raven", "Database": copy.name, "TopologyDiscoveryUrls": [copy.server_url]}, script, **fields)
+
+
+def test_a_copy_of_documents(db, new_db):
+    copy = new_db()
+    db.put_all({f"orders/{n}": {"n": n, "on": True} for n in range(10)})
+    db.put_text("orders/0", '{"price": 1.50, "n": 0, "@metadata": {"@collection": "Orders"}}')
+    db.attach("orders/4", "a.txt", b"one")
+    db.count("orders/5", "views", 1)
+    define_copy(db, copy, None)
+    db.delete("orders/9")
+    db.settle()
+    copy.put("orders/0", n=0, price=1.5)
+    copy.put("people/1", "People")
+    assert verify(db)["Outcome"] == "Equal"
+
+    copy.delete("orders/1")
+    copy.put_all({"orders/2": {"n": 2, "on": 1}, "orders/3": {"n": 3, "on": True, "more": None}})
+    copy.attach("orders/4", "a.txt", b"two")
+    copy.count("orders/5", "views", 0, "Delete")
+    copy.put_all({"orders/9": {}, "orders/77": {}})
+    report = verify(db, "--repair")
+    assert found(report) == {
+        "orders/1": "Missing: document orders/1",
+        "orders/2": "Different: document orders/2 (on)",
+        "orders/3": "Different: document orders/3 (more)",
+        "orders/4": "Different: document orders/4 (attachment a.txt)",
+        "orders/5": "Different: document orders/5 (counter views)",
+        "orders/9": "Extra: document orders/9",
+        "orders/77": "Extra: document orders/77",
+    }
+    assert list(unrepaired(report)) == ["orders/77"]
+    assert verify(db, "--repair", "--unknown=delete")["Outcome"] == "Equal"
+    assert copy.documents() == db.documents() | {"people/1": {}}
+
+
+def test_the_documents_that_a_script_derives(db, new_db):
+    copy = new_db()
+    db.put_all({f"orders/{n}": {"lines": [1, 2], "draft": n == 3} for n in range(6)})
+    script = """if (!this.draft) loadToOrders({ at: Date.now() }); for (const n of this.lines) loadToLines({ n });
+        function deleteDocumentsOfOrdersBehavior(id, deleted) { return !deleted || id !== 'orders/5' }"""
+    define_copy(db, copy, script)
+    db.settle()
+    db.delete("orders/4")
+    db.delete("orders/5")
+    db.settle()
+    before = copy.documents().keys()
+    copy.put("lines/1", "Lines")
+    assert verify(db)["Outcome"] == "Equal"
+    copy.delete("orders/1/lines/2")
+    copy.put("orders/3")
+    copy.put_all({"orders/2/lines/7": {}, "orders/4/lines/1": {}, "orders/8/lines/1": {}}, "Lines")
+    report = verify(db, "--repair", "--unknown=delete")
+    assert report["Outcome"] == "Equal" and copy.documents().keys() == {*before, "lines/1"}
+    assert sorted(report["ById"]) == [
+        "orders/1",
+        "orders/2/lines/7",
+        "orders/3",
+        "orders/4/lines/1",
+        "orders/8/lines/1",
+    ]
+
+
+# ---- CDC sinks
+
+SHOP = """
+create table orders (id int primary key, price numeric, scan bytea);
+create table lines (id int primary key, order_id int, n int);
+create table notes (code text, order_id int, line_id int, primary key (line_id, code));
+insert into orders select n, 1.50, 'scan' from generate_series(1, 20) n;
+insert into lines select n, (n + 1) / 2, n from generate_series(1, 42) n;
+insert into notes values ('a/b', 1, 1), ('c', 6, 11)
+"""
+LINES = child("lines", "id n", "order_id", EmbeddedTables=[child("notes", "code", "line_id", "code", Type="Map")])
+
+
+def patch(db, id, script):
+    db.call("PATCH", "/docs", {"Patch": {"Script": script}}, id=id)
+
+
+def test_a_cdc_sink(db, sink):
+    sink.sql(SHOP)
+    sink.define(root("orders", "id price scan:Attachment", EmbeddedTables=[LINES]))
+    report = verify(db, name="legacy")
+    assert (report["Outcome"], report["Checked"]) == ("Equal", 20)
+
+    patch(db, "Orders/1", "this.own = 1; this.price = 1.5; this.lines.reverse()")
+    db.put("Orders/summary", total=1)
+    db.delete("Orders/2")
+    patch(db, "Orders/3", "this.own = 3; this.price = 2; this.lines[0].n = 0")
+    patch(db, "Orders/4", "this.lines.pop()")
+    patch(db, "Orders/5", "this.lines.push({ id: 99 })")
+    patch(db, "Orders/6", "this.lines.find(line => line.id == 11).notes = {}")
+    db.attach("Orders/7", "scan", b"other")
+    db.put_all({"Orders/50": {"id": 50}})
+    report = verify(db, "--repair", name="legacy")
+    assert found(report) == {
+        "Orders/2": "Missing: the document",
+        "Orders/3": "Different: price; lines/5/n",
+        "Orders/4": "Missing: item lines/8",
+        "Orders/5": "Extra: item lines/99",
+        "Orders/6": "Missing: item lines/11/notes/c",
+        "Orders/7": "Different: attachment scan",
+        "Orders/50": "Extra: the document",
+    }
+    assert list(unrepaired(report)) == ["Orders/50"]
+    assert verify(db, "--repair", "--unknown=delete", name="legacy")["Outcome"] == "Equal"
+    assert sink.documents("Orders/")["3"]["own"] == 3 and "summary" in sink.documents("Orders/")
+
+    def change(n):
+        sink.sql(f"update orders set price = {n % 2} where id = 1")
+        sink.sql("insert into orders values (60)" if n % 2 else "delete from orders where id = 60")
+
+    with repeating(change):
+        assert verify(db, name="legacy")["Outcome"] == "Equal"
+    assert verify(db, name="legacy")["InFlight"] == 0
+    sink.switch(on=False)
+    assert verify(db, name="legacy")["Outcome"] == "Equal"
+    sink.sql("update lines set n = 0 where id = 40")
+    report = verify(db, name="legacy")
+    assert (report["Outcome"], list(report["ById"])) == ("Incomplete", ["Orders/20"])
+
+
+def test_a_cdc_sink_with_scripts_and_keys_that_differ_in_case(db, sink):
+    sink.sql(SHOP + "; create table tags (id text primary key); insert into tags values ('a'), ('A'), ('b')")
+    lines = child("lines", "id n", "order_id", Patch="this.price += $row.n; this.count = this.lines.length")
+    sink.define(
+        root("orders", "id price", EmbeddedTables=[lines]), root("tags", "id", OnDelete={"IgnoreDeletes": True})
+    )
+    wait_until(lambda: "b" in sink.documents("Tags/"))
+    sink.sql("delete from tags where id = 'b'")
+    db.delete("Orders/1")
+    patch(db, "Orders/2", "this.own = 1; this.lines.pop()")
+    report = verify(db, "--repair", "--unknown=delete", name="legacy")
+    assert {id: each["Kind"] for id, each in report["ById"].items()} == {
+        "Orders/1": "Missing",
+        "Orders/2": "Missing",
+        "Tags/a": "Failed",
+    }
+    assert list(unrepaired(report)) == ["Orders/2", "Tags/a"] and sink.documents("Orders/")["2"]["own"] == 1
+    assert report["Notes"] == [
+        "What the scripts of Orders write is not compared, including the mapped properties price."
+    ]
+
+
+# ---- clusters
+
+
+def test_any_node_leads_to_the_one_that_runs_the_task(sqlite):
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    stage = Stage("verify")
+    try:
+        stage.start(1, 2)
+        stage.create(1, "First")
+        stage.join(1, 2)
+        stage.create(1, "Shop", 2)
+        db = Db(stage.url(1), "Shop", create=False)
+        with db.client:
+            db.put("a/1", n=1)
+            db.define_sql(sqlite.url, COPY, "t", MentorNode="B", PinToMentorNode=True)
+            db.settle()
+            sqlite.execute("DELETE FROM t")
+            with pytest.raises(RequestFailed, match="node B runs the task"):
+                db.call("POST", "/admin/etl/verify", configurationName="task")
+            assert verify(db, "--repair")["Repaired"] == 1
+    finally:
+        stage.end()
+    assert not stage.failures and sqlite.execute("SELECT * FROM t") == [("a/1", 1)]
