@@ -21,6 +21,7 @@ from pynori.api.document import METADATA, Document, Members, body_of, decode, me
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import Baseline, with_renewed
+from pynori.api.mapping.overrides import without_overrides
 from pynori.api.mapping.reading_back import Reading, read_back
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
@@ -69,9 +70,22 @@ class Model(Generic[T]):
         """Whether a document is marked as the object of another class."""
         return False
 
+    def belongs_to_other_class(self, stored: Stored) -> bool:
+        """As `is_foreign`, or marked as the object of a class that the program has but does not relate to this one."""
+        return False
+
     def relatives(self) -> set[str]:
-        """The names in `@class` that mark it so."""
+        """The names in `@class` that mark a document as foreign."""
         return set()
+
+    def own_names(self) -> set[str]:
+        """The names in `@class` that stand for its own classes."""
+        return set()
+
+    @property
+    def is_tagged(self) -> bool:
+        """Whether its classes have a property by which their library tells the members of a union apart."""
+        return False
 
     def has_tagged_relatives(self) -> bool:
         """Whether a property of the library's own may mark it so."""
@@ -187,6 +201,8 @@ class ClassModel(Model[T]):
             raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
         if len(self.shapes) > 1:
             relatives.note_union(self.shapes)
+        for shape in self.shapes:
+            relatives.note_unions_beside(shape.of)
         self._is_tagged = all(map(relatives.tag_of, self.shapes))
         self._title = " | ".join(each.of.__name__ for each in self.shapes)
         self._classes = tuple(each.of for each in self.shapes if each.library != "typed dict")
@@ -238,17 +254,36 @@ class ClassModel(Model[T]):
         return values if self.id_attribute is None else values | {self.id_attribute: stored.id}
 
     def is_foreign(self, stored: Stored) -> bool:
-        if stored.json.find(b'"@class"') >= 0:
-            name = decode(bytes(members_of(stored.json).get(codec.CLASS, b"null")))
-            if str(name) in self.relatives():
-                return True
-        if not self._tags or not self.relatives():
+        mark = self._other_mark(stored)
+        if mark is not None and mark in self.relatives():
+            return True
+        if not self._tags or (mark is None and not self.relatives()):
             return False
         members = members_of(stored.json)
         return all(name in members and decode(bytes(members[name])) != tag for name, tag in self._tags)
 
+    def belongs_to_other_class(self, stored: Stored) -> bool:
+        if self.is_foreign(stored):
+            return True
+        mark = self._other_mark(stored)
+        return mark is not None and relatives.has_class_named(mark, self.shapes[0].of)
+
+    def _other_mark(self, stored: Stored) -> str | None:
+        """The name in `@class`, unless it is one of its own."""
+        if stored.json.find(b'"@class"') < 0:
+            return None
+        name = decode(bytes(members_of(stored.json).get(codec.CLASS, b"null")))
+        return name if isinstance(name, str) and name not in self.own_names() else None
+
     def relatives(self) -> set[str]:
         return relatives.relatives_of(self.shapes)
+
+    def own_names(self) -> set[str]:
+        return {shape.of.__name__ for shape in self._family()}
+
+    @property
+    def is_tagged(self) -> bool:
+        return self._is_tagged
 
     def has_tagged_relatives(self) -> bool:
         return bool(self._tags and self.relatives())
@@ -371,6 +406,7 @@ class ClassModel(Model[T]):
             if before.get(field.name) != after.get(field.name) or stored.get(field.name) != merged.get(field.name)
         ]
         _drop_other_names(merged, changed)
+        merged = without_overrides(shape, merged, changed, partial(self.reread, id=id))
         written = (field for field in changed if field.name in after and field != self._id)
         if mixed := [field for field in written if merged.get(field.name) != after[field.name]]:
             merged, made = read_back(shape, mixed, merged, Reading(value, after), partial(self._reading, id))
@@ -427,6 +463,8 @@ class ClassModel(Model[T]):
             merged |= members_of(to_json(codec.dtype_member(field, fields[field.attribute])))
         made = self._made_of(merged, id, _updated(id))
         shape = shape_of(type(made)) or self.shapes[0]
+        if (unhindered := without_overrides(shape, merged, named, partial(self.reread, id=id))) is not merged:
+            merged, made = unhindered, self._made_of(unhindered, id, _updated(id))
         if unknown := fields.keys() - shape.by_attribute.keys():
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")
         after = self.dump(made)

@@ -64,6 +64,10 @@ def prefix_of(kind: type[Any]) -> str:
     return "" if collection is None else id_prefix(collection)
 
 
+def _read_as(kind: type[Any], stored: Stored) -> Any:
+    return model_of(kind).read(stored)
+
+
 class _Rows(Generic[T]):
     """The objects of results, made at their first use."""
 
@@ -116,6 +120,7 @@ class Results(Generic[T]):
         self._kind = kind
         self._count: Callable[[], int] = partial(int, answer.total_results)
         self.count_ahead: Callable[[], object] = bool  # does the work of `total`, if that is to be done early
+        self.read_related: Callable[[type[Any], Stored], Any] = _read_as  # a session puts its own objects here
         self.index = _IndexName(answer.index_name or "")
         self.index.rows = self._rows
         self.is_stale = answer.is_stale
@@ -137,7 +142,7 @@ class Results(Generic[T]):
 
     def __getstate__(self) -> dict[str, Any]:
         """A copy has its total, and needs no database."""
-        return vars(self) | {"_count": partial(int, self.total), "count_ahead": bool}
+        return vars(self) | {"_count": partial(int, self.total), "count_ahead": bool, "read_related": _read_as}
 
     def know(self, objects: list[T]) -> None:
         """Take the objects that were already made of the results."""
@@ -192,7 +197,7 @@ class Results(Generic[T]):
     def related(self, kind: type[Other], id: Key | None) -> Other | None:
         """Return a document that `Selection.include` has loaded, as an object of a class; `None` if it does not exist.
 
-        An id that was not included raises `InvalidArgument`.
+        In a session, it is the tracked object. An id that was not included raises `InvalidArgument`.
         """
         if id is None or id == "":
             return None
@@ -200,7 +205,7 @@ class Results(Generic[T]):
         texts = [self._included_texts.get(folded(full_id)) for full_id in (ids if isinstance(id, str) else ids[::-1])]
         for stored in (received(text) for text in texts if text is not None):
             if stored is not None:
-                related: Other = model_of(kind).read(stored)
+                related: Other | None = self.read_related(kind, stored)
                 return related
         if any(text is None for text in texts):
             raise InvalidArgument(

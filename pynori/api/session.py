@@ -25,7 +25,7 @@ from pynori.api.names import collection_of_id, folded, is_possible_id
 from pynori.api.records import Stored, metadata_of
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.tracking import Differences, Tracked
-from pynori.errors import InvalidArgument, LimitExceeded, PynoriError
+from pynori.errors import ConcurrencyError, InvalidArgument, LimitExceeded, PynoriError
 
 if TYPE_CHECKING:
     from pynori.api.querying.assignments import Assignments
@@ -259,6 +259,7 @@ class Session:
             answer = fresh_answer((answered or self._later(request))(), options)
             self._guard(answer)
             found = Results(answer, partial(self._found, collection), collection.model.kind)
+            found.read_related = self._related
             iter(found)  # the session knows the objects from now on
             return found
 
@@ -277,6 +278,11 @@ class Session:
         self._note({folded(stored.id): stored})
         tracked = self._object_at(collection, folded(stored.id))
         return collection.model.read(stored) if tracked is None else tracked
+
+    def _related(self, kind: type[Any], stored: Stored) -> Any:
+        name = stored.collection
+        collection = collection_of(self._database, kind, name) if kind not in (dict, Document) else name
+        return self._object_at(self._collection(collection), folded(stored.id))
 
     def _later(self, question: Question) -> Callable[[], bytes]:
         """Let a question wait. The function gives its answer, and asks first if nobody has."""
@@ -442,6 +448,17 @@ class _Scope:
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         return self._session._found(documents, stored)
+
+    def related(self, kind: type[Any], stored: Stored) -> Any:
+        return self._session._related(kind, stored)
+
+    def check_current(self, stored: Stored) -> None:
+        tracked = self._session._tracked.get(folded(stored.id))
+        if tracked is not None and tracked.expected not in (None, stored.change_vector):
+            raise ConcurrencyError(
+                f"document '{stored.id}' matches, but someone else has changed it since this session read it. "
+                "Use a new session, or db.transaction()."
+            )
 
     def guard(self, stored: Stored) -> None:
         self._session._first_read.setdefault(folded(stored.id), stored.change_vector)

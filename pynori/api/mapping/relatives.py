@@ -1,17 +1,20 @@
 """The other classes whose objects may be stored where a class is read, such as `Cat` for `Dog`.
 
-They are the classes that derive from a common base with fields, or share a union with it that the program uses. A name
-in `@class` that is not among them may be a subclass that this program lacks, and is read as the declared class.
+They are the classes that derive from a common base with fields, or share a union with it that the program has opened or
+that has a name in its module. A name in `@class` that is not among them may be a subclass that this program lacks, and
+is read as the declared class.
 A class is a view of a sibling that has all its fields, as `PublicUser` is of `StoredUser`. It reads such documents.
 """
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Literal, get_args, get_origin
 
-from pynori.api.mapping.shapes import Shape, bare, shape_of
+from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
 
 _lock = threading.Lock()
 _partners: dict[type, frozenset[type]] = {}  # by class, the members of its unions
@@ -22,6 +25,32 @@ def note_union(members: Sequence[Shape]) -> None:
     with _lock:
         for member in classes:
             _partners[member] = _partners.get(member, frozenset()) | classes
+
+
+def note_unions_beside(member: type) -> None:
+    """Note the unions of a class that have a name in its module, such as `Payment = Card | Bank`."""
+    for value in list(_names_in(member.__module__).values()):
+        if type(value).__module__ not in ("types", "typing", "typing_extensions"):  # a proxy must not be touched
+            continue
+        with suppress(NameError):  # of an alias that is evaluated at its first use
+            classes = [option for option in map(bare, options_of(value)) if isinstance(option, type)]
+            if member in classes:
+                note_union(list(filter(None, map(_shape_or_none, classes))))
+
+
+def has_class_named(name: str, near: type) -> bool:
+    """Whether the main module, or the package of a class, has a class of this name that is not one of its bases."""
+    package = near.__module__.partition(".")[0]
+    for module in list(sys.modules):
+        if module == "__main__" or module.partition(".")[0] == package:
+            value = _names_in(module).get(name)
+            if issubclass(type(value), type) and value not in near.__mro__:
+                return True
+    return False
+
+
+def _names_in(module: str) -> dict[str, Any]:
+    return getattr(sys.modules.get(module), "__dict__", {})
 
 
 def relatives_of(declared: Iterable[Shape]) -> set[str]:

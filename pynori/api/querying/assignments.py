@@ -63,6 +63,7 @@ class Assignments:
 
     def __init__(self, root: FieldPath, fields: Mapping[Any, Any]) -> None:
         self._values = [(name, _target(root, name), value_under(root, value)) for name, value in fields.items()]
+        _refuse_overwritten([path for _, path, _ in self._values])
 
     def apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
         """Change an object that has these stored properties, and return those to store for it."""
@@ -104,6 +105,15 @@ class Assignments:
                 names = _assign(record, path.steps, value, path)
             placed.append(_Placed(names, value, source, not isinstance(given, Computed)))
         return placed
+
+
+def _refuse_overwritten(targets: Sequence[FieldPath]) -> None:
+    """A nested field must not come before the field that holds it, whose new value would replace it."""
+    nested = [(position, path) for position, path in enumerate(targets) if path.steps[1:]]
+    for position, inner in nested:
+        for outer in targets[position + 1 :]:
+            if len(outer.steps) < len(inner.steps) and inner.steps[: len(outer.steps)] == outer.steps:
+                raise InvalidArgument(f"an update cannot set '{inner.title}' and then replace all of '{outer.title}'")
 
 
 def _refuse_two_places(record: Any, key: str) -> None:

@@ -213,17 +213,16 @@ class Matching(Generic[T]):
             yield from rows
             count = next_count(count, rows)
 
-    def marked_as_relatives(self) -> Clause:
-        """The documents whose `@class` names another class."""
-        relatives = self.documents.model.relatives()
-        return Clause("exact('@class' in ({}))", (sorted(relatives),)) if relatives else NEVER
+    def marked_as_others(self) -> Clause:
+        """The documents whose `@class` names none of the collection's classes."""
+        return Clause("(exists('@class') and not exact('@class' in ({})))", (sorted(self.documents.model.own_names()),))
 
     def certain(self) -> Clause:
         """The documents that match without a look at their objects."""
         model = self.documents.model
         if self.skips_invalid or not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
             return NEVER
-        doubts = [] if (marked := self.marked_as_relatives()) is NEVER else [marked]
+        doubts = [self.marked_as_others()] if model.is_tagged or model.relatives() else []
         if self.documents.database.expires():
             doubts.append(Clause("'@metadata'.'@expires' <= {}", (wire_time(SystemClock().now()),)))
         return all_of(self._lower, *map(negated, doubts))

@@ -60,6 +60,12 @@ class Scope(Protocol):
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
         """The session's object for a document that was read."""
 
+    def related(self, kind: type[Any], stored: Stored) -> Any:
+        """The session's object for a document that was included; None if the session has deleted it."""
+
+    def check_current(self, stored: Stored) -> None:
+        """Raise ConcurrencyError if the session's object for a document is an older version."""
+
     def guard(self, stored: Stored) -> None:
         """Let a transaction fail if this version is replaced."""
 
@@ -145,7 +151,7 @@ class Selection(Generic[T]):
     def include(self, *fields: Field, of: type[Any] | None = None) -> Selection[T]:
         """Load the documents whose ids these fields contain, in the same request. Defaults and short keys need another.
 
-        `Results.related` returns them. In a session, `get` does, without a request. `of` is the class of short keys.
+        `Results.related` returns them. In a session, so does `get`, without a request. `of` is the class of short keys.
         """
         includes = (Include(self._path(field), "" if of is None else prefix_of(of)) for field in fields)
         return self._with(includes=(*self._query.includes, *includes))
@@ -210,6 +216,8 @@ class Selection(Generic[T]):
             results.know(list(map(self._object, rows)))
         else:
             self._documents.database.note_read(*(row.stored for row in rows))
+        if self._scope is not None:
+            results.read_related = self._scope.related
         self._note_total(results, matching)
         return results
 
@@ -370,15 +378,19 @@ class Selection(Generic[T]):
 
     def _check_classes(self, matching: Matching[T]) -> None:
         """Refuse a delete before it begins, if it would reach the object of another class."""
-        if (marked := matching.marked_as_relatives()) is not NEVER:
-            for row in self._page(matching) if self._query.is_paged else matching.stream(marked, wanted=1):
-                self._refuse_sibling(row)
+        model = self._documents.model
+        may_be_shared = model.shapes and (self._documents.name != model.collection or model.relatives())
+        if not may_be_shared:
+            return
+        rows = self._page(matching) if self._query.is_paged else matching.stream(matching.marked_as_others(), wanted=1)
+        for row in rows:
+            self._refuse_sibling(row)
 
     def _refuse_sibling(self, row: Row[T]) -> None:
-        if self._documents.model.is_foreign(row.stored):
+        if self._documents.model.belongs_to_other_class(row.stored):
             raise InvalidArgument(
                 f"a delete by condition must match only objects of its own class, but document '{row.stored.id}' "
-                "belongs to a sibling class. Delete through that class or their common base class."
+                "belongs to a sibling class. Delete through that class, their common base class or their union."
             )
 
     def update(self, values: Mapping[Any, Any] | None = None, /, **fields: Any) -> int:
@@ -454,8 +466,13 @@ class Selection(Generic[T]):
         count = end
         while True:
             rows = ordering.page(matching, query.order, 0, count)
-            records = [scope.track(self._documents, row.stored) for row in rows if not scope.is_deleted(row.stored.id)]
-            records = [record for record in records if expression._holds(record, ())]
+            records = []
+            for row in (row for row in rows if not scope.is_deleted(row.stored.id)):
+                record = scope.track(self._documents, row.stored)
+                if expression._holds(record, ()):
+                    records.append(record)
+                elif end is None or len(records) < end:
+                    scope.check_current(row.stored)
             if count is None or end is None or len(records) >= end or len(rows) < count:
                 has_rql = any(condition._rql_parts() for condition in query.conditions)
                 if has_rql and any(map(scope.has_changed, records[:end])):

@@ -1,0 +1,135 @@
+"""Documents that another class, another version of a class or another writer has stored are not lost by a write."""
+
+import copy
+from dataclasses import dataclass
+from typing import Literal
+
+import pydantic
+import pytest
+
+import pynori
+from pynori import errors
+
+
+@dataclass
+class Card:
+    amount: int
+
+
+@dataclass
+class Bank:
+    amount: int
+    iban: str = ""
+
+
+Payment = Card | Bank  # which no test opens
+
+
+@dataclass
+class Cash:
+    amount: int
+
+
+class Voucher(pydantic.BaseModel):
+    kind: Literal["voucher"] = "voucher"
+    amount: int
+
+
+@dataclass
+class Product:
+    stock: int
+
+
+@dataclass
+class Order:
+    product: str
+    state: str = "new"
+
+
+class Job(pydantic.BaseModel):
+    status: str = "new"
+    size: int = 0
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def read_former_properties(cls, values):
+        renamed = {"status": values["state"]} if "state" in values else {}
+        computed = {"size": len(values["items"])} if "items" in values else {}
+        return values | renamed | computed
+
+
+def test_a_named_union_need_not_be_opened(memory: pynori.Database) -> None:
+    payments = memory.collection("Payments")
+    payments.put_many([{"@class": "Card", "amount": 1}, {"@class": "Bank", "amount": 100, "iban": "x"}])
+    cards = memory.collection(Card, "Payments")
+    assert (cards.where().count(), cards.where().sum(cards.fields.amount), cards.where().delete()) == (1, 1, 1)
+    assert [payment["amount"] for payment in payments] == [100]
+
+
+def test_a_marked_document_with_another_tag_never_matches(memory: pynori.Database) -> None:
+    payments = memory.collection("Payments")
+    payments.put_many([{"amount": 1}, {"@class": "Unknown", "kind": "other", "amount": 100}])
+    vouchers = memory.collection(Voucher, "Payments")
+    assert (vouchers.where().count(), vouchers.where().delete(), len(payments)) == (1, 1, 1)
+
+
+def test_a_delete_is_refused_at_another_class_of_the_program(memory: pynori.Database) -> None:
+    memory.collection("Payments").put_many([{"@class": "Bank", "amount": 100}, {"@class": "Coins", "amount": 1}])
+    cash = memory.collection(Cash, "Payments")
+    with pytest.raises(errors.InvalidArgument, match="its own class"):
+        cash.where().delete()
+    assert cash.where(cash.fields.amount == 1).delete() == 1  # it may be a subclass that this program lacks
+
+
+def test_related_objects_belong_to_the_session(db: pynori.Database) -> None:
+    products, orders = db.collection(Product), db.collection(Order)
+    tea = products.put(Product(10))
+    orders.put_many([Order(tea), Order(tea)])
+
+    def ship(session: pynori.Session) -> None:
+        page = session.where(Order).include(orders.fields.product).all()
+        for order in page:
+            page.related(Product, order.product).stock -= 1
+        assert page.related(Product, tea) is session.get(Product, tea)
+        assert session.query(Order, "include product").related(Product, tea).stock == 8
+        assert copy.copy(page).related(Product, tea).stock == 10
+
+    db.transaction(ship)
+    assert products[tea].stock == 8
+
+
+def test_a_session_with_an_older_copy_does_not_skip_a_match(memory: pynori.Database) -> None:
+    orders = memory.collection(Order)
+    key = orders.put(Order("tea"))
+    with memory.session() as session:
+        session.get(Order, key)
+        orders.update(key, state="paid")
+        with pytest.raises(errors.ConcurrencyError, match="someone else has changed it"):
+            session.where(Order, orders.fields.state == "paid").claim(state="shipped")
+
+
+def test_a_former_name_does_not_override_an_update(memory: pynori.Database) -> None:
+    stored, jobs = memory.collection("Jobs"), memory.collection(Job)
+    P = jobs.fields
+    keys = [stored.put({"state": "new", "note": "kept"}) for _ in range(5)]
+    jobs.update(keys[0], status="done")
+    jobs.update(keys[1], lambda job: setattr(job, "status", "done"))
+    with memory.session() as session:
+        session.get(Job, keys[2]).status = "done"
+    assert jobs.where(P.status == "new").claim(status=P.status + "er").status == "newer"
+    assert jobs.where(P.status == "new").update(status="done") == 1
+    assert sorted(job.status for job in jobs) == ["done"] * 4 + ["newer"]
+    assert all(job["note"] == "kept" for job in stored)
+
+
+def test_an_update_is_refused_if_the_class_computes_the_field_from_other_data(memory: pynori.Database) -> None:
+    key = memory.collection("Jobs").put({"items": [1, 2]})
+    with pytest.raises(errors.DocumentDoesNotFit, match="'items'"):
+        memory.collection(Job).update(key, size=5)
+    assert memory.collection(Job).update(key, status="done") == Job(status="done", size=2)
+
+
+def test_an_update_cannot_replace_a_nested_field_that_it_has_set(memory: pynori.Database) -> None:
+    people = memory.collection("People")
+    with pytest.raises(errors.InvalidArgument, match="replace all of 'home'"):
+        people.where().update({people.fields.home.city: "Ulm"}, home={})
