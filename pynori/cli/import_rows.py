@@ -234,6 +234,7 @@ class ImportRun:
         self._database = database
         self._options = ImportOptions(collection, id_field)
         self._report = Report()
+        self._is_sql = False
 
     def go(self, source: BinaryIO, form: str, keep_text: bool) -> None:
         """Import the open file."""
@@ -243,13 +244,15 @@ class ImportRun:
     def store(self, reader: Reader, cover: Cover = NO_COVER) -> None:
         """Import the rows that are not done yet."""
         place = replace(self._place(reader), cover=cover)
+        self._is_sql = isinstance(reader, SqlReader)
         with self._report.watching(reader, place.path(".rejected.jsonl")):
             run_import(reader, self._target, place, self._report, self._report.counts)
 
     def report(self) -> None:
         """Say what was done, and exit."""
         self._report.summarize()
-        sys.exit(exit_codes.PARTLY_DONE if self._report.counts.rejected else exit_codes.DONE)
+        is_partial = self._report.counts.rejected or (self._is_sql and self._report.counts.replaced)
+        sys.exit(exit_codes.PARTLY_DONE if is_partial else exit_codes.DONE)
 
     def _place(self, reader: Reader) -> Place:
         """Beside the file. For a pipe, and for a file beside which nothing can be written, in the user's own folder."""

@@ -82,7 +82,8 @@ def preview(reader: Reader) -> Preview:
     found.notes += maker.notes()
     ids = [lower(each.id) for each in documents if each.id]
     if repeated := len(ids) - len(set(ids)):
-        found.notes.append(f"{repeated} rows have the id of an earlier row, and will replace it.")
+        outcome = "will be rejected" if isinstance(reader, SqlReader) and reader.is_keyed else "will replace it"
+        found.notes.append(f"{repeated} rows have the id of an earlier row, and {outcome}.")
     return found
 
 

@@ -91,6 +91,7 @@ class _Run:
         self._extensions = extensions
         self._extension_count = 0  # of the stored rows
         scratch.execute("create table ids (id)")
+        scratch.execute("create table keys (id primary key) without rowid")
 
     def store_all(self, documents_before: int) -> None:
         ledger, note = self._resume.ledger, self._observer.note
@@ -138,6 +139,10 @@ class _Run:
                     with_id.append(_Document(index, id, body))
                 elif index >= state.rows_without_ledger:
                     without_id.append(_Document(index, id, body))
+        is_keyed = bool(with_id and rows[with_id[0].index - first].key)
+        if is_keyed:
+            reasons |= self._collisions(with_id)
+            with_id = [document for document in with_id if document.index not in reasons]
         # Rows with an id go first, so that new ids avoid theirs.
         self._send(with_id)
         self._give_ids(without_id, [fingerprint(rows[each.index - first]) for each in without_id])
@@ -146,6 +151,7 @@ class _Run:
         reasons |= {index: reason for index, reason in state.refused.items() if first <= index < first + len(rows)}
         if with_id:
             self._has_own_ids = True
+        if with_id and not is_keyed:
             self._remember([each.id for each in with_id if each.index not in reasons])
         for index, reason in sorted(reasons.items()):
             if reason == EMPTY:
@@ -202,11 +208,28 @@ class _Run:
         self._extension_count += len(rows) - len(refused)
         return refused
 
-    def _remember(self, ids: list[str]) -> None:
+    def _collisions(self, documents: list[_Document]) -> dict[int, str]:
+        """Return the reasons for rejecting the rows whose primary keys give the id of an earlier row."""
+        keys = self._scratch_keys([document.id for document in documents])
+        listed = [msgspec.json.encode(keys).decode()]
+        taken = {key for (key,) in self._scratch.execute("select value from json_each(?) where value in keys", listed)}
+        self._scratch.execute("insert or ignore into keys select value from json_each(?)", listed)
+        reasons = {}
+        for document, key in zip(documents, keys, strict=True):
+            if key in taken:
+                reasons[document.index] = (
+                    f"an earlier row has the id {excerpt(document.id)} too, and ids are case-insensitive. "
+                    "Use --id-field or --new-ids."
+                )
+            taken.add(key)
+        return reasons
+
+    def _scratch_keys(self, ids: list[str]) -> list[str]:
         cover, ids = self._resume.cover, [lower(id) for id in ids]
-        if cover.is_encrypted:
-            ids = [cover.hide(id.encode()).decode() for id in ids]
-        keys = msgspec.json.encode(ids).decode()
+        return [cover.hide(id.encode()).decode() for id in ids] if cover.is_encrypted else ids
+
+    def _remember(self, ids: list[str]) -> None:
+        keys = msgspec.json.encode(self._scratch_keys(ids)).decode()
         self._scratch.execute("insert into ids select value from json_each(?)", [keys])
 
     def _count_replaced(self) -> None:

@@ -59,6 +59,11 @@ class SqlReader(Reader):
         is_keyed = options.id_field is None and not options.new_ids
         self._key = [[name for name, _ in found].index(column) for column in key if is_keyed]
 
+    @property
+    def is_keyed(self) -> bool:
+        """Whether the ids come from the primary key."""
+        return bool(self._key)
+
     def close(self) -> None:
         self._sql.close()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import math
 import os
+import struct
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -14,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from pynori.errors import SqlFailed
+from pynori.errors import SqlFailed, StatementFailed
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.connections import connect, driver_error, quote_name, sql_errors
 from pynori.sql.postgresql import Session
@@ -24,6 +25,8 @@ Table = tuple[str, ...]  # its name, after its schema if it has one
 Converter = Callable[[Any], str]
 PIECE_ROWS_MAX = 2_048
 PIECE_SIZE_BYTES = 4 * 1024 * 1024
+_NO_LIMIT = 2**64 - 1  # of MySQL's rows
+_FLOAT = struct.Struct("f")
 
 
 class SqlSource(ABC):
@@ -78,6 +81,10 @@ class _PostgreSql(SqlSource):
         super().__init__(address)
         self._session = Session(address, own_credentials=True)
         self._session.query("BEGIN READ ONLY")
+        # A policy then makes a read fail instead of hiding rows, unless the URL's `options` ask for the policies.
+        self._session.query(
+            "SELECT set_config(name, 'off', true) FROM pg_settings WHERE name = 'row_security' AND source <> 'client'"
+        )
         self._schemas: dict[Table, str] = {}
         self._converters: list[Callable[[str], str]] = []
 
@@ -100,7 +107,15 @@ class _PostgreSql(SqlSource):
         return [name or "" for (name,) in rows]
 
     def columns(self, statement: str) -> list[tuple[str, str]]:
-        found = self._session.describe(statement)
+        try:
+            found = self._session.describe(statement)
+        except StatementFailed as error:
+            if error.sqlstate != "42501" or "row-level security" not in str(error):
+                raise
+            raise SqlFailed(
+                f"{str(error).rstrip('.')}. Use a role with BYPASSRLS, or import only the visible rows by adding "
+                "options=-crow_security%3Don to the URL."
+            ) from None
         types = column_types(self._session, (oid for _, oid in found))
         self._converters = [str.strip if types[oid].is_json else types[oid].to_json for _, oid in found]
         return [(name, types[oid].name) for name, oid in found]
@@ -176,6 +191,7 @@ class _MySql(_Cursors):
         super().__init__(replace(address, password=password))
         self._connection.decoders = {}
         self._execute("SET time_zone = '+00:00', net_write_timeout = 3600")
+        self._execute(f"SET sql_select_limit = {_NO_LIMIT}")
         self._execute("START TRANSACTION READ ONLY")
 
     def tables(self) -> list[Table]:
@@ -187,15 +203,26 @@ class _MySql(_Cursors):
         keys = self._execute(f"SHOW KEYS FROM {quote_name('mysql', *table)} WHERE Key_name = 'PRIMARY'")
         return [row[4] for row in sorted(keys, key=lambda row: int(row[3]))]
 
+    def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
+        """`*` leaves out invisible columns. It stays, since it fails where the user may not read every column."""
+        name = quote_name("mysql", *table)
+        extras = {row[0]: str(row[5]).upper() for row in self._execute(f"SHOW COLUMNS FROM {name}")}
+        invisible = [quote_name("mysql", column) for column, extra in extras.items() if "INVISIBLE" in extra]
+        key = [column for column in self.primary_key(table) if column in extras]  # not that of system versioning
+        return f"SELECT {', '.join(['*', *invisible])} FROM {name}", key
+
     def columns(self, statement: str) -> list[tuple[str, str]]:
-        from pymysql.constants import FIELD_TYPE
         from pymysql.cursors import SSCursor
 
+        statement, floats = self._with_exact_floats(statement)
         self._cursor = self._connection.cursor(SSCursor)
         with sql_errors(self.address):
             self._cursor.execute(statement)
-        names = {code: name.lower() for name, code in reversed(vars(FIELD_TYPE).items()) if name.isupper()}
-        found = [(each[0], names[each[1]]) for each in self._cursor.description or ()]
+        found = _mysql_columns(self._cursor)
+        for name, kind in found:
+            if kind == "float":
+                raise SqlFailed(f"the server sends only six digits of the FLOAT column '{name}'. Cast it to DOUBLE.")
+        found = [(name, "float" if name in floats else kind) for name, kind in found]
         self._converters = [_MYSQL.get(kind, _dynamic) for _, kind in found]
         return [(name, _MYSQL_TITLES.get(kind, kind if kind in _MYSQL else "string")) for name, kind in found]
 
@@ -204,6 +231,32 @@ class _MySql(_Cursors):
         if (result := self._connection._result) is not None:
             result.unbuffered_active = False
         super().close()
+
+    def _with_exact_floats(self, statement: str) -> tuple[str, set[str]]:
+        """Return a statement that selects the FLOAT columns as doubles, and their names.
+
+        The server prints only six digits of a FLOAT. A subquery keeps its order only if it has a limit.
+        """
+        limited = [f"{statement}\nLIMIT {_NO_LIMIT}"] if "order" in statement.lower() else []
+        for subquery in (*limited, statement):
+            try:
+                columns = _mysql_columns(self._execute(f"SELECT * FROM ({subquery}\n) source LIMIT 0"))
+            except SqlFailed:  # it has a limit already, or cannot be a subquery
+                continue
+            if floats := {name for name, kind in columns if kind == "float"}:
+                quoted = [(quote_name("mysql", name), kind) for name, kind in columns]
+                listed = (f"{name} + 0e0 AS {name}" if kind == "float" else name for name, kind in quoted)
+                return f"SELECT {', '.join(listed)} FROM ({subquery}\n) source", floats
+            break
+        return statement, set()
+
+
+def _mysql_columns(cursor: Any) -> list[tuple[str, str]]:
+    """Return the name and the type of each column of a result."""
+    from pymysql.constants import FIELD_TYPE
+
+    names = {code: name.lower() for name, code in reversed(vars(FIELD_TYPE).items()) if name.isupper()}
+    return [(column[0], names[column[1]]) for column in cursor.description or ()]
 
 
 def _dynamic(value: str | bytes | int | float) -> str:
@@ -219,6 +272,17 @@ def _mysql_number(text: str) -> str:
         return text
     digits = text.lstrip("0")  # ZEROFILL
     return digits if digits[:1].isdigit() else "0" + digits
+
+
+def _mysql_float(text: str) -> str:
+    """Return the fewest digits that tell a FLOAT from its neighbours, as PostgreSQL prints a `real`."""
+    value = float(text)
+    for digits in (6, 7, 8):
+        short = float(f"{value:.{digits}g}")
+        with suppress(OverflowError):
+            if _FLOAT.unpack(_FLOAT.pack(short))[0] == value:
+                return repr(short).removesuffix(".0")
+    return f"{value:.9g}"
 
 
 def _mysql_timestamp(text: str, zone: str = "") -> str:
@@ -237,7 +301,8 @@ def _mysql_json(text: str | bytes) -> str:
 
 _MYSQL_TITLES = dict.fromkeys(("tiny", "short", "long", "longlong", "int24"), "integer") | {"newdecimal": "decimal"}
 _MYSQL: dict[str, Converter] = {
-    **dict.fromkeys((*_MYSQL_TITLES, "decimal", "float", "double", "year"), _mysql_number),
+    **dict.fromkeys((*_MYSQL_TITLES, "decimal", "double", "year"), _mysql_number),
+    "float": _mysql_float,
     "date": encode_basestring,
     "datetime": _mysql_timestamp,
     "timestamp": lambda text: _mysql_timestamp(text, "Z"),

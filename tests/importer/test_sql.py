@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 import pynori
+from pynori import limits
 from pynori.cli.import_rows import command
 from pynori.testing.server import LocalServer
 from tests.sql.servers import URL_PASSWORD
@@ -107,3 +108,41 @@ def test_sqlite(run, sqlite, tmp_path):
         assert sorted(str(each["Text"]) for each in db.query("from notes")) == ["None", "same", "same"]
     assert "does not apply" in run(sqlite, "--table", "notes", "--sheet", "x", code=2)
     assert "'oracle' databases are not supported" in run("oracle://app:s3cret@db/shop", code=2)
+
+
+def test_rows_that_a_policy_hides_fail_the_import(run, postgresql):
+    user = postgresql.name
+    postgresql.execute(f"""
+        create table t (id int primary key); insert into t values (1), (2);
+        alter table t enable row level security; create policy first on t using (id = 1);
+        create user {user} password 'x'; grant select on t to {user}""")
+    url = postgresql.url.replace(f"app:{URL_PASSWORD}", f"{user}:x")
+    assert "BYPASSRLS" in run(url, code=1)
+    assert "row-level security" in run(url, "--query", "table t", "--collection", "T", code=1)
+    assert "1 documents stored" in run(f"{url}?options=-crow_security%3Don")
+
+
+def test_keys_that_give_one_id_are_rejected(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "IMPORT_SEGMENT_ROWS", 2)
+    with closing(sqlite3.connect(source := tmp_path / "keys.db")) as connection:
+        connection.executescript("""
+            create table t (id primary key, n);
+            insert into t values ('dQw4', 1), ('DqW4', 2), (1, 3), (x'000001', 4), ('1', 5), (x'00001b', 6)""")
+    assert "3 rows have the id of an earlier row, and will be rejected" in run(source, "--dry-run")
+    output = run(source, code=8)
+    assert "3 documents stored, 3 rows rejected" in output and "an earlier row has the id 't/DqW4' too" in output
+    assert [run.stored(id)["n"] for id in ("t/dqw4", "t/1", "t/AAAB")] == [1, 3, 4]
+    assert "3 rows replaced" in run(source, "--id-field", "id", code=8)
+
+
+def test_mariadb_keeps_digits_and_invisible_columns(run, mariadb):
+    mariadb.execute("""create table t (f float, id int invisible auto_increment primary key,
+        note int invisible default 7) with system versioning""")
+    mariadb.execute("insert into t values (1234567), (10999.99), (151.209296), (3.4028234e38), (null)")
+    run(mariadb.url)
+    assert run.stored("t/1") == {"f": 1234567, "id": 1, "note": 7}
+    assert [run.stored(f"t/{n}")["f"] for n in (2, 3, 4, 5)] == [10999.99, 151.20929, 3.4028235e38, None]
+    for ending, last in (("order by f desc -- all", 151.20929), ("order by f desc limit 2", 1234567)):
+        query = f"select f, 1 as k from t where f > 0 {ending}"
+        run(mariadb.url, "--query", query, "--collection", "Q", "--id-field", "k", code=8)
+        assert run.stored("q/1")["f"] == last
