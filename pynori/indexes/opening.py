@@ -22,7 +22,7 @@ from pynori.indexes.folders import REFERENCES, IndexFolders, Owner, folder_name
 from pynori.indexes.index import Index
 from pynori.indexes.outdated import is_outdated
 from pynori.indexes.output import OutputPermit
-from pynori.indexes.progress import IndexingError, write_errors
+from pynori.indexes.progress import IndexingError, IndexProgress, write_errors
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
 from pynori.runtime import log
@@ -97,13 +97,20 @@ class IndexOpener:
                     why = f"{type(error).__name__}: {path}/{error}"
                     found.append(Environment(owner, why, None if is_aside else path))
                 continue
-            if owner.database_id != self._database.id or owner.name.lower() not in wanted:
+            if owner.database_id != self._database.id or owner.name.lower() not in wanted or self._is_ahead(store):
                 store.close()
                 with self._staying_on_failure(path):
                     self._folders.remove(path)
                 continue
             found.append(Environment(owner, store, path))
         return found
+
+    def _is_ahead(self, store: IndexStore) -> bool:
+        """Return whether an index has changes that the database lacks, as when its folder was put back."""
+        with contextlib.suppress(EngineError, ValueError), store.read() as snapshot:
+            positions = IndexProgress.read(snapshot).collections.values()
+            return any(max(at.document_etag, at.tombstone_etag) > self._database.last_etag for at in positions)
+        return False  # opening the index reports the damage
 
     @contextlib.contextmanager
     def _staying_on_failure(self, path: Path | None) -> Iterator[None]:

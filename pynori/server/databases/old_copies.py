@@ -7,6 +7,9 @@ others are given time to come up, so that the restart of a whole cluster adds no
 power cut (`cluster/state/power_cuts.py`) the responses of those that are up are enough, and the missing ones
 are checked when they return (`replication/forks.py`).
 `replication/PROTOCOL.md`, "Old copies", has what follows.
+
+A subscription or an ETL task that has read more than the files have is proof too, also on a single server. The check
+comes before the first write, so later etags cannot hide the gap.
 """
 
 from __future__ import annotations
@@ -39,6 +42,7 @@ from pynori.runtime.folders import sync_directory
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.rand import Rand
 from pynori.runtime.replacement import replace_files
+from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.tasks import external_replication
 
 T = TypeVar("T")
@@ -143,6 +147,14 @@ class OldCopies:
                 log.warn(
                     "databases",
                     f"database {database.name} {reason}. It has the new id {database.id}, and is catching up",
+                    db=database.name,
+                )
+            elif reader := reader_ahead_of(database, self._state):
+                database = await self._renewed(database, path, indexes, database.last_etag)
+                log.warn(
+                    "databases",
+                    f"database {database.name} was started from an old copy: {reader} has read later changes of it. "
+                    f"It has the new id {database.id}",
                     db=database.name,
                 )
             self.shared.pop(group, None)

@@ -1,0 +1,27 @@
+"""The positions in a database's item stream that the cluster's state keeps, outside the database's folder."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pynori.cluster.commands.task_statuses import status_id
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.documents.wire import counts_of
+from pynori.server.tasks.etl.kinds import etl_tasks
+from pynori.server.tasks.statuses import read_status
+from pynori.server.tasks.subscriptions import ClusterSubscriptions
+
+
+def reader_ahead_of(database: Database, state: ClusterState) -> str:
+    """Return a subscription or ETL task that has read more of an instance than the instance has; "": none has."""
+    vectors = _seen_vectors(state, database.name)
+    return next((title for title, seen in vectors if counts_of(seen).get(database.id, 0) > database.last_etag), "")
+
+
+def _seen_vectors(state: ClusterState, name: str) -> Iterator[tuple[str, str]]:
+    for entry in ClusterSubscriptions(state, name).all():
+        yield f"the subscription '{entry['SubscriptionName']}'", entry["Seen"]
+    for _, task in etl_tasks(state.records.shared(name)):
+        for progress in read_status(state, name, status_id(task)).values():
+            yield f"the ETL task '{task['Name']}'", progress.get("Position", {}).get("Seen", "")
