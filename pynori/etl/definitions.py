@@ -19,6 +19,9 @@ _STRING = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
 _COMMENT = re.compile(rf"({_STRING}|`(?:[^`\\]|\\.)*`|\\.)|//[^\n]*|/\*.*?\*/", re.DOTALL)
 _LOAD_TO = re.compile(r"(?<![\w$])loadTo(\w+)")
 _LOAD_TO_NAMED = re.compile(r"""(?<![\w$])loadTo\s*\(\s*(?:'([^'\\\n]*)'|"([^"\\\n]*)"|`([^`\\$]*)`)\s*,""")
+_BRACKET = re.compile(rf"{_STRING}|`(?:[^`\\]|\\.)*`|\\.|([{{}}])")
+_LITERAL_BEGINNING = re.compile(r"\s*(?:\(\s*)?(?=\{)")
+_OPEN_NAMES = re.compile(r"\.\.\.|\]\s*:")  # a spread, or a computed name
 _BEHAVIOR = re.compile(r"\bfunction\s+((?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior)\b")
 
 
@@ -51,9 +54,34 @@ class Transform:
     def mentions(self, *functions: str) -> bool:
         return re.search(rf"\b(?:{'|'.join(functions)})\s*\(", self.code) is not None
 
+    def may_load(self, table: str, field: str) -> bool:
+        """Return whether an object that the script loads to a SQL table can have a field, in any case.
+
+        That is so unless all objects are literals that do not name it.
+        """
+        calls = [call for call in _LOAD_TO.finditer(self.code) if call[1].lower() == table.lower()]
+        calls += [
+            call for call in _LOAD_TO_NAMED.finditer(self.code) if "".join(call.groups("")).lower() == table.lower()
+        ]
+        name = re.compile(rf"(?<![\w$.]){re.escape(field)}['\"]?\s*[:,}}]", re.IGNORECASE)
+        literals = (_literal_at(self.code, call.end()) for call in calls)
+        return any(literal is None or _OPEN_NAMES.search(literal) or name.search(literal) for literal in literals)
+
     def program(self, flavour: str, realm: str) -> Program:
         loaders = dict.fromkeys(f"loadTo{name}" for name in _LOAD_TO.findall(self.code))
         return Program("etl", (self.source,), (flavour, *loaders, *self.behaviors()), realm)
+
+
+def _literal_at(code: str, start: int) -> str | None:
+    """Return the object literal that is the last argument of a call, or None if the argument is something else."""
+    if (beginning := _LITERAL_BEGINNING.match(code, start)) is None:
+        return None
+    depth = 0
+    for bracket in _BRACKET.finditer(code, beginning.end()):
+        depth += {"{": 1, "}": -1}.get(bracket[1], 0)
+        if depth == 0:
+            return code[beginning.end() : bracket.end()] if code[bracket.end() :].lstrip().startswith(")") else None
+    return None
 
 
 def checked_task(given: dict[str, Any], needs_scripts: bool) -> dict[str, Any]:

@@ -43,6 +43,7 @@ class Failed(NamedTuple):
     change: Change
     step: str
     reason: str
+    is_waiting: bool = False  # for a change of other documents, so it is tried again by itself
 
 
 class Script:

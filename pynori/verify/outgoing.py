@@ -98,7 +98,7 @@ class OutgoingComparison(Comparison):
         entries, failed = script.run(snapshot, changes)
         fitting = len(changes) * limits.ETL_BATCH_SIZE_BYTES // (script.size_bytes + 1) + 1
         self._count = min(2 * self._count, fitting, PAGE_ITEMS) if changes else self._count
-        findings = {change.id: Finding(Kind.FAILED, f"the script fails: {reason}") for change, _, reason in failed}
+        findings = {change.id: Finding(Kind.FAILED, f"the script fails: {reason}") for change, _, reason, _ in failed}
         if len(self._variants) == 1:
             return entries, findings
         other_loads = {change.id: loads for change, loads in self._variants[1].run(snapshot, changes)[0]}
@@ -170,7 +170,7 @@ class OutgoingComparison(Comparison):
                         changes |= {change.id: change for change in self._changes_for(snapshot, id)}
                 etags = {id: etag_of(snapshot, id) for id in changes}
                 entries, _ = self._script.run(snapshot, list(changes.values()))
-            refusals |= {change.id: reason for change, _, reason in self._sides.task.resend(entries, etags)}
+            refusals |= {change.id: reason for change, _, reason, _ in self._sides.task.resend(entries, etags)}
             start += len(part)
         return refusals
 

@@ -145,7 +145,9 @@ class MariaDb(SqlServer):
         common += ["--innodb-flush-log-at-trx-commit=2", "--innodb-buffer-pool-size=32M", "--debug-no-sync"]
         self.prepare(["mariadb-install-db", *common, "--skip-test-db", "--force"])
         password = PASSWORD.replace("'", "''")
-        grant = f"SET NAMES utf8mb4;\nGRANT ALL ON *.* TO app@'127.0.0.1' IDENTIFIED BY '{password}';\n"
+        grant = (
+            f"SET NAMES utf8mb4;\nGRANT ALL ON *.* TO app@'127.0.0.1' IDENTIFIED BY '{password}' WITH GRANT OPTION;\n"
+        )
         (self.folder / "init.sql").write_text(grant, encoding="utf-8")
         (self.folder / "init.sql").chmod(0o644)
         self.command = [program, *common, "--bind-address=127.0.0.1", f"--port={self.port}"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, ClassVar, Final
@@ -34,6 +34,10 @@ class Refused(Exception):
         self.step = step
 
 
+class Blocked(Refused):
+    """The target refuses a document because of what it has, or still lacks, of other documents."""
+
+
 @dataclass(frozen=True, slots=True)
 class Setting:
     """What a target is made of. identity: differs for each script and each of its resets. url: of this node."""
@@ -53,7 +57,7 @@ class Target(ABC):
 
     needs_script: ClassVar[bool] = True
     is_raw: ClassVar[bool] = True  # it takes the fields of loaded objects as JSON
-    takes_deletions: ClassVar[bool] = True
+    takes_deletions = True
     batch_items: ClassVar[tuple[int, int]] = limits.ETL_FIRST_BATCH_ITEMS, limits.ETL_BATCH_ITEMS  # at first, at most
     batch_size_bytes: ClassVar[int] = limits.ETL_BATCH_SIZE_BYTES
 
@@ -63,6 +67,7 @@ class Target(ABC):
         self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
+        self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions
 
@@ -121,6 +126,10 @@ class Target(ABC):
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
         """What it would write, as RavenDB's test of a script shows it. Raises: Refused."""
 
+    def obstacle(self) -> str:
+        """Return why the target takes nothing at present, if it has said so. Any thread may ask, also during `load`."""
+        return ""
+
     def rest_ms(self, now: datetime, idle_ms: float) -> float:
         """How long a change waits for others, once the script has caught up. idle_ms: since the last batch."""
         return 0
@@ -135,18 +144,25 @@ class HalvingTarget(Target):
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
         failed: list[Failed] = []
+        for entry, refusal in self.refusals(entries):
+            failed.append(failure_of(entry, refusal))
+            if len(failed) == failures_max:
+                break
+        return failed
+
+    def refusals(self, entries: Sequence[Entry]) -> Iterator[tuple[Entry, Refused]]:
+        """Write the entries, and yield each that is refused on its own before going on."""
         waiting = list(self.parts(entries))[::-1]
-        while waiting and len(failed) < failures_max:
+        while waiting:
             jobs.check()
             part = waiting.pop()
             try:
                 self.write(part)
             except Refused as refusal:
                 if len(part) == 1:
-                    failed.append(Failed(part[0][0], refusal.step, str(refusal)))
+                    yield part[0], refusal
                 else:
                     waiting += (part[len(part) // 2 :], part[: len(part) // 2])
-        return failed
 
     def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
         """The runs of entries that are written together."""
@@ -155,6 +171,10 @@ class HalvingTarget(Target):
     @abstractmethod
     def write(self, entries: Sequence[Entry]) -> None:
         """Raises: Refused, after which writing any of them again must be harmless; PynoriError."""
+
+
+def failure_of(entry: Entry, refusal: Refused) -> Failed:
+    return Failed(entry[0], refusal.step, str(refusal), isinstance(refusal, Blocked))
 
 
 def own_metadata(metadata: Any) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The statements of SQL ETL in PostgreSQL, MySQL and SQLite, and which of their errors a document is to blame for.
+"""The statements of SQL ETL in PostgreSQL, MySQL and SQLite.
 
 Values travel as parameters or as the data of COPY. Names come from the database's own catalog, and are quoted.
 """
@@ -8,7 +8,8 @@ from __future__ import annotations
 import hashlib
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -19,17 +20,16 @@ from typing import Any, ClassVar, Final, NamedTuple
 from pynori import limits
 from pynori.errors import SqlFailed
 from pynori.etl.targets.base import METADATA, Refused, encode
+from pynori.etl.targets.sql_catalogs import Catalog, Layout, MySqlCatalog, PostgreSqlCatalog, Reference, SqliteCatalog
+from pynori.etl.targets.sql_faults import refusal_of
 from pynori.sql.addresses import Kind, SqlAddress
-from pynori.sql.connections import connect, describe, driver_error, quote_name, sql_errors
+from pynori.sql.connections import connect, driver_error, quote_name, sql_errors
 
 Row = Sequence[Any]  # or a column
 IDS_PER_STATEMENT: Final = 500  # where each is a parameter
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
-_WITH_ZONE: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[-+]\d\d:?\d\d)")
-
-
-class Duplicate(Refused):
-    """A row violates a unique key."""
+_WITH_ZONE: Final = re.compile(r"(?i)(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d)?)(\.\d+)? ?(Z|[-+]\d\d(?::?\d\d)?)")
+_WITHOUT_ZONE: Final = ("timestamp without time zone", "date")  # PostgreSQL drops the offset of their values
 
 
 class Column(NamedTuple):
@@ -44,6 +44,7 @@ class Relation(NamedTuple):
     id_column: Column
     columns: dict[str, Column]  # by name, and by the name in lower case
     takes_copy: bool = False
+    is_view: bool = False
 
 
 class Dialect(ABC):
@@ -51,6 +52,9 @@ class Dialect(ABC):
 
     mark: ClassVar[str] = "%s"  # of a parameter
     skipping: ClassVar[str] = " ON CONFLICT DO NOTHING"
+    locking: ClassVar[str] = ""  # makes a SELECT wait for the transactions that are writing its rows
+    as_string: ClassVar[str] = "{}"  # the form in which a column is read to be compared with ids
+    catalog_class: ClassVar[type[Catalog]]
 
     def __init__(self, address: SqlAddress, owner: str) -> None:
         self.address = address
@@ -58,6 +62,7 @@ class Dialect(ABC):
         self._error = driver_error(address.kind)
         self._connection = connect(address)
         self._cursor = self._connection.cursor()
+        self.catalog = self.catalog_class(self._cursor)
 
     def close(self) -> None:
         with suppress(self._error, OSError):
@@ -72,11 +77,21 @@ class Dialect(ABC):
                 yield
                 self._cursor.execute("COMMIT" if keeps else "ROLLBACK")
             except (self._error, Refused) as error:
-                refusal = error if isinstance(error, Refused) else self._refusal(error)
-                if refusal is None:
-                    raise
+                refusal = self._refusal(error)
                 self._connection.rollback()
                 raise refusal from None
+
+    @contextmanager
+    def savepoint(self) -> Iterator[None]:
+        """Undo the statements of the block if they are refused, and keep the transaction. Raises: Refused."""
+        self._cursor.execute("SAVEPOINT document")
+        try:
+            yield
+        except (self._error, Refused) as error:
+            refusal = self._refusal(error)
+            self._cursor.execute("ROLLBACK TO SAVEPOINT document")
+            raise refusal from None
+        self._cursor.execute("RELEASE SAVEPOINT document")
 
     @abstractmethod
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
@@ -94,21 +109,96 @@ class Dialect(ABC):
             found.update(str(id) for (id,) in self._cursor.fetchall())
         return found
 
+    def count_rows(self, relation: Relation, ids: Sequence[str]) -> dict[str, int]:
+        """Return how many rows each id has, for those that have some."""
+        stored = self._stored_ids(relation, ids)
+        if not stored or stored.keys() <= set(ids):
+            return stored
+        spellings = {id.lower(): id for id in ids}
+        if len(spellings) == len(ids) and all(id.lower() in spellings for id in stored):
+            return Counter(spellings[id.lower()] for id in stored.elements())
+        return {id: count for id in ids if (count := self._stored_ids(relation, [id]).total())}
+
+    def has_row(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> bool:
+        """Return whether a document has a row with these values in the columns of a key."""
+        condition, parameters = self._row_matching(relation, id, key, values)
+        self._cursor.execute(f"SELECT 1 FROM {self._escaped(relation.quoted)} WHERE {condition}", parameters)
+        return bool(self._cursor.fetchall())
+
+    def delete_others(self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row]) -> None:
+        """Delete the rows of a document whose values in the columns of a key are not among `kept`."""
+        ((condition, parameters),) = self._matching(relation, [id])
+        cases = f"WHEN {' AND '.join(map(self._equation, key))} THEN 0 " * len(kept)
+        statement = f"DELETE FROM {self._escaped(relation.quoted)} WHERE {condition} AND CASE {cases}ELSE 1 END = 1"
+        self._cursor.execute(statement, [*parameters, *(value for row in kept for value in self._values(key, row))])
+
+    def is_referred_to(self, relation: Relation, ids: Sequence[str], reference: Reference) -> bool:
+        """Return whether a foreign key points to some row of these documents."""
+        own = ", ".join(self._escaped(quote_name(self.address.kind, name)) for name in reference.columns)
+        referenced = ", ".join(self._escaped(quote_name(self.address.kind, name)) for name in reference.referenced)
+        for condition, parameters in self._matching(relation, ids):
+            rows = f"SELECT {referenced} FROM {self._escaped(relation.quoted)} WHERE {condition}"
+            statement = f"SELECT 1 FROM {self._escaped(reference.table)} WHERE ({own}) IN ({rows}) LIMIT 1"
+            self._cursor.execute(statement + self.locking, parameters)
+            if self._cursor.fetchall():
+                return True
+        return False
+
+    def greatest(self, relation: Relation, column: Column) -> Any:
+        self._cursor.execute(f"SELECT max({self._name(column)}) FROM {self._escaped(relation.quoted)}", [])
+        return self._cursor.fetchall()[0][0]
+
+    def probe(self, relation: Relation, deletes: bool, updates: bool) -> None:
+        """Run the statements that change a table for no rows. They fail if the table is to blame for an error."""
+        table, id = self._escaped(relation.quoted), self._name(relation.id_column)
+        self._cursor.execute(f"INSERT INTO {table} ({id}) SELECT NULL FROM (SELECT 1) one WHERE 1 = 0", [])
+        if deletes:
+            self._cursor.execute(f"DELETE FROM {table} WHERE 1 = 0", [])
+        if updates:
+            self._cursor.execute(f"UPDATE {table} SET {id} = {id} WHERE 1 = 0", [])
+
+    def columns_of(self, relation: Relation, names: Iterable[str]) -> dict[Column, str]:
+        """Return the columns to which fields are loaded, each with the name of its field. Raises: Refused."""
+        fields: dict[Column, str] = {}
+        for name in names:
+            column = relation.columns.get(name) or relation.columns.get(name.lower())
+            if column is None and name != METADATA:
+                raise Refused(f"the table {relation.quoted} has no column '{name[:60]}'")
+            if column in fields or column == relation.id_column:
+                raise Refused(f"two fields are loaded to the column '{name[:60]}' of {relation.quoted}")
+            if column is not None:
+                fields[column] = name
+        return fields
+
     def insert(self, relation: Relation, ids: Row, rows: Sequence[dict[str, Any]], skips: bool = False) -> None:
         """rows: with the same fields. skips: a row that violates a unique key is left out."""
         if not rows:
             return
-        columns, values = [relation.id_column], [ids]
-        for name in rows[0]:
-            column = relation.columns.get(name) or relation.columns.get(name.lower())
-            if column is None and name != METADATA:
-                raise Refused(f"the table {relation.quoted} has no column '{name[:60]}'")
-            if column in columns:
-                raise Refused(f"two fields are loaded to the column '{name[:60]}' of {relation.quoted}")
-            if column is not None:
-                columns.append(column)
-                values.append(list(map(itemgetter(name), rows)))
-        self._insert(relation, columns, values, skips)
+        fields = self.columns_of(relation, rows[0])
+        values = [list(map(itemgetter(name), rows)) for name in fields.values()]
+        self._insert(relation, [relation.id_column, *fields], [ids, *values], skips)
+
+    def update(
+        self,
+        relation: Relation,
+        layout: Layout,
+        ids: Sequence[str],
+        rows: Sequence[dict[str, Any]],
+        absent: Sequence[Column],
+        key: Sequence[Column] = (),
+    ) -> None:
+        """Give the stored rows with these ids and keys the values of `rows`, and `absent` columns their defaults."""
+        fields = self.columns_of(relation, rows[0])
+        columns = [column for column in fields if column not in key]
+        assignments = [*map(self._equation, columns), *self._resets(layout, absent)]
+        if not assignments:
+            return
+        parameters: list[Row] = []
+        for id, row in zip(ids, rows, strict=True):
+            condition, identifying = self._row_matching(relation, id, key, [row[fields[column]] for column in key])
+            parameters.append([*self._values(columns, [row[fields[column]] for column in columns]), *identifying])
+        statement = f"UPDATE {self._escaped(relation.quoted)} SET {', '.join(assignments)} WHERE {condition}"
+        self._cursor.executemany(statement, self._checked(parameters))
 
     def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:
         head = f"INSERT INTO {self._escaped(relation.quoted)} ({', '.join(map(self._name, columns))})"
@@ -123,9 +213,34 @@ class Dialect(ABC):
     @abstractmethod
     def _begin(self) -> None: ...
 
-    @abstractmethod
-    def _refusal(self, error: Any) -> Refused | None:
-        """None: no document is to blame."""
+    def _refusal(self, error: Exception) -> Refused:
+        """Return what an error means for the documents. Raises the error again if it is an outage."""
+        refusal = error if isinstance(error, Refused) else refusal_of(error, self.address)
+        if refusal is None:
+            raise error
+        return refusal
+
+    def _stored_ids(self, relation: Relation, ids: Sequence[str]) -> Counter[str]:
+        """Count the rows of the ids, by the spelling that the table has."""
+        stored = Counter[str]()
+        select = f"SELECT {self.as_string.format(self._name(relation.id_column))} FROM {self._escaped(relation.quoted)}"
+        for condition, parameters in self._matching(relation, ids):
+            self._cursor.execute(f"{select} WHERE {condition}{self.locking}", parameters)
+            stored.update(str(id) for (id,) in self._cursor.fetchall())
+        return stored
+
+    def _row_matching(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> tuple[str, Row]:
+        ((condition, parameters),) = self._matching(relation, [id])
+        return " AND ".join([condition, *map(self._equation, key)]), [*parameters, *self._values(key, values)]
+
+    def _equation(self, column: Column) -> str:
+        return f"{self._name(column)} = {self.mark}"
+
+    def _resets(self, layout: Layout, columns: Sequence[Column]) -> list[str]:
+        return [f"{self._name(column)} = {layout.attributes[column.name].default}" for column in columns]
+
+    def _values(self, columns: Sequence[Column], values: Row) -> list[Any]:
+        return [self._value(_unwrapped(value), column) for column, value in zip(columns, values, strict=True)]
 
     def _value(self, value: Any, column: Column) -> Any:
         """A value of JSON, or bytes, as a parameter."""
@@ -147,7 +262,7 @@ class Dialect(ABC):
         return text.replace("%", "%%") if self.mark == "%s" else text
 
     def _described(
-        self, quoted: str, id_column: str, found: Sequence[Row], takes_copy: bool = False
+        self, quoted: str, id_column: str, found: Sequence[Row], takes_copy: bool = False, is_view: bool = False
     ) -> Relation | None:
         """found: the name and the type of each column."""
         listed = [Column(name, type.lower()) for name, type, *_ in found]
@@ -155,15 +270,15 @@ class Dialect(ABC):
         column = columns.get(id_column) or columns.get(id_column.lower())
         if listed and column is None:
             raise SqlFailed(f"the table {quoted} in {self.address} has no column '{id_column}' for the document's id")
-        return column and Relation(quoted, column, columns, takes_copy)
+        return column and Relation(quoted, column, columns, takes_copy, is_view)
 
 
 class PostgreSql(Dialect):
-    # The classes of SQLSTATE for wrong data, violated constraints and limits, and for errors that triggers raise.
-    _FAULTS: Final = ("22", "23", "27", "44", "54", "P0", "42804", "428C9", "42P10")
+    as_string = "{}::text"
+    catalog_class = PostgreSqlCatalog
     _CATALOG: Final = """
         SELECT a.attname, format_type(coalesce(nullif(t.typbasetype, 0), t.oid), NULL),
-               c.relkind IN ('r', 'p') AND NOT c.relrowsecurity AND NOT c.relhasrules
+               c.relkind IN ('r', 'p') AND NOT c.relrowsecurity AND NOT c.relhasrules, c.relkind = 'v'
         FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid JOIN pg_type t ON t.oid = a.atttypid
         WHERE c.oid = to_regclass(%s) AND a.attnum > 0 AND NOT a.attisdropped
     """
@@ -173,31 +288,56 @@ class PostgreSql(Dialect):
         for spelling in (name, name.lower()) if is_quoted else (name.lower(),):
             quoted = quote_name("postgresql", *spelling.split("."))
             if found := self._cursor.execute(self._CATALOG, [quoted]).fetchall():
-                return self._described(quoted, id_column, found, found[0][2])
+                return self._described(quoted, id_column, found, *found[0][2:])
         return None
 
+    def update(
+        self,
+        relation: Relation,
+        layout: Layout,
+        ids: Sequence[str],
+        rows: Sequence[dict[str, Any]],
+        absent: Sequence[Column],
+        key: Sequence[Column] = (),
+    ) -> None:
+        """Update all rows with one statement, which gets an array for each column."""
+        fields = self.columns_of(relation, rows[0])
+        casts = [self._escaped(layout.attributes[column.name].cast) for column in (relation.id_column, *fields)]
+        if key or not fields or not all(casts):
+            super().update(relation, layout, ids, rows, absent, key)
+            return
+        arrays = [_strings(ids)]
+        for column, name in fields.items():
+            arrays.append(_strings([self._value(_unwrapped(row[name]), column) for row in rows]))
+        names = [f"c{index}" for index in range(len(arrays))]
+        id, *values = (f"loaded.{name}::{cast}" for name, cast in zip(names, casts, strict=True))
+        assignments = [f"{self._name(column)} = {value}" for column, value in zip(fields, values, strict=True)]
+        assignments += self._resets(layout, absent)
+        self._cursor.execute(
+            f"UPDATE {self._escaped(relation.quoted)} stored SET {', '.join(assignments)}"
+            f" FROM unnest({', '.join(['%s::text[]'] * len(arrays))}) loaded ({', '.join(names)})"
+            f" WHERE stored.{self._name(relation.id_column)} = {id}",
+            arrays,
+        )
+
     def _begin(self) -> None:
-        """Without the lock, a transaction could miss the rows of an earlier one that is still committing."""
+        """Without the lock, a transaction could miss the rows of an earlier one that is still committing.
+
+        Without synchronous_commit, a crash of the server could undo a batch whose position is stored.
+        """
         self._connection.prepare_threshold = None  # a plan for an empty table would stay, and PgBouncer has none
         key = int.from_bytes(hashlib.sha256(self._owner.encode()).digest()[:7])
         self._cursor.execute(
             f"BEGIN; SET LOCAL TIME ZONE 'UTC';"
             f" SET LOCAL idle_in_transaction_session_timeout = {limits.ETL_TIMEOUT_MS};"
+            f" SET LOCAL lock_timeout = {limits.ETL_TIMEOUT_MS};"
+            " SELECT set_config('synchronous_commit', 'local', true)"
+            " WHERE current_setting('synchronous_commit') = 'off';"
             f" SET CONSTRAINTS ALL DEFERRED; SELECT pg_advisory_xact_lock({key})"
         )
 
-    def _refusal(self, error: Any) -> Refused | None:
-        if not (error.sqlstate or "").startswith(self._FAULTS):
-            return None
-        reason = self.address.hide(" ".join(filter(None, (error.diag.message_primary, error.diag.message_detail))))
-        column = re.search(r"^COPY .*?, line \d+, (column [^:]*):", error.diag.context or "")
-        return (Duplicate if error.sqlstate == "23505" else Refused)(f"{reason} ({column[1]})" if column else reason)
-
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
-        if "\0" in (joined := "".join(ids)):
-            raise Refused("PostgreSQL cannot store a NUL character")
-        text = '{"' + '","'.join(ids) + '"}' if '"' not in joined and "\\" not in joined else _array(ids)
-        yield f"{self._name(relation.id_column)} = ANY(%s)", [text]
+        yield f"{self._name(relation.id_column)} = ANY(%s)", [_strings(ids)]
 
     def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:
         if skips or not relation.takes_copy:
@@ -213,7 +353,7 @@ class PostgreSql(Dialect):
 
     def _copy_texts(self, column: Column, values: Row) -> Sequence[str]:
         types = set(map(type, values))
-        if types == {str}:
+        if types == {str} and not column.type.startswith(_WITHOUT_ZONE):
             joined = "".join(values)
             if not any(each in joined for each in "\\\t\n\r"):
                 return values
@@ -230,6 +370,8 @@ class PostgreSql(Dialect):
         """As a literal of the column's type."""
         if isinstance(value, str) and "\0" in value:
             raise Refused("PostgreSQL cannot store a NUL character")
+        if column.type.startswith(_WITHOUT_ZONE):
+            value = _in_utc(value)
         if value is None or isinstance(value, str):
             return value
         if isinstance(value, bytes):
@@ -243,11 +385,9 @@ class PostgreSql(Dialect):
 
 class MySql(Dialect):
     skipping = " ON DUPLICATE KEY UPDATE {id} = {id}"
-    # Truncated or wrong values, missing defaults, violated checks and foreign keys, and errors that triggers signal.
-    _FAULTS: Final = frozenset((
-        1048, 1062, 1216, 1217, 1264, 1265, 1267, 1292, 1364, 1366, 1367, 1369, 1406, 1451, 1452, 1526, 1644, 1690,
-        3105, 3140, 3819, 3988, 4025,
-    ))  # fmt: skip
+    locking = " LOCK IN SHARE MODE"
+    as_string = "CONVERT({} USING utf8mb4)"
+    catalog_class = MySqlCatalog
     _packet_size_bytes = 0
 
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
@@ -269,14 +409,6 @@ class MySql(Dialect):
             self._cursor.max_stmt_length = min(self._cursor.max_stmt_length, self._packet_size_bytes // 2)
         self._cursor.execute("BEGIN")
 
-    def _refusal(self, error: Any) -> Refused | None:
-        number = error.args[0] if error.args else 0
-        return (
-            (Duplicate if number == 1062 else Refused)(describe(error, self.address))
-            if number in self._FAULTS
-            else None
-        )
-
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
         """The usual collations also ignore accents and trailing spaces, and would select other documents' rows."""
         column = relation.id_column
@@ -291,8 +423,8 @@ class MySql(Dialect):
     def _value(self, value: Any, column: Column) -> Any:
         """A timestamp is stored in UTC, since these types take no offset."""
         if isinstance(value, str) and column.type.startswith(("date", "timestamp")) and _WITH_ZONE.fullmatch(value):
-            with suppress(ValueError, OverflowError):
-                return datetime.fromisoformat(value).astimezone(UTC).replace(tzinfo=None)
+            with suppress(ValueError):
+                return datetime.fromisoformat(_in_utc(value))
         if isinstance(value, Decimal) and abs(value.adjusted()) > 30:
             return str(value)  # the driver would write all its zeros
         return super()._value(value, column)
@@ -311,20 +443,16 @@ class MySql(Dialect):
 
 class Sqlite(Dialect):
     mark = "?"
+    catalog_class = SqliteCatalog
 
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
         found = self._cursor.execute("SELECT name, type FROM pragma_table_info(?)", [name]).fetchall()
-        return self._described(quote_name("sqlite", name), id_column, found)
+        kinds = self._cursor.execute("SELECT type FROM sqlite_master WHERE name = ? COLLATE NOCASE", [name]).fetchall()
+        return self._described(quote_name("sqlite", name), id_column, found, is_view=("view",) in kinds)
 
     def _begin(self) -> None:
         self._cursor.execute("BEGIN IMMEDIATE")
         self._cursor.execute("PRAGMA defer_foreign_keys = ON")
-
-    def _refusal(self, error: Any) -> Refused | None:
-        name = getattr(error, "sqlite_errorname", "")
-        if not name.startswith(("SQLITE_CONSTRAINT", "SQLITE_MISMATCH", "SQLITE_TOOBIG")):
-            return None
-        return (Duplicate if name.endswith(("UNIQUE", "PRIMARYKEY")) else Refused)(describe(error, self.address))
 
     def _value(self, value: Any, column: Column) -> Any:
         """A column of text keeps all digits of a number."""
@@ -354,6 +482,28 @@ _TYPES: Final = re.compile(
     r"|s?byte|bytea|binary|boolean|currency|money|decimal|numeric|double|single|real|date(?:time(?:2|offset)?)?"
     r"|time(?:stamp)?(?:tz)?|guid|uuid|xml|jsonb?)(?:\s*\|\s*array)?"
 )
+
+
+def _in_utc(value: Any) -> Any:
+    """Return a timestamp with an offset, or a list of them, in UTC and without an offset. Leave other values alone."""
+    if isinstance(value, list):
+        return list(map(_in_utc, value))
+    if isinstance(value, str) and (parts := _WITH_ZONE.fullmatch(value)):
+        seconds, fraction, zone = parts.groups("")
+        with suppress(ValueError, OverflowError):
+            time = datetime.fromisoformat(seconds + zone.upper()).astimezone(UTC)
+            return time.replace(tzinfo=None).isoformat() + fraction
+    return value
+
+
+def _strings(values: Sequence[Any]) -> str:
+    """Return the literal of an array of strings and nulls in PostgreSQL. Raises: Refused."""
+    joined = "".join(filter(None, values))
+    if "\0" in joined:
+        raise Refused("PostgreSQL cannot store a NUL character")
+    if not values or None in values or '"' in joined or "\\" in joined:
+        return _array(values)
+    return '{"' + '","'.join(values) + '"}'
 
 
 def _array(values: Sequence[Any]) -> str:

@@ -1,7 +1,7 @@
-"""ETL to SQL tables: the rows of a batch's documents are deleted and inserted again, in one transaction.
+"""ETL to SQL tables: one transaction brings the rows of a batch's documents up to date.
 
-`dialects.py` speaks to the three kinds of database. A table is deleted from before those that precede it in the task,
-and inserted into after them, so parents come first in `SqlTables`.
+`sql_tables.py` decides which rows are updated, inserted and deleted, and `dialects.py` speaks to the three kinds of
+database. Parents are written before their children: by their foreign keys, and otherwise in the order of `SqlTables`.
 """
 
 from __future__ import annotations
@@ -10,24 +10,32 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import compress
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, Final, NamedTuple
 
 from pynori import limits
 from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
+from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
 from pynori.etl.definitions import Definition
-from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry
-from pynori.etl.targets.base import METADATA, HalvingTarget, Refused, Setting, own_metadata
-from pynori.etl.targets.dialects import DIALECTS, Dialect, Duplicate, Relation
+from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
+from pynori.etl.targets.base import METADATA, HalvingTarget, Refused, Setting, failure_of, own_metadata
+from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
+from pynori.etl.targets.sql_faults import Doubtful, Duplicate
+from pynori.etl.targets.sql_tables import Fields, Group, TableChange, TargetTable
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
 from pynori.sql.addresses import Kind, SqlAddress, parse_address
 from pynori.sql.connections import quote_name, require_driver
 
-Fields = dict[str, Any]
-Rows = dict[tuple[str, ...], tuple[list[str], list[Fields]]]  # by the names of their fields: their ids, and themselves
+Rows = dict[tuple[str, ...], Group]  # by the names of their fields
+EXCHANGE_ROUNDS_MAX: Final = 8  # each round leaves out the documents that the one before has refused
+
+
+class Contested(Duplicate):
+    """A document that has rows wants a unique value of another, which may be about to give it up."""
 
 
 class Table(NamedTuple):
@@ -49,7 +57,8 @@ class SqlTarget(HalvingTarget):
         self._tables = [each for each in listed if each.name.lower() in loaded]
         self._has_attachments = setting.transform.mentions("loadAttachment")
         self._dialect: Dialect | None = None
-        self._relations: dict[Table, Relation] = {}  # as they were found since the last failure
+        self._relations: dict[Table, TargetTable] = {}  # as they were found during this batch
+        self._has_met_rows = False  # the documents of the last transaction had stored rows
 
     @classmethod
     def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
@@ -111,19 +120,38 @@ class SqlTarget(HalvingTarget):
         if dialect is not None:
             dialect.close()
 
+    def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
+        """Documents that fail on their own for a unique value get a second attempt together."""
+        self.open()
+        failed: list[Failed] = []
+        contested: list[tuple[Entry, Refused]] = []
+        for entry, refusal in self.refusals(entries):
+            if isinstance(refusal, Contested):
+                contested.append((entry, refusal))
+                continue
+            failed.append(failure_of(entry, refusal))
+            if len(failed) == failures_max:
+                break
+        for may_delete in (False, True):
+            written = self._exchange([entry for entry, _ in contested], may_delete)
+            contested = [(entry, refusal) for entry, refusal in contested if entry[0].id not in written]
+        return failed + [failure_of(entry, refusal) for entry, refusal in contested]
+
     def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
         self._relations = {}  # a table may have been altered
-        return self._by_attachments(entries) if self._has_attachments else [entries]
+        runs = _without_moves(entries)
+        return [part for run in runs for part in self._by_attachments(run)] if self._has_attachments else runs
 
     def write(self, entries: Sequence[Entry], keeps: bool = True) -> None:
         """keeps: False rolls the transaction back."""
-        rows = self._rows(entries)
         try:
-            self._replace(entries, rows, keeps, skips_repeats=False)
-        except Duplicate:
-            if not any(table.is_insert_only for table in self._tables):
-                raise
-            self._replace(entries, rows, keeps, skips_repeats=True)
+            self._commit(entries, keeps)
+        except Duplicate as refusal:
+            raise Contested(str(refusal)) if self._has_met_rows else refusal from None
+        except Doubtful as refusal:
+            if len(entries) == 1:
+                self._blame_tables(refusal)
+            raise
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
         rows, summary, error = self._rows([entry]), [], None
@@ -175,34 +203,125 @@ class SqlTarget(HalvingTarget):
                 return table
         raise Refused(f"the table '{name[:60]}' is not in 'SqlTables', or is not named by a literal", TRANSFORMATION)
 
-    def _replace(self, entries: Sequence[Entry], rows: dict[Table, Rows], keeps: bool, skips_repeats: bool) -> None:
-        """skips_repeats: in an insert-only table, a document that has rows gets only those that fit its unique keys."""
-        dialect = self._dialect
-        assert dialect is not None
+    def _commit(self, entries: Sequence[Entry], keeps: bool) -> None:
+        assert self._dialect is not None
+        rows = self._rows(entries)
         ids = [change.id for change, _ in entries]
-        with dialect.transaction(keeps):
-            for table in reversed(self._tables):
-                if not table.is_insert_only:
-                    dialect.delete(self._relation(table), ids)
-            for table in self._tables:
-                relation = self._relation(table)
-                known = dialect.present(relation, ids) if skips_repeats and table.is_insert_only else set()
-                for owners, same in rows[table].values():
-                    same = self._with_attachments(owners, same) if self._has_attachments else same
-                    for skips in (False, True) if known else ():
-                        chosen = [(id in known) == skips for id in owners]
-                        dialect.insert(relation, [*compress(owners, chosen)], [*compress(same, chosen)], skips)
-                    if not known:
-                        dialect.insert(relation, owners, same)
-            jobs.check()  # another run may have begun
+        try:
+            with self._dialect.transaction(keeps):
+                self._apply(ids, rows, skips_repeats=False)
+        except Duplicate:
+            if not any(table.is_insert_only for table in self._tables):
+                raise
+            with self._dialect.transaction(keeps):
+                self._apply(ids, rows, skips_repeats=True)
+
+    def _apply(self, ids: list[str], rows: dict[Table, Rows], skips_repeats: bool) -> None:
+        """skips_repeats: in an insert-only table, a document that has rows gets only those that fit its unique keys."""
+        self._has_met_rows = False
+        tables = self._parents_first()
+        changes = {
+            table: TableChange(self._target_table(table), ids, self._groups(rows[table]))
+            for table in tables
+            if not table.is_insert_only
+        }
+        for change in reversed(changes.values()):
+            change.prepare()
+        self._has_met_rows = any(change.has_stored_rows for change in changes.values())
+        for table in tables:
+            if table in changes:
+                changes[table].write(may_have_lost_rows=len(changes) > 1)
+            else:
+                self._append(table, ids, rows[table], skips_repeats)
+        for change in reversed(changes.values()):
+            change.finish()
+        jobs.check()  # another run may have begun
+
+    def _groups(self, rows: Rows) -> list[Group]:
+        if self._has_attachments:
+            return [(ids, self._with_attachments(ids, same)) for ids, same in rows.values()]
+        return list(rows.values())
+
+    def _append(self, table: Table, ids: list[str], rows: Rows, skips_repeats: bool) -> None:
+        dialect, relation = self._dialect, self._relation(table)
+        assert dialect is not None
+        known = dialect.present(relation, ids) if skips_repeats else set()
+        for owners, same in self._groups(rows):
+            for skips in (False, True) if known else ():
+                chosen = [(id in known) == skips for id in owners]
+                dialect.insert(relation, [*compress(owners, chosen)], [*compress(same, chosen)], skips)
+            if not known:
+                dialect.insert(relation, owners, same)
+
+    def _exchange(self, entries: list[Entry], may_delete: bool) -> set[str]:
+        """Write documents after all of them have given up their unique values, and return the ids of the written."""
+        assert self._dialect is not None
+        for _ in range(EXCHANGE_ROUNDS_MAX):
+            if not entries:
+                break
+            accepted = entries
+            try:
+                with self._dialect.transaction(keeps=True):
+                    ids = [change.id for change, _ in entries]
+                    rows = self._rows(entries)
+                    for table in reversed(self._parents_first()):
+                        if not table.is_insert_only:
+                            TableChange(self._target_table(table), ids, [*rows[table].values()]).vacate(may_delete)
+                    accepted = [entry for entry in entries if self._try_within_transaction(entry)]
+                    if len(accepted) < len(entries):
+                        raise Refused("the refused documents have to get their values back")
+                return set(ids)
+            except Refused:
+                if len(accepted) == len(entries):
+                    break
+                entries = accepted
+        return set()
+
+    def _try_within_transaction(self, entry: Entry) -> bool:
+        assert self._dialect is not None
+        try:
+            with self._dialect.savepoint():
+                self._apply([entry[0].id], self._rows([entry]), skips_repeats=True)
+        except Refused:
+            return False
+        return True
+
+    def _blame_tables(self, refusal: Refused) -> None:
+        """Raise SqlFailed if the statements also fail without any rows."""
+        assert self._dialect is not None
+        try:
+            with self._dialect.transaction(keeps=False):
+                for table in self._tables:
+                    deletes = not table.is_insert_only
+                    updates = deletes and self._target_table(table).layout.can_update
+                    self._dialect.probe(self._relation(table), deletes, updates)
+        except Refused as error:
+            if isinstance(error, Doubtful):
+                raise SqlFailed(f"cannot write to {self._dialect.address}: {refusal}") from None
+
+    def _parents_first(self) -> list[Table]:
+        """Return the tables in the order of the task, except that one follows those to which it refers."""
+        if len(self._tables) == 1:
+            return self._tables
+        names = {table: self._target_table(table).layout.name for table in self._tables}
+        children = {table: {key.table for key in self._target_table(table).references} for table in self._tables}
+        ordered: list[Table] = []
+        while left := [table for table in self._tables if table not in ordered]:
+            free = (table for table in left if all(names[table] not in children[other] for other in {*left} - {table}))
+            ordered.append(next(free, left[0]))
+        return ordered
 
     def _relation(self, table: Table) -> Relation:
+        return self._target_table(table).relation
+
+    def _target_table(self, table: Table) -> TargetTable:
         assert self._dialect is not None
         if table not in self._relations:
             found = self._dialect.relation(table.name, table.id_column, self.setting.task["QuoteTables"])
             if found is None:
                 raise SqlFailed(f"there is no table '{table.name}' in {self._dialect.address}. Create it.")
-            self._relations[table] = found
+            may_load = partial(self.setting.transform.may_load, table.name)
+            self._relations[table] = TargetTable(self._dialect, found, may_load)
         return self._relations[table]
 
     @with_our_errors
@@ -238,6 +357,26 @@ def _address_of(string: Definition, task: Definition | None = None) -> SqlAddres
     if not isinstance(string.get("ConnectionString"), str):
         raise InvalidArgument("a SQL connection string must have a 'ConnectionString'")
     return parse_address(string["ConnectionString"], string.get("FactoryName") or (task or {}).get("FactoryName"))
+
+
+def _without_moves(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
+    """Return runs of the entries in which each id appears once.
+
+    An id that has moved between two collections of the script comes as a deletion and a document. Its rows stay, unless
+    it has changed its case too: then the deletion is written first.
+    """
+    if Departure not in {type(change) for change, _ in entries}:
+        return [entries]
+    spellings = {change.id.lower(): change.id for change, _ in entries if not isinstance(change, Departure)}
+    respelled: list[Entry] = []
+    others: list[Entry] = []
+    for entry in entries:
+        id = entry[0].id
+        if not isinstance(entry[0], Departure) or id.lower() not in spellings:
+            others.append(entry)
+        elif spellings[id.lower()] != id:
+            respelled.append(entry)
+    return [run for run in (respelled, others) if run]
 
 
 def _without_id(table: Table, rows: Rows) -> Rows:

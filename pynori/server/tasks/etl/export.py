@@ -8,12 +8,14 @@ from typing import Any
 
 from pynori_core.documents import DocumentSnapshot, now_ticks
 
+from pynori import limits
 from pynori.documents.stream.follower import Follower
 from pynori.errors import InvalidArgument, Unavailable
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
 from pynori.etl.targets.base import Setting, Target
+from pynori.runtime.problems import Problem
 from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
 from pynori.server.tasks.etl.run import Run
 
@@ -40,7 +42,9 @@ class Export(Pipeline):
         transform, identity = Transform.of(script), f"{site.group_id}/{self.key}/{self.generation}"
         self._setting = Setting(site.database, task, transform, string, site.folders, site.state.tls, identity)
         self._make_target = target
-        self._source = Source(site.database, transform.collections, target(self._setting).extensions)
+        unopened = target(self._setting)
+        self._takes_deletions = unopened.takes_deletions
+        self._source = Source(site.database, transform.collections, unopened.extensions)
         self._run: Run | None = None
         self._last: tuple[Progress, Progress] | None = None  # what the last run has stored, and what it has reached
         self._standby: Follower | None = None  # holds the tombstones that the stored position needs
@@ -48,8 +52,9 @@ class Export(Pipeline):
         self._backlog = Backlog()
 
     def begin(self) -> None:
-        etag, deletes = Position.of(self.stored().position, self.site.database).etag, self._make_target.takes_deletions
-        self._standby = Follower(self.site.database, self.key, etag, sees_deletions=deletes, in_thread=True)
+        database = self.site.database
+        etag = Position.of(self.stored().position, database).etag
+        self._standby = Follower(database, self.key, etag, sees_deletions=self._takes_deletions, in_thread=True)
 
     def end(self, is_removed: bool) -> None:
         if self._standby is not None:
@@ -113,11 +118,28 @@ class Export(Pipeline):
                     break
             self._backlog = found or Backlog()
 
+    def status(self) -> tuple[str, str | None]:
+        stall = self._describe_stall()
+        return ("Reconnect", stall) if stall else super().status()
+
+    def problems(self) -> list[Problem]:
+        stall = self._describe_stall()
+        advice = "Look at the target for locks, a full queue or a full disk. The task goes on by itself."
+        stalls = [Problem(f"etl-target/{self.first_id}/{self.name}", stall, advice)] if stall else []
+        return stalls + super().problems()
+
+    def _describe_stall(self) -> str | None:
+        obstacle = None if self._run is None else self._run.obstacle()
+        if obstacle is None:
+            return None
+        address = self._make_target.address(self._setting.string)
+        return f"{self.title} has waited more than {limits.ETL_STALL_MS / 1_000:g} s for {address}: {obstacle}"
+
     def backlog(self) -> dict[str, Any]:
         found = self._backlog
         return {
             "LagDocuments": found.changes,
             "IsLagExact": found.is_complete,
             "LagSeconds": round(max(0, now_ticks() - found.first_ticks) / 1e7, 3) if found.changes else 0,
-            "HeldTombstones": found.tombstones if self._make_target.takes_deletions else 0,
+            "HeldTombstones": found.tombstones if self._takes_deletions else 0,
         }

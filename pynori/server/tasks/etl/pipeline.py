@@ -33,7 +33,7 @@ GENERATIONS, RETRIES, DISCARDS = STEERING = ("Generations", "Retries", "Discards
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 
 
-class Failure(msgspec.Struct, rename="pascal", frozen=True):
+class Failure(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=True):
     """A document that was left out."""
 
     document_id: str
@@ -41,6 +41,7 @@ class Failure(msgspec.Struct, rename="pascal", frozen=True):
     error: str
     at: str  # a timestamp
     origin: Any = None  # what its kind needs to try it again
+    is_waiting: bool = False  # for other documents, so it is tried again by itself
 
 
 class Progress(msgspec.Struct, rename="pascal", frozen=True):

@@ -1,0 +1,215 @@
+"""Reads what decides how the rows of a table are changed: its unique keys, its defaults, and who refers to it."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import defaultdict
+from typing import Any, Final, NamedTuple
+
+from pynori.sql.connections import quote_name
+
+
+class Attribute(NamedTuple):
+    """How a column can be written."""
+
+    is_nullable: bool
+    has_default: bool
+    is_automatic: bool  # the database numbers or computes it, or the user may not update it
+    default: str = "DEFAULT"  # the SQL that gives it the value of a new row
+    is_identity: bool = False  # COPY can give it a value, but UPDATE cannot
+    cast: str = ""  # in PostgreSQL, a type to which a string can be cast without being cut
+
+
+class Layout(NamedTuple):
+    """A table or a view, with the names of columns as the catalog spells them."""
+
+    name: str  # quoted, in the spelling of `Reference.table`
+    attributes: dict[str, Attribute]
+    keys: list[tuple[str, ...]]  # the unique ones that cover all rows and whole columns
+    can_update: bool
+    is_view: bool
+    can_roll_back: bool = True
+
+
+class Reference(NamedTuple):
+    """A foreign key that points to a table."""
+
+    table: str  # which has the foreign key; quoted
+    columns: tuple[str, ...]
+    referenced: tuple[str, ...]
+    follows_deletion: bool  # ON DELETE is CASCADE, SET NULL or SET DEFAULT
+
+
+class Catalog(ABC):
+    """Its methods take the quoted name of a table that exists, and raise the errors of the driver."""
+
+    def __init__(self, cursor: Any) -> None:
+        self._cursor = cursor
+
+    @abstractmethod
+    def layout(self, table: str) -> Layout: ...
+
+    @abstractmethod
+    def references(self, table: str) -> list[Reference]: ...
+
+    def _rows(self, statement: str, *parameters: str) -> list[Any]:
+        self._cursor.execute(statement, parameters)
+        return list(self._cursor.fetchall())
+
+
+class PostgreSqlCatalog(Catalog):
+    _TABLE: Final = """
+        SELECT c.oid::regclass::text, c.relkind = 'v',
+               has_any_column_privilege(c.oid, 'UPDATE') AND pg_relation_is_updatable(c.oid, true) & 4 = 4
+               AND (NOT row_security_active(c.oid)
+                    OR EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid AND polcmd IN ('w', '*')))
+        FROM pg_class c WHERE c.oid = to_regclass(%s)
+    """
+    # A cast to a domain would cut a long string, and the errors of the types reg* look like missing objects.
+    _COLUMNS: Final = """
+        SELECT a.attname, NOT (a.attnotnull OR t.typnotnull), a.atthasdef,
+               a.attidentity <> '' OR a.attgenerated <> '' OR NOT has_column_privilege(a.attrelid, a.attnum, 'UPDATE'),
+               'DEFAULT', a.attidentity = 'a',
+               CASE WHEN 'd' IN (base.typtype, item.typtype) OR base.typname ~ '^_?reg' THEN ''
+                    ELSE format_type(base.oid, -1) END
+        FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+        JOIN pg_type base ON base.oid = coalesce(nullif(t.typbasetype, 0), t.oid)
+        LEFT JOIN pg_type item ON item.oid = base.typelem
+        WHERE a.attrelid = to_regclass(%s) AND a.attnum > 0 AND NOT a.attisdropped
+    """
+    _KEYS: Final = """
+        SELECT ARRAY(SELECT attname::text FROM pg_attribute
+                     WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]) ORDER BY attnum)
+        FROM pg_index
+        WHERE indrelid = to_regclass(%s) AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
+        ORDER BY indisprimary DESC, indexrelid
+    """
+    # The partitions of a referring table have copies of its foreign key, which are left out.
+    _REFERENCES: Final = """
+        SELECT DISTINCT c.conrelid::regclass::text,
+               ARRAY(SELECT attname::text FROM unnest(c.conkey) WITH ORDINALITY k (number, position)
+                     JOIN pg_attribute ON attrelid = c.conrelid AND attnum = number ORDER BY position),
+               ARRAY(SELECT attname::text FROM unnest(c.confkey) WITH ORDINALITY k (number, position)
+                     JOIN pg_attribute ON attrelid = c.confrelid AND attnum = number ORDER BY position),
+               c.confdeltype IN ('c', 'n', 'd')
+        FROM pg_constraint c, to_regclass(%s) target
+        WHERE c.contype = 'f' AND (c.confrelid = target OR c.confrelid IN (SELECT relid FROM pg_partition_tree(target)))
+          AND NOT EXISTS (SELECT FROM pg_constraint p WHERE p.oid = c.conparentid AND p.conrelid <> c.conrelid)
+    """
+
+    def layout(self, table: str) -> Layout:
+        ((name, is_view, can_update),) = self._rows(self._TABLE, table)
+        attributes = {row[0]: Attribute(*row[1:]) for row in self._rows(self._COLUMNS, table)}
+        keys = [tuple(columns) for (columns,) in self._rows(self._KEYS, table)]
+        return Layout(name, attributes, keys, can_update, is_view)
+
+    def references(self, table: str) -> list[Reference]:
+        rows = self._rows(self._REFERENCES, table)
+        return [Reference(name, tuple(own), tuple(referenced), follows) for name, own, referenced, follows in rows]
+
+
+class MySqlCatalog(Catalog):
+    """It finds the foreign keys of the same database, in the tables on which the user has some privilege."""
+
+    _TABLE: Final = """
+        SELECT t.TABLE_NAME, t.TABLE_TYPE = 'VIEW', e.TRANSACTIONS = 'YES'
+        FROM information_schema.TABLES t LEFT JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE
+        WHERE t.TABLE_SCHEMA = %s AND t.TABLE_NAME = %s
+    """
+    _REFERENCES: Final = """
+        SELECT TABLE_NAME, CONSTRAINT_NAME, COLUMN_NAME, REFERENCED_COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE
+        WHERE TABLE_SCHEMA = %s AND REFERENCED_TABLE_SCHEMA = %s AND REFERENCED_TABLE_NAME = %s
+        ORDER BY ORDINAL_POSITION
+    """
+    _RESTRICTING: Final = """
+        SELECT TABLE_NAME, CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS
+        WHERE CONSTRAINT_SCHEMA = %s AND DELETE_RULE IN ('RESTRICT', 'NO ACTION')
+    """
+
+    def layout(self, table: str) -> Layout:
+        schema, name = self._locate(table)
+        name, is_view, can_roll_back = self._rows(self._TABLE, schema, name)[0]
+        escaped = table.replace("%", "%%")
+        attributes = {}
+        can_update = False
+        for column, _, _, nullable, _, default, extra, privileges, _ in self._rows(f"SHOW FULL COLUMNS FROM {escaped}"):
+            is_computed = any(word in extra.lower() for word in ("auto_increment", "virtual", "stored", "on update"))
+            is_automatic = is_computed or "update" not in privileges
+            attributes[column] = Attribute(nullable == "YES", default is not None, is_automatic)
+            can_update = can_update or "update" in privileges
+        indexes: dict[str, list[str | None]] = defaultdict(list)
+        for _, allows_repeats, index, _, column, *_ in self._rows(f"SHOW INDEX FROM {escaped}"):
+            if not allows_repeats:
+                indexes[index].append(column)
+        keys = [tuple(map(str, columns)) for columns in indexes.values() if None not in columns]
+        qualified = quote_name("mysql", schema, name)
+        return Layout(qualified, attributes, keys, can_update, bool(is_view), bool(can_roll_back))
+
+    def references(self, table: str) -> list[Reference]:
+        schema, name = self._locate(table)
+        pairs: dict[tuple[str, str], list[tuple[str, str]]] = defaultdict(list)
+        for child, constraint, column, referenced in self._rows(self._REFERENCES, schema, schema, name):
+            pairs[child, constraint].append((column, referenced))
+        restricting = set(self._rows(self._RESTRICTING, schema)) if pairs else set()
+        references = []
+        for (child, constraint), columns in pairs.items():
+            own, referenced = zip(*columns, strict=True)
+            follows = (child, constraint) not in restricting
+            references.append(Reference(quote_name("mysql", schema, child), own, referenced, follows))
+        return references
+
+    def _locate(self, table: str) -> tuple[str, str]:
+        *schema, name = map(_unquoted, table.split("."))
+        return schema[0] if schema else self._rows("SELECT DATABASE()")[0][0], name
+
+
+class SqliteCatalog(Catalog):
+    _REFERENCES: Final = """
+        SELECT child.name, k.id, k."from", k."to", k.on_delete NOT IN ('NO ACTION', 'RESTRICT')
+        FROM sqlite_master child JOIN pragma_foreign_key_list(child.name) k
+        WHERE child.type = 'table' AND k."table" = ? COLLATE NOCASE ORDER BY k.seq
+    """
+
+    def layout(self, table: str) -> Layout:
+        name = _unquoted(table)
+        views = self._rows("SELECT 1 FROM sqlite_master WHERE type = 'view' AND name = ? COLLATE NOCASE", name)
+        primary = self._primary_key(name)
+        attributes = {}
+        for _, column, type, is_required, default, _ in self._rows("SELECT * FROM pragma_table_info(?)", name):
+            is_row_id = primary == (column,) and type.lower() == "integer"
+            expression = "NULL" if default is None else f"({default})"
+            attributes[column] = Attribute(
+                not is_required and not is_row_id, default is not None, is_row_id, expression
+            )
+        keys = [primary] if primary else []
+        for (index,) in self._rows('SELECT name FROM pragma_index_list(?) WHERE "unique" AND NOT partial', name):
+            columns = tuple(column for (column,) in self._rows("SELECT name FROM pragma_index_info(?)", index))
+            if all(column in attributes for column in columns) and columns not in keys:
+                keys.append(columns)
+        return Layout(quote_name("sqlite", _lower(name)), attributes, keys, can_update=not views, is_view=bool(views))
+
+    def references(self, table: str) -> list[Reference]:
+        name = _unquoted(table)
+        ((is_enforced,),) = self._rows("PRAGMA foreign_keys")
+        pairs: dict[tuple[str, int, bool], list[tuple[str, str]]] = defaultdict(list)
+        for child, number, column, referenced, follows in self._rows(self._REFERENCES, name):
+            pairs[child, number, bool(follows and is_enforced)].append((column, referenced))
+        references = []
+        for (child, _, follows), columns in pairs.items():
+            own, referenced = zip(*columns, strict=True)
+            referenced = self._primary_key(name) if None in referenced else referenced
+            references.append(Reference(quote_name("sqlite", _lower(child)), own, referenced, follows))
+        return references
+
+    def _primary_key(self, name: str) -> tuple[str, ...]:
+        rows = self._rows("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", name)
+        return tuple(column for (column,) in rows)
+
+
+def _unquoted(name: str) -> str:
+    return name[1:-1].replace("``", "`")
+
+
+def _lower(name: str) -> str:
+    """SQLite ignores the case of ASCII letters only."""
+    return name.encode().lower().decode()

@@ -1,0 +1,265 @@
+"""Brings the rows that some documents have in one SQL table up to date, without touching what refers to them.
+
+A row that stays is updated in place. It is recognised by the id if that is unique. In a table that others refer to, it
+is otherwise recognised by a unique key that the script loads, or as the only row of its document. The remaining rows
+are deleted and inserted again, but never if a foreign key would pass that deletion on.
+
+A transaction calls `prepare` for its tables from children to parents, `write` from parents to children, and `finish`
+from children to parents. Rows that have gone are deleted last, when those that stay have ceased to refer to them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import cached_property
+from itertools import compress
+from typing import Any
+
+from pynori.etl.targets.base import Refused, encode
+from pynori.etl.targets.dialects import Column, Dialect, Relation
+from pynori.etl.targets.sql_catalogs import Layout, Reference
+from pynori.etl.targets.sql_faults import Duplicate
+
+Fields = dict[str, Any]
+Group = tuple[list[str], list[Fields]]  # rows whose fields have the same names: the ids of their documents, and they
+Key = tuple[Column, ...]  # what tells the rows of one document apart
+
+
+class TargetTable:
+    """A table as it is during one batch. Its catalog is read when it is first needed, within a transaction.
+
+    may_load: whether the script can give a column of that name a value.
+    """
+
+    def __init__(self, dialect: Dialect, relation: Relation, may_load: Callable[[str], bool]) -> None:
+        self.dialect = dialect
+        self.relation = relation
+        self._may_load = may_load
+
+    @cached_property
+    def layout(self) -> Layout:
+        return self.dialect.catalog.layout(self.relation.quoted)
+
+    @cached_property
+    def references(self) -> list[Reference]:
+        return self.dialect.catalog.references(self.relation.quoted)
+
+    @cached_property
+    def has_unique_id(self) -> bool:
+        return (self.relation.id_column.name,) in self.layout.keys
+
+    @cached_property
+    def script_columns(self) -> list[Column]:
+        """The columns that get their default when a row does not have them. The others belong to the target."""
+        in_keys = {name for key in self.layout.keys for name in key}
+        return [
+            self.relation.columns[name]
+            for name, attribute in self.layout.attributes.items()
+            if name != self.relation.id_column.name
+            and not attribute.is_automatic
+            and not (attribute.has_default and name in in_keys)
+            and self._may_load(name)
+        ]
+
+
+class TableChange:
+    """The change of one table for the documents with these ids. Its methods raise Refused and the driver's errors."""
+
+    def __init__(self, table: TargetTable, ids: Sequence[str], groups: Sequence[Group]) -> None:
+        self.has_stored_rows = False
+        self._table = table
+        self._dialect = table.dialect
+        self._relation = table.relation
+        self._ids = ids
+        self._groups = groups
+        self._leaving: list[str] = []  # these documents lose all their rows
+        self._updated: set[str] = set()  # these have one row, which stays
+        self._keyed: dict[str, list[Fields]] = {}  # these have rows that `_key` tells apart
+        self._key: Key = ()
+        self._placeholder_count = 0
+
+    def prepare(self) -> None:
+        """Delete the rows that are replaced, and those that a document with a key does not have any more."""
+        if self._relation.is_view and not self._table.layout.can_update:  # its triggers may write what it does not show
+            self._dialect.delete(self._relation, self._ids)
+            return
+        self._delete_replaced(self._plan())
+        for id, rows in self._keyed.items():
+            keys = [self._key_values(row) for row in rows]
+            if len(set(map(_comparable, keys))) < len(keys):
+                raise Refused(f"two rows for {self._relation.quoted} have the same unique key")
+            self._dialect.delete_others(self._relation, id, self._key, keys)
+
+    def write(self, may_have_lost_rows: bool) -> None:
+        """Insert and update. may_have_lost_rows: a deletion in another table may have cascaded into this one."""
+        if may_have_lost_rows and self._updated:
+            self._updated = set(self._dialect.count_rows(self._relation, list(self._updated)))
+        staying = self._updated | self._keyed.keys()
+        for ids, rows in self._groups:
+            if staying:
+                is_new = [id not in staying for id in ids]
+                ids, rows = list(compress(ids, is_new)), list(compress(rows, is_new))
+            self._dialect.insert(self._relation, ids, rows)
+        for ids, rows in self._groups_of(self._updated):
+            self._dialect.update(self._relation, self._table.layout, ids, rows, self._absent(rows[0]))
+        for id, rows in self._keyed.items():
+            for row in rows:
+                if self._dialect.has_row(self._relation, id, self._key, self._key_values(row)):
+                    self._dialect.update(self._relation, self._table.layout, [id], [row], self._absent(row), self._key)
+                else:
+                    self._dialect.insert(self._relation, [id], [row])
+
+    def finish(self) -> None:
+        if self._leaving:
+            self._dialect.delete(self._relation, self._leaving)
+
+    def vacate(self, may_delete: bool) -> None:
+        """Make the stored rows give up their unique values, so that a later change can hand them to each other.
+
+        They get placeholders. With `may_delete` they are deleted instead, if nothing is lost by that.
+        """
+        self._delete_replaced(self._plan())
+        staying = [*self._updated, *self._keyed]
+        if not staying:
+            return
+        if not self._table.layout.can_roll_back and not self._table.layout.is_view:
+            raise Duplicate("the table has no transactions")
+        if may_delete and self._is_rebuilt_whole() and not self._referrer(staying, self._table.references):
+            self._dialect.delete(self._relation, staying)
+            return
+        for ids, rows in self._groups_of(staying):
+            key = self._key if ids[0] in self._keyed else ()
+            fields = self._dialect.columns_of(self._relation, rows[0])
+            for column in self._columns_to_vacate([column for column in fields if column not in key]):
+                parked = [
+                    {fields[part]: row[fields[part]] for part in key} | {column.name: placeholder}
+                    for row, placeholder in zip(rows, self._placeholders(column, len(rows)), strict=True)
+                ]
+                self._dialect.update(self._relation, self._table.layout, ids, parked, (), key)
+
+    # ---- which rows stay
+
+    def _plan(self) -> list[str]:
+        """Sort the documents that have stored rows, and return those whose rows are deleted and inserted again."""
+        stored = self._dialect.count_rows(self._relation, self._ids)
+        self.has_stored_rows = bool(stored)
+        if not stored:
+            return []
+        loaded = Counter(id for ids, _ in self._groups for id in ids)
+        self._leaving = [id for id in stored if id not in loaded]
+        staying = [id for id in stored if id in loaded]
+        if not staying or not self._updates_in_place():
+            return staying
+        self._key = self._find_key()
+        if self._key:
+            keyed = defaultdict(list)
+            for ids, rows in self._groups_of(staying):
+                for id, row in zip(ids, rows, strict=True):
+                    keyed[id].append(row)
+            self._keyed = dict(keyed)
+            return []
+        self._updated = {id for id in staying if stored[id] == loaded[id] == 1}
+        return [id for id in staying if id not in self._updated]
+
+    def _updates_in_place(self) -> bool:
+        table = self._table
+        if not table.layout.can_update:
+            return False
+        if table.layout.is_view:  # it does not know the defaults of its table
+            return not any(self._absent(rows[0]) for _, rows in self._groups)
+        return table.has_unique_id or bool(table.references)
+
+    def _find_key(self) -> Key:
+        """Return the columns that, beside the id, tell which stored row a loaded one is. All rows must have them."""
+        table, columns = self._table, self._relation.columns
+        loaded = [set(self._dialect.columns_of(self._relation, rows[0])) for _, rows in self._groups]
+        common = set.intersection(*loaded)
+        identities = tuple(column for column in common if table.layout.attributes[column.name].is_identity)
+        if table.has_unique_id:
+            return identities
+        for names in [*(reference.referenced for reference in table.references), *table.layout.keys]:
+            is_unique = any({name.lower() for name in key} == set(map(str.lower, names)) for key in table.layout.keys)
+            key = {columns.get(name) or columns[name.lower()] for name in names if is_unique}
+            key.discard(self._relation.id_column)
+            if key and key <= common:
+                return tuple(key.union(identities))
+        return identities
+
+    def _delete_replaced(self, ids: Sequence[str]) -> None:
+        if not ids:
+            return
+        following = [reference for reference in self._table.references if reference.follows_deletion]
+        if referrer := self._referrer(ids, following):
+            advice = "Load a unique key of the table" if self._table.layout.can_update else "Grant the privilege UPDATE"
+            raise Refused(
+                f"replacing the rows in {self._relation.quoted} would delete or change rows of {referrer}. "
+                f"{advice}, so that they can be updated in place."
+            )
+        self._dialect.delete(self._relation, ids)
+
+    def _referrer(self, ids: Sequence[str], references: Sequence[Reference]) -> str | None:
+        """Return a table that refers to the rows of these documents."""
+        for reference in references:
+            if self._dialect.is_referred_to(self._relation, ids, reference):
+                return reference.table
+        return None
+
+    def _groups_of(self, ids: Collection[str]) -> Iterator[Group]:
+        wanted = set(ids)
+        for owners, rows in self._groups if wanted else ():
+            is_wanted = [id in wanted for id in owners]
+            if any(is_wanted):
+                yield list(compress(owners, is_wanted)), list(compress(rows, is_wanted))
+
+    def _absent(self, row: Fields) -> list[Column]:
+        loaded = self._dialect.columns_of(self._relation, row)
+        return [column for column in self._table.script_columns if column not in loaded]
+
+    def _key_values(self, row: Fields) -> list[Any]:
+        fields = self._dialect.columns_of(self._relation, row)
+        return [row[fields[column]] for column in self._key]
+
+    # ---- exchanges of unique values
+
+    def _is_rebuilt_whole(self) -> bool:
+        """Return whether the script alone decides what is in a row."""
+        others = set(self._relation.columns.values()) - {self._relation.id_column, *self._table.script_columns}
+        return all(others.issubset(self._dialect.columns_of(self._relation, rows[0])) for _, rows in self._groups)
+
+    def _columns_to_vacate(self, loaded: Sequence[Column]) -> set[Column]:
+        """Return one column of each unique key: the last one that takes a placeholder, and that nothing refers to."""
+        layout = self._table.layout
+        referenced = {name.lower() for reference in self._table.references for name in reference.referenced}
+        usable = {
+            column.name: column
+            for column in loaded
+            if column.name.lower() not in referenced
+            and (layout.attributes[column.name].is_nullable or _is_string(column) or _is_number(column))
+        }
+        candidates = ([usable[name] for name in key if name in usable] for key in layout.keys)
+        return {columns[-1] for columns in candidates if columns}
+
+    def _placeholders(self, column: Column, count: int) -> Sequence[Any]:
+        if self._table.layout.attributes[column.name].is_nullable:
+            return [None] * count
+        if _is_number(column):
+            first = int(self._dialect.greatest(self._relation, column)) + 1
+            return range(first, first + count)
+        first = self._placeholder_count
+        self._placeholder_count += count
+        return [f"~{number}" for number in range(first, first + count)]
+
+
+def _is_string(column: Column) -> bool:
+    return ("char" in column.type or "text" in column.type) and not column.type.endswith("[]")
+
+
+def _is_number(column: Column) -> bool:
+    name = column.type.partition("(")[0].partition(" ")[0]
+    return name in ("tinyint", "smallint", "mediumint", "int", "integer", "bigint", "numeric", "decimal")
+
+
+def _comparable(key: list[Any]) -> object:
+    """Nulls are different from each other in a unique key."""
+    return object() if None in key else encode(key)

@@ -1,0 +1,63 @@
+"""What a run of an ETL script waits for: documents that depend on others, and a target that takes nothing."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final
+
+from pynori_core.documents import key_of
+
+from pynori import limits
+from pynori.runtime.clock import Clock
+from pynori.server.tasks.etl.pipeline import Failure
+
+RETRY_PAUSE_MS_MIN: Final = 250
+RETRY_TIME_SHARE_MAX: Final = 0.1  # of a script's time, however many documents wait
+
+
+class RetrySchedule:
+    """Tells when the waiting documents are tried again. The pause doubles for as long as the same ones wait."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._keys: set[bytes] = set()
+        self._pause_ms: float = RETRY_PAUSE_MS_MIN
+        self._due_ms = math.inf
+        self._earliest_ms = -math.inf
+
+    def note(self, failures: Sequence[Failure]) -> None:
+        """Follow the list of failed documents."""
+        keys = {key_of(failure.document_id) for failure in failures if failure.is_waiting}
+        if keys != self._keys:
+            self._keys = keys
+            self._pause_ms = RETRY_PAUSE_MS_MIN
+            self._due_ms = min(self._due_ms, self._clock.monotonic_ms() + self._pause_ms) if keys else math.inf
+
+    def left_ms(self) -> float:
+        """Return the time until the next attempt, which is infinite if no document waits."""
+        return max(0, max(self._due_ms, self._earliest_ms) - self._clock.monotonic_ms())
+
+    def attempted(self, began_ms: float) -> None:
+        now_ms = self._clock.monotonic_ms()
+        self._pause_ms = min(2 * self._pause_ms, limits.ETL_RETRY_MS_MAX)
+        self._due_ms = now_ms + self._pause_ms
+        self._earliest_ms = began_ms + (now_ms - began_ms) / RETRY_TIME_SHARE_MAX
+
+
+class Stall:
+    """Measures how long the target has been asked to take documents without taking one."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._since_ms: float | None = None
+
+    def begin(self) -> None:
+        if self._since_ms is None:
+            self._since_ms = self._clock.monotonic_ms()
+
+    def end(self) -> None:
+        self._since_ms = None
+
+    def duration_ms(self) -> float:
+        return 0 if self._since_ms is None else self._clock.monotonic_ms() - self._since_ms

@@ -1,0 +1,281 @@
+"""SQL ETL does no harm to a schema with keys and references, and tells a bad value from an outage."""
+
+import contextlib
+from datetime import date, datetime
+
+import pymysql
+import pytest
+
+from pynori import limits
+from pynori.etl.definitions import Transform
+from tests.waiting import wait_until
+
+CUSTOMERS = "loadTocustomers({ name: this.Name })"
+ORDERS = "loadToorders({ customer: this.Customer })"
+
+
+@pytest.fixture(params=["postgresql", "mariadb", "sqlite"])
+def sql(request):
+    database = request.getfixturevalue(request.param)
+    if request.param == "sqlite":
+        database.url += "?foreign_keys=on"
+    return database
+
+
+def rows(sql, table, columns="*"):
+    return sorted(sql.execute(f"SELECT {columns} FROM {table}"), key=str)
+
+
+def create_shop(sql, action="", name="varchar(20)"):
+    sql.execute(f"CREATE TABLE customers (id varchar(20) PRIMARY KEY, name {name}, note varchar(20))")
+    sql.execute(
+        "CREATE TABLE orders (id varchar(20) PRIMARY KEY, customer varchar(20), "
+        f"FOREIGN KEY (customer) REFERENCES customers (id) {action})"
+    )
+
+
+def test_a_changed_row_keeps_its_children_and_the_columns_of_the_target(db, sql):
+    create_shop(sql, "ON DELETE CASCADE")
+    db.put_all({"c/1": {"Name": "Ann"}, "c/2": {"Name": "Bob"}, "c/3": {"Name": "Cy"}}, "Customers")
+    script = "if (this.Name) loadTocustomers({ name: this.Name }); else loadTocustomers({})"
+    db.define_sql(sql.url, script, "customers", collections=["Customers", "Former"])
+    db.settle()
+    sql.execute("INSERT INTO orders VALUES ('o/1', 'c/1'), ('o/2', 'c/2'), ('o/3', 'c/3')")
+    sql.execute("UPDATE customers SET note = 'legacy'")
+    moved = {"Type": "PUT", "Id": "c/3", "Document": {"Name": "Cyd", "@metadata": {"@collection": "Former"}}}
+    db.batch({"Type": "DELETE", "Id": "c/3"}, moved)
+    db.put_all({"c/1": {"Name": 'A"n\\na'}, "c/2": {}}, "Customers")
+    db.settle()
+    assert rows(sql, "customers") == [("c/1", 'A"n\\na', "legacy"), ("c/2", None, "legacy"), ("c/3", "Cyd", "legacy")]
+    assert len(rows(sql, "orders")) == 3
+    db.delete("c/1")
+    db.settle()
+    assert rows(sql, "orders", "id") == [("o/2",), ("o/3",)] and not db.failures()
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("loadTot({ a: this.note })", False),
+        ("loadTo('t', { notes: 1 })", False),
+        ("loadTot({ 'Note': 1 })", True),
+        ("const note = 1; loadTot({ note })", True),
+        ("loadTou({ note: 1 }); loadTot({ a: '}' }); loadTou(this)", False),
+        ("loadTot({ a: { b: '}' }, note: 1 })", True),
+        ("loadTot(this)", True),
+        ("loadTo('t', row)", True),
+        ("loadTot({ ...this })", True),
+        ("loadTot({ [name]: 1 })", True),
+    ],
+)
+def test_the_columns_that_a_script_may_load(script, expected):
+    assert Transform("s", (), script, script).may_load("t", "note") == expected
+
+
+def test_rows_without_a_unique_id_are_matched_by_a_key_or_left_alone(db, sql):
+    sql.execute("CREATE TABLE parts (id varchar(20), code int PRIMARY KEY, n int)")
+    sql.execute("CREATE TABLE bare (id varchar(20), code int UNIQUE, n int)")
+    sql.execute(
+        "CREATE TABLE uses (part int, other int, FOREIGN KEY (part) REFERENCES parts (code) ON DELETE CASCADE, "
+        "FOREIGN KEY (other) REFERENCES bare (code) ON DELETE SET NULL)"
+    )
+    script = (
+        "for (const [code, n] of this.Parts) loadToparts({ code, n }); for (const n of this.Bare) loadTobare({ n })"
+    )
+    db.put_all({"a": {"Parts": [[1, 1], [2, 2]], "Bare": [1]}, "b": {"Parts": [], "Bare": [2, 3]}})
+    db.define_sql(sql.url, script, "parts", "bare")
+    db.settle()
+    sql.execute("UPDATE bare SET code = n")
+    sql.execute("INSERT INTO uses VALUES (1, 1), (1, 2), (2, 1)")
+    db.put_all({"a": {"Parts": [[1, 10], [3, 30]], "Bare": [10]}, "b": {"Parts": [], "Bare": [20, 30]}})
+    db.settle()
+    assert rows(sql, "parts") == [("a", 1, 10), ("a", 3, 30)]
+    assert rows(sql, "bare") == [("a", 1, 10), ("b", 2, 2), ("b", 3, 3)]
+    assert rows(sql, "uses") == [(1, 1), (1, 2)]
+    assert list(db.failures()) == ["b"] and "would delete or change rows of" in db.failures()["b"]
+
+
+def test_tables_are_written_in_the_order_of_their_foreign_keys(db, sql):
+    create_shop(sql)
+    db.put("c/1", Name="Ann", Customer="c/1")
+    db.define_sql(sql.url, f"{ORDERS}; {CUSTOMERS}", "orders", "customers")
+    db.settle()
+    assert rows(sql, "orders") == [("c/1", "c/1")]
+    db.delete("c/1")
+    db.settle()
+    assert rows(sql, "customers") == [] and not db.failures()
+
+
+def test_a_child_waits_for_its_parent_and_a_parent_for_the_deletion_of_its_child(db, sql):
+    create_shop(sql)
+    db.put_all({f"o/{n}": {"Customer": "c/1"} for n in range(4)})
+    db.define_sql(sql.url, ORDERS, "orders", MaxFailedDocuments=2)
+    db.define_sql(sql.url, CUSTOMERS, "customers", name="parents", collections=["Customers"])
+    wait_until(lambda: db.stats()["State"] == "Stopped")
+    assert [failure["IsWaiting"] for failure in db.stats()["FailedDocuments"]] == [True] * 3
+    db.put("o/0", Customer="c/2")
+    db.put_all({"c/1": {}, "c/2": {}}, "Customers")
+    expected = [("o/0", "c/2"), ("o/1", "c/1"), ("o/2", "c/1"), ("o/3", "c/1")]
+    wait_until(lambda: rows(sql, "orders") == expected and not db.failures())
+
+    db.delete("c/2")
+    wait_until(lambda: db.failures("parents"))
+    db.delete("o/0")
+    wait_until(lambda: rows(sql, "customers", "id") == [("c/1",)] and not db.failures("parents"))
+
+
+@pytest.mark.parametrize("name", ["varchar(9) UNIQUE", "varchar(9) NOT NULL UNIQUE"])
+def test_documents_exchange_unique_values_around_bad_ones(db, sql, name):
+    create_shop(sql, "ON DELETE CASCADE", f"{name} CHECK (name <> 'bad')")
+    db.put_all({id: {"Name": id} for id in "abcde"}, "Customers")
+    db.define_sql(sql.url, CUSTOMERS, "customers", collections=["Customers"], MaxFailedDocuments=2)
+    db.settle()
+    sql.execute("INSERT INTO orders VALUES ('o/1', 'a')")
+    db.put_all({id: {"Name": name} for id, name in {"a": "d", "b": "bad", "c": "e", "d": "a"}.items()}, "Customers")
+    db.settle()
+    assert rows(sql, "customers", "id, name") == [("a", "d"), ("b", "b"), ("c", "c"), ("d", "a"), ("e", "e")]
+    assert sorted(db.failures()) == ["b", "c"] and rows(sql, "orders") == [("o/1", "a")]
+    db.put("e", "Customers", Name="c")
+    wait_until(lambda: list(db.failures()) == ["b"])
+    assert rows(sql, "customers", "id, name") == [("a", "d"), ("b", "b"), ("c", "e"), ("d", "a"), ("e", "c")]
+
+
+def test_an_exchange_of_numbers_and_of_values_without_a_placeholder(db, sql):
+    sql.execute("CREATE TABLE t (id varchar(9) PRIMARY KEY, n int NOT NULL UNIQUE, note text)")
+    sql.execute("CREATE TABLE u (id varchar(9) PRIMARY KEY, day date NOT NULL UNIQUE)")
+    db.put_all({"a": {"N": 1}, "b": {"N": 2}})
+    db.define_sql(sql.url, "loadTot({ n: this.N }); loadTou({ day: '2024-01-0' + this.N })", "t", "u")
+    db.settle()
+    sql.execute("UPDATE t SET note = id")
+    db.put_all({"a": {"N": 2}, "b": {"N": 1}})
+    db.settle()
+    assert rows(sql, "t") == [("a", 2, "a"), ("b", 1, "b")]
+    assert sql.execute("SELECT id FROM u ORDER BY day") == [("b",), ("a",)]
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
+def test_a_user_who_may_not_update_replaces_rows_unless_that_would_cascade(db, request, kind):
+    sql = request.getfixturevalue(kind)
+    create_shop(sql, "ON DELETE CASCADE")
+    user = sql.name if kind == "postgresql" else f"{sql.name}@'127.0.0.1'"
+    sql.execute(f"CREATE USER {user} {'PASSWORD' if kind == 'postgresql' else 'IDENTIFIED BY'} 'p'")
+    for table in ("customers", "orders"):
+        sql.execute(f"GRANT SELECT, INSERT, DELETE ON {table} TO {user}")
+    db.put_all({"c/1": {"Name": "Ann"}, "c/2": {"Name": "Bob"}})
+    db.define_sql(f"{sql.server.scheme}://{sql.name}:p@127.0.0.1:{sql.server.port}/{sql.name}", CUSTOMERS, "customers")
+    db.settle()
+    sql.execute("INSERT INTO orders VALUES ('o/1', 'c/1')")
+    db.put_all({"c/1": {"Name": "Anna"}, "c/2": {"Name": "Bobby"}})
+    db.settle()
+    assert rows(sql, "customers", "name") == [("Ann",), ("Bobby",)] and len(rows(sql, "orders")) == 1
+    assert "Grant the privilege UPDATE" in db.failures()["c/1"]
+
+    sql.execute(f"REVOKE INSERT ON customers FROM {user}")
+    db.put("c/3", Name="Cy")
+    assert "denied" in db.error() and list(db.failures()) == ["c/1"]
+
+
+POLICY = """CREATE TABLE t (id text PRIMARY KEY, v text); ALTER TABLE t ENABLE ROW LEVEL SECURITY;
+    CREATE POLICY p ON t USING (true) WITH CHECK (v <> 'a b'); CREATE ROLE {name}; GRANT ALL ON t TO {name};
+    ALTER DATABASE {name} SET role = {name}"""
+TRIGGER = """CREATE TABLE t (id text PRIMARY KEY, v text);
+    CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE insufficient_privilege; END';
+    CREATE TRIGGER g BEFORE INSERT OR UPDATE ON t FOR EACH ROW WHEN (NEW.v = 'a b') EXECUTE FUNCTION f()"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "schema", "good", "bad"),
+    [
+        ("postgresql", "CREATE TABLE t (id text PRIMARY KEY, v tsquery)", "a", "a b"),
+        ("postgresql", "CREATE TABLE t (id text PRIMARY KEY, v regclass)", "pg_class", "none"),
+        ("postgresql", "CREATE TABLE t (id text PRIMARY KEY, v varchar(2))", "a", "a b"),
+        ("postgresql", POLICY, "a", "a b"),
+        ("postgresql", TRIGGER, "a", "a b"),
+        ("mariadb", "CREATE TABLE t (id varchar(9) PRIMARY KEY, v geometry)", None, "a b"),
+        ("mariadb", "CREATE TABLE t (id varchar(9) PRIMARY KEY, v int NOT NULL, w int AS (1 / v) STORED)", 1, 0),
+        ("sqlite", "CREATE TABLE t (id text PRIMARY KEY, v text, w AS (json_extract(v, '$.a')) STORED)", "{}", "a b"),
+    ],
+    ids=["tsquery", "regclass", "length", "policy", "trigger", "geometry", "division", "json"],
+)
+def test_a_bad_value_fails_its_document_whatever_the_error(db, request, kind, schema, good, bad):
+    sql = request.getfixturevalue(kind)
+    sql.execute(schema.replace("{name}", getattr(sql, "name", "")))
+    db.put_all({"a": {"V": good}, "b": {"V": bad}, "c": {"V": good}})
+    db.define_sql(sql.url, "loadTot({ v: this.V })", "t")
+    db.settle()
+    db.put("c", V=bad)
+    db.settle()
+    assert rows(sql, "t", "id") == [("a",), ("c",)] and list(db.failures()) == ["b", "c"]
+
+
+FULL = """CREATE TABLE t (id text, v int);
+    CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+    CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()"""
+FULL_MEMORY = """SET max_heap_table_size = 16384; CREATE TABLE t (id varchar(9), v int) ENGINE = MEMORY;
+    INSERT IGNORE INTO t SELECT NULL, 0 FROM seq_1_to_9999"""
+READ_ONLY = "CREATE TABLE t (id text, v int); ALTER DATABASE {name} SET default_transaction_read_only = on"
+AUDITED = "CREATE TABLE t (id varchar(9), v int); CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW"
+
+
+@pytest.mark.parametrize(
+    ("kind", "statements", "error"),
+    [
+        ("postgresql", [FULL], "disk_full"),
+        ("postgresql", [READ_ONLY], "read-only"),
+        ("postgresql", ["CREATE VIEW t AS SELECT 'a' AS id, 1 AS v"], "view"),
+        ("mariadb", FULL_MEMORY.split(";"), "is full"),
+        ("mariadb", f"{AUDITED} INSERT INTO audit VALUES (1)".split(";"), "audit"),
+        ("sqlite", ["CREATE VIEW t AS SELECT 'a' AS id, 1 AS v"], "view"),
+    ],
+)  # fmt: skip
+def test_a_target_that_is_full_or_refuses_all_rows_fails_no_document(db, request, kind, statements, error):
+    sql = request.getfixturevalue(kind)
+    for statement in statements:
+        with contextlib.suppress(*([pymysql.OperationalError] if "IGNORE" in statement else [])):
+            sql.execute(statement.replace("{name}", getattr(sql, "name", "")))
+    db.put_all({"a": {}, "b": {}})
+    db.define_sql(sql.url, "loadTot({ v: 1 })", "t")
+    assert error in db.error() and not db.failures() and db.stats()["LagDocuments"] == 2
+
+
+def test_a_locked_table_is_a_problem_until_it_is_free(db, postgresql, monkeypatch):
+    monkeypatch.setattr(limits, "ETL_STALL_MS", 100)
+    postgresql.execute("CREATE TABLE t (id text, n int)")
+    db.put("a")
+    with postgresql.connect() as other, other.transaction():
+        other.execute("LOCK TABLE t")
+        db.define_sql(postgresql.url, "loadTot({ n: 1 })", "t")
+        wait_until(lambda: "has waited more than 0.1 s for postgresql://" in db.problems())
+        assert db.stats()["State"] == "Reconnect"
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+    assert "has waited" not in db.problems() and db.stats()["State"] == "Active"
+
+
+def test_postgresql_commits_durably_and_stores_timestamps_in_utc(db, postgresql):
+    postgresql.execute(
+        f"ALTER DATABASE {postgresql.name} SET synchronous_commit = off; CREATE DOMAIN instant AS timestamp(3);"
+        "CREATE TABLE t (id text PRIMARY KEY, plain timestamp, domain instant, list timestamp[], day date, "
+        "durability text DEFAULT current_setting('synchronous_commit'))"
+    )
+    db.define_sql(postgresql.url, "const at = this.At; loadTot({ plain: at, domain: at, list: [at], day: at })", "t")
+    for hour, at in ((16, "2024-03-01T01:00:00.5000000+09:00"), (17, "2024-02-29 12:00:00.5-05")):
+        db.put("a", At=at)
+        db.settle()
+        utc = datetime(2024, 2, 29, hour, microsecond=500_000)
+        assert postgresql.execute("TABLE t") == [("a", utc, utc, [utc], date(2024, 2, 29), "local")]
+
+
+def test_identity_columns_uuids_and_views_of_postgresql(db, postgresql):
+    postgresql.execute(
+        "CREATE TABLE t (id uuid UNIQUE, number int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int);"
+        "CREATE TABLE u (id text PRIMARY KEY, n int); CREATE VIEW v AS TABLE u;"
+        "CREATE TABLE uses (t int REFERENCES t ON DELETE CASCADE, u text REFERENCES u ON DELETE CASCADE)"
+    )
+    id = "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"
+    db.put(id, N=1)
+    db.define_sql(postgresql.url, "loadTot({ number: 7, n: this.N }); loadTov({ n: this.N })", "t", "v")
+    db.settle()
+    postgresql.execute("INSERT INTO uses VALUES (7, %s)", [id])
+    db.put(id, N=2)
+    db.settle()
+    assert postgresql.execute("SELECT t.n, u.n FROM t, u, uses") == [(2, 2)]
