@@ -8,8 +8,10 @@ the source has, and not on the order in which they came and went.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+import itertools
+from collections.abc import Callable, Iterator
 
+from pynori.cdc.keys import shortest, spellings
 from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, RowFailed, Values, decode, document_id, encode
 from pynori.cdc.workspace import Draft, Workspace
 from pynori.documents.view import can_be_stored
@@ -17,6 +19,7 @@ from pynori.text.filters import lower
 
 ORPHANS = "@cdc-orphans"
 PLACE = "Cdc-Place"  # in the metadata of such a document: the path of the missing row's table, and its keys
+_SPELLINGS_MAX = 500  # of one key that are tried; enough for two columns
 
 Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source has it now
 
@@ -34,6 +37,8 @@ class Assembly:
         table = change.table
         if (keys := change.keys or table.keys(change.values)) is None:
             return
+        if table.has_free_ancestor:
+            keys = self._as_stored(table, keys)
         if change.is_delete:
             try:
                 self._document(table.root, keys[0])
@@ -108,6 +113,22 @@ class Assembly:
             draft.delete()
 
     # ---- items
+
+    def _as_stored(self, table: MappedTable, keys: Keys) -> Keys:
+        """Spell the keys of a row's ancestors as these do. That of a missing one gets its shortest spelling."""
+        stored: Keys = ()
+        for ancestor, key in zip(table.chain[:-1], keys, strict=False):
+            if ancestor.has_free_scale and not self._exists(ancestor, (*stored, key)):
+                existing = (other for other in _spellings(ancestor, key) if self._exists(ancestor, (*stored, other)))
+                key = next(existing, _shortest(ancestor, key))
+            stored = (*stored, key)
+        return (*stored, keys[-1])
+
+    def _exists(self, table: MappedTable, keys: Keys) -> bool:
+        if table.parent is not None:
+            return self._find(table, table.parent, keys)[2] is not None
+        draft, obstacle = self._document(table, keys[0])
+        return draft.body is not None and not obstacle
 
     def _parent(self, table: MappedTable, keys: Keys) -> tuple[Draft, Body | None]:
         """The document that holds the embedded rows of this row, and their parent within it, if there is one."""
@@ -243,8 +264,12 @@ class Assembly:
 
 def orphans_prefix(root: MappedTable, key: Key | None = None) -> str:
     """Of the ids of all stand-ins of a collection, or of one document."""
-    prefix = f"{ORPHANS}/{_hash(lower(root.collection))}/"
+    prefix = orphans_prefix_of(root.collection)
     return prefix if key is None else f"{prefix}{_hash(_normal(root, key))}/"
+
+
+def orphans_prefix_of(collection: str) -> str:
+    return f"{ORPHANS}/{_hash(lower(collection))}/"
 
 
 def orphans_id(table: MappedTable, keys: Keys) -> str:
@@ -257,7 +282,18 @@ def _hash(value: object) -> str:
 
 
 def _normal(table: MappedTable, key: Key) -> Key:
+    if table.has_free_scale:
+        return _shortest(table, key)
     return tuple(map(lower, key)) if table.is_caseless else key
+
+
+def _shortest(table: MappedTable, key: Key) -> Key:
+    return tuple(shortest(part) if is_free else part for part, is_free in zip(key, table.free_scales, strict=True))
+
+
+def _spellings(table: MappedTable, key: Key) -> Iterator[Key]:
+    parts = (spellings(part) if is_free else [part] for part, is_free in zip(key, table.free_scales, strict=True))
+    return itertools.islice(itertools.product(*parts), _SPELLINGS_MAX)
 
 
 def _is_same(table: MappedTable, item: Body, key: Key) -> bool:

@@ -13,24 +13,32 @@ import threading
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from typing import NoReturn
 
-from pynori.cdc import slots
-from pynori.cdc.catalog import why_unusable
+import msgspec
+
+from pynori.cdc import slots, validity
+from pynori.cdc.catalog import read_members, why_unusable
 from pynori.cdc.definition import Sink
-from pynori.cdc.loading import Loader
+from pynori.cdc.fingerprints import observe
+from pynori.cdc.history import Server, identify, why_other_changes, why_other_wal
+from pynori.cdc.loading import READ_SETTINGS, Loader
 from pynori.cdc.mapping import MappedTable, bind
+from pynori.cdc.setup import Setup, plan_setup, run_step
 from pynori.cdc.slots import Names, Slot, format_lsn, parse_lsn
-from pynori.cdc.state import CollectionState, State, TableState, read_state
+from pynori.cdc.state import MINOR_VERSION, CollectionState, State, TableState, read_state
 from pynori.cdc.streaming import Activity, SourceChanged, Stream
+from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import Writer
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, StatementFailed
+from pynori.runtime import log
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.postgresql import Session
 
 _RELEASE_TRIES, _RELEASE_SECONDS = 25, 0.2  # the run before this one may still have the slot
 _RESET = "Reset the task to load all tables again."
-# Row-level security would hide rows from the load that replication sends. Turned off, it makes such a read an error.
-_SETTINGS = "SET row_security = off; SET statement_timeout = 0"
+_NO_PUBLICATION = "42704"  # an SQLSTATE. Before version 18, a slot cannot pass WAL from a time without its publication.
+_INVALID_BYTES = ("22021", "22P05")
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,25 +84,67 @@ class Capture:
         plan, writer = self._plan, self._writer
         if reason := why_unusable(session):
             raise OperationFailed(reason)
-        session.query(_SETTINGS)
-        roots = bind(session, plan.sink.enabled_tables)
+        session.query(READ_SETTINGS)
+        undo_harmful(session, plan.names.publication, writer.surroundings.alterations())
+        roots = self._bind(session)
         loader = Loader(session, writer, roots)
         writer.fetch, writer.after_commit, writer.is_repeat = loader.fetch, lambda: None, False
         slot = self.activity.slot = self._free_slot(session)
         state, writer.expected = read_state(writer.database, plan.name)
         self.activity.phase = "loading"
         if state is not None and (state.slot_name, state.generation) == (plan.names.slot, plan.generation):
-            self._resume(session, replication, slot, state, roots, loader)
+            self._check_continuity(session, replication, slot, state)
+            self._resume(session, replication, state, roots, loader)
         else:
             self._begin(session, replication, slot, state, roots, loader)
         for root in roots:
-            loader.load(root)
+            self._load(loader, root)
         session.query("COMMIT")
-        roots = bind(session, plan.sink.enabled_tables)  # as the setup has left them
+        roots = self._bind(session)  # as the setup has left them
         if any(root.digest() != writer.state.collections[root.collection].digest for root in roots):
             raise SourceChanged
-        loader = Loader(session, writer, roots)
-        Stream(session, replication, plan.names, roots, writer, loader, self.activity).run()
+        slots.enable_failover(replication, session, plan.names.slot)
+        self._stream(session, replication, roots)
+
+    def _bind(self, session: Session) -> list[MappedTable]:
+        roots = bind(session, self._plan.sink.enabled_tables)
+        restricted = (table.source.title for root in roots for table in root.walk() if table.source.has_row_security)
+        self.activity.restricted_tables = tuple(dict.fromkeys(restricted))
+        return roots
+
+    def _load(self, loader: Loader, root: MappedTable) -> None:
+        try:
+            loader.load(root)
+        except StatementFailed as error:
+            if error.sqlstate in _INVALID_BYTES:
+                raise OperationFailed(
+                    f"a row for the collection '{root.collection}' cannot be converted to UTF-8: {error}. "
+                    "Correct the value."
+                ) from None
+            raise
+
+    def _stream(self, session: Session, replication: Session, roots: Sequence[MappedTable]) -> None:
+        loader = Loader(session, self._writer, roots)
+        try:
+            Stream(session, replication, self._plan.names, roots, self._writer, loader, self.activity).run()
+        except StatementFailed as error:
+            if error.sqlstate == _NO_PUBLICATION and self._plan.names.publication in str(error):
+                self._replace_slot()
+            if error.sqlstate in _INVALID_BYTES:
+                raise OperationFailed(
+                    f"a change cannot be converted to UTF-8, and the slot cannot pass it: {error}. "
+                    "Correct the value, and then reset the task to load all tables again."
+                ) from None
+            raise
+
+    def _replace_slot(self) -> NoReturn:
+        """Have the next run begin with a new slot, and load all tables again."""
+        writer = self._writer
+        text = f"the publication '{self._plan.names.publication}' was missing, so all its tables are loaded again"
+        log.warn("cdc", text, db=writer.database.name)
+        writer.state.slot_name, writer.after_commit = "", lambda: None
+        writer.commit()
+        raise SourceChanged
 
     def _free_slot(self, session: Session) -> Slot | None:
         name = self._plan.names.slot
@@ -114,10 +164,12 @@ class Capture:
         """A new task, or one that is reset, or a member that has not received the state."""
         plan, writer = self._plan, self._writer
         writer.call(writer.surroundings.register_slot())
-        slots.set_up(session, list(slots.missing_setup(session, roots, plan.names.publication)))
-        if slot is not None and (slot.is_lost or (plan.is_reset and not plan.has_run)):
+        self._set_up(session, plan_setup(session, roots, plan.names.publication))
+        is_replaced = (plan.is_reset and not plan.has_run) or (before is not None and not before.slot_name)
+        if slot is not None and (slot.is_lost or is_replaced):
             slots.drop_slot(session, plan.names.slot)
             slot = None
+        server = identify(session, replication)
         if slot is None:
             lsn = slots.create_slot(replication, session, plan.names.slot)
         else:
@@ -125,62 +177,124 @@ class Capture:
             slots.begin_snapshot(session)
         is_reload = before is not None or plan.has_run or plan.is_reset
         writer.state = State(plan.name, slot_name=plan.names.slot, generation=plan.generation, last_lsn=format_lsn(lsn))
+        self._note_server(server)
+        observations = observe(session, roots, plan.names.publication)
         for root in roots:
-            self._plan_load(root, loader, 0, is_reload)
-            for table in root.walk() if plan.sink.skip_initial_load and before is None and not plan.is_reset else ():
-                writer.state.tables[loader.names[table]].initial_load_completed = True
+            is_skipped = plan.sink.skip_initial_load and before is None and not plan.is_reset
+            self._plan_load(root, loader, 0, is_reload=is_reload, is_skipped=is_skipped)
+            validity.take_fingerprints(writer, root, observations, is_loaded=is_skipped)
         writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # it has run
         writer.commit()
 
-    def _resume(
-        self, session: Session, replication: Session, slot: Slot | None, state: State, roots: Sequence[MappedTable],
-        loader: Loader,
-    ) -> None:  # fmt: skip
-        plan, writer, name = self._plan, self._writer, self._plan.names.slot
+    def _check_continuity(self, session: Session, replication: Session, slot: Slot | None, state: State) -> None:
+        """Refuse a source that cannot send exactly the changes that follow the state."""
+        name, last_lsn = self._plan.names.slot, parse_lsn(state.last_lsn)
+        history = None if state.history is msgspec.UNSET else state.history
+        loaded_lsns = [parse_lsn(collection.since_lsn) for collection in state.collections.values()]
+        read_lsn = max(last_lsn, parse_lsn(state.partial[0]), *loaded_lsns)
+        server = identify(session, replication)
+        if reason := why_other_wal(replication, server, history, read_lsn):
+            raise OperationFailed(f"{reason}. {_RESET}")
         if slot is None or slot.is_lost:
             raise OperationFailed(
                 f"the slot '{name}' is {'invalid' if slot else 'gone'}, so changes are lost. {_RESET}"
             )
-        if slot.confirmed_lsn > parse_lsn(state.last_lsn):
+        if slot.confirmed_lsn > last_lsn:
             raise OperationFailed(
                 f"the slot '{name}' is at {format_lsn(slot.confirmed_lsn)}, but this node has the changes only up to "
                 f"{state.last_lsn}. If no other node of the database has the rest, reset the task."
             )
+        try:
+            reason = "" if history is None else why_other_changes(session, self._plan.names, slot, history, last_lsn)
+        except StatementFailed as error:
+            if error.sqlstate not in (_NO_PUBLICATION, *_INVALID_BYTES):
+                raise
+            reason = f"the source has other changes before {state.last_lsn} than the task has applied: {error}"
+        if reason:
+            raise OperationFailed(f"{reason}. {_RESET}")
+
+    def _resume(
+        self, session: Session, replication: Session, state: State, roots: Sequence[MappedTable], loader: Loader
+    ) -> None:
+        plan, writer = self._plan, self._writer
         writer.call(writer.surroundings.register_slot())
-        writer.state, known = state, set(state.collections)
-        setup = slots.missing_setup(session, roots, plan.names.publication)
-        interrupted = set().union(*setup.values())
-        current = [root for root in roots if root not in interrupted and self._is_current(root, loader)]
-        state.collections = {root.collection: state.collections[root.collection] for root in current}
+        writer.state, stored = state, state.json()
+        self._note_server(identify(session, replication))
+        setup = plan_setup(session, roots, plan.names.publication)
+        if setup.creates_publication:
+            self._replace_slot()
+        current = self._current_roots(session, roots, loader, setup)
+        known = {root.collection for root in roots}.intersection(state.collections)
+        state.collections = {name: collection for name, collection in state.collections.items() if name in known}
         names = (loader.names[table] for root in current for table in root.walk())
         state.tables = {name: state.tables[name] for name in names}
-        if setup:
+        if setup.steps:
             writer.commit()  # the need to load is stored before its cause is removed
-            slots.set_up(session, list(setup))
+            self._set_up(session, setup)
         if len(current) == len(roots):
             slots.begin_snapshot(session)
         else:
             temporary = f"pynori_load_{session.value('SELECT pg_backend_pid()')}"
             lsn = slots.create_slot(replication, session, temporary, temporary=True)
+            observations = observe(session, roots, plan.names.publication)
             for root in roots:
                 if root not in current:
-                    self._plan_load(root, loader, lsn, is_reload=True)
                     is_skipped = plan.sink.skip_initial_load and root.collection not in known
-                    for table in root.walk() if is_skipped else ():
-                        state.tables[loader.names[table]].initial_load_completed = True
+                    self._plan_load(root, loader, lsn, is_reload=True, is_skipped=is_skipped)
+                    validity.take_fingerprints(writer, root, observations, is_loaded=is_skipped)
         self._retry_failures(roots)
-        if len(current) < len(roots) or known != set(state.collections) or state.refreshing:
+        if state.json() != stored or state.refreshing:
             writer.commit()
 
-    def _is_current(self, root: MappedTable, loader: Loader) -> bool:
+    def _note_server(self, server: Server) -> None:
         state = self._writer.state
-        has_tables = all(loader.names[table] in state.tables for table in root.walk())
-        return has_tables and state.collections.get(root.collection, CollectionState("")).digest == root.digest()
+        state.minor_version = MINOR_VERSION
+        if state.history is msgspec.UNSET:
+            state.history = server.history(state.last_lsn)
+        else:
+            state.history = server.history(state.history.commit_lsn, state.history.transaction)
 
-    def _plan_load(self, root: MappedTable, loader: Loader, since_lsn: int, is_reload: bool) -> None:
+    def _current_roots(
+        self, session: Session, roots: Sequence[MappedTable], loader: Loader, setup: Setup
+    ) -> list[MappedTable]:
+        """Return the root tables whose documents, or whose load so far, can be kept. Invalidate the others."""
+        writer, state = self._writer, self._writer.state
+        observations = observe(session, roots, self._plan.names.publication)
+        current = []
+        for root in roots:
+            collection = state.collections.get(root.collection)
+            if collection is None or not collection.digest:
+                continue
+            progress = [state.tables.get(loader.names[table]) for table in root.walk()]
+            if collection.digest != root.digest() or None in progress:
+                reason = "its mapping or its tables have changed"
+            elif any(root in step.roots for step in setup.steps):
+                reason = "a table was not published, or lacked its replica identity"
+            else:
+                reason = validity.why_stale(session, writer, root, observations)
+            if reason:
+                validity.invalidate(writer, root, reason)
+            else:
+                is_loaded = all(table is not None and table.initial_load_completed for table in progress)
+                validity.take_fingerprints(writer, root, observations, is_loaded=is_loaded)
+                current.append(root)
+        return current
+
+    def _set_up(self, session: Session, setup: Setup) -> None:
+        """The cluster knows of each alteration before it is made."""
+        writer = self._writer
+        if alterations := [step.alteration for step in setup.steps if step.alteration is not None]:
+            oids = {alteration.oid for alteration in writer.surroundings.alterations()}
+            writer.call(writer.surroundings.register_slot(alterations, oids.difference(read_members(session, oids))))
+        for step in setup.steps:
+            run_step(session, step)
+
+    def _plan_load(
+        self, root: MappedTable, loader: Loader, since_lsn: int, *, is_reload: bool, is_skipped: bool
+    ) -> None:
         writer = self._writer
         writer.state.collections[root.collection] = CollectionState(root.digest(), format_lsn(since_lsn), is_reload)
-        writer.state.tables |= {loader.names[table]: TableState() for table in root.walk()}
+        writer.state.tables |= {loader.names[table]: TableState(is_skipped) for table in root.walk()}
         for id in [id for id, failure in writer.failures.items() if failure.collection == root.collection]:
             del writer.failures[id]
 

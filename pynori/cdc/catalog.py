@@ -22,20 +22,39 @@ def _names(table: str, numbers: str) -> str:
 
 
 _INDEX_COLUMNS = _names("i.indrelid", "(i.indkey::int2[])[:i.indnkeyatts - 1]")
+_UNIQUE_INDEX = "indisunique AND indimmediate AND indisvalid AND indpred IS NULL AND indexprs IS NULL"
+_COLUMNS = "FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped"
 _TABLES = f"""
 SELECT json_build_array(
-  c.oid::int8, n.nspname, c.relname, c.relkind = 'p', c.relpersistence = 'p',
-  ARRAY(SELECT json_build_array(attname, attnum, atttypid::int8, attgenerated <> '') FROM pg_attribute
-        WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
+  c.oid::int8, n.nspname, c.relname, c.relkind = 'p', row_security_active(c.oid),
+  ARRAY(SELECT json_build_array(attname, attnum, atttypid::int8, attgenerated <> '',
+          GREATEST(atttypmod, (SELECT typtypmod FROM pg_type t WHERE t.oid = atttypid))) {_COLUMNS} ORDER BY attnum),
   COALESCE((SELECT {_INDEX_COLUMNS} FROM pg_index i WHERE indrelid = c.oid AND indisprimary), '{{}}'),
-  ARRAY(SELECT to_json({_INDEX_COLUMNS}) FROM pg_index i WHERE indrelid = c.oid AND indisunique AND indimmediate
-        AND indisvalid AND indpred IS NULL AND indexprs IS NULL ORDER BY indexrelid),
-  ARRAY(SELECT json_build_array(p.oid::regclass::text, p.relreplident = 'f', COALESCE((
-          SELECT {_INDEX_COLUMNS} FROM pg_index i WHERE indrelid = p.oid AND indimmediate
-          AND (p.relreplident = 'd' AND indisprimary OR p.relreplident = 'i' AND indisreplident)), '{{}}'))
-        FROM pg_class p WHERE p.oid = ANY(ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) || c.oid)
-        ORDER BY p.oid))
+  ARRAY(SELECT to_json({_INDEX_COLUMNS}) FROM pg_index i WHERE indrelid = c.oid AND {_UNIQUE_INDEX}
+        ORDER BY indexrelid))
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind IN ('r', 'p') AND
+"""
+# Tables with all their partitions or inheriting tables. Queries do not see the temporary tables of other sessions.
+_MEMBERS = f"""
+WITH RECURSIVE tree(top, member) AS (
+  SELECT id::oid, id::oid FROM json_array_elements_text($1) id
+  UNION SELECT top, inhrelid FROM tree JOIN pg_inherits ON inhparent = member)
+SELECT top, (
+  SELECT json_build_array(
+    c.oid::int8, n.nspname, c.relname, c.relkind = 'p', c.relkind = 'p' OR c.relkind = 'r' AND c.relpersistence = 'p',
+    c.relreplident,
+    COALESCE((SELECT {_INDEX_COLUMNS} FROM pg_index i
+              WHERE indrelid = c.oid AND indisprimary AND indimmediate), '{{}}'),
+    ARRAY(SELECT json_build_array(
+            'USING INDEX ' || quote_ident((SELECT relname FROM pg_class WHERE oid = indexrelid)), {_INDEX_COLUMNS})
+          FROM pg_index i WHERE indrelid = c.oid AND {_UNIQUE_INDEX} AND NOT EXISTS (
+            SELECT {_COLUMNS} AND attnum = ANY((i.indkey::int2[])[:i.indnkeyatts - 1]) AND NOT attnotnull)
+          ORDER BY indisreplident DESC, indnkeyatts, indexrelid),
+    EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisreplident AND {_UNIQUE_INDEX}),
+    ARRAY(SELECT attname {_COLUMNS} AND attgenerated = 's' ORDER BY attnum),
+    ARRAY(SELECT attname {_COLUMNS} AND attgenerated = 'v' ORDER BY attnum))
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = member AND c.relpersistence <> 't')
+FROM tree ORDER BY top, member <> top, member
 """
 _FOREIGN_KEYS = f"""
 SELECT json_build_object(
@@ -55,26 +74,44 @@ class SourceColumn(msgspec.Struct, array_like=True, frozen=True):
     number: int
     type_oid: int
     is_generated: bool  # replication does not send it
+    modifier: int  # of its type, such as a length; -1: none
 
 
 class Identity(msgspec.Struct, array_like=True, frozen=True):
-    """What replication sends of the old row, for a table or one of its partitions."""
+    """A replica identity: what replication sends of the old row."""
 
-    sql_name: str
-    is_full: bool
-    columns: tuple[str, ...]
+    clause: str  # as in ALTER TABLE ... REPLICA IDENTITY
+    columns: tuple[str, ...] = ()  # none for FULL
+
+    @property
+    def is_full(self) -> bool:
+        return self.clause == "FULL"
+
+    @property
+    def has_lost_index(self) -> bool:
+        return self.clause == "USING INDEX"
+
+    def covers(self, columns: Iterable[str]) -> bool:
+        return self.is_full or set(columns) <= set(self.columns)
 
 
-class SourceTable(msgspec.Struct, array_like=True, frozen=True):
+FULL = Identity("FULL")
+
+
+class Member(msgspec.Struct, array_like=True, frozen=True):
+    """A table itself, one of its partitions, or a table that inherits from it. Each has its own replica identity."""
+
     oid: int
     schema: str
     name: str
     is_partitioned: bool
-    is_logged: bool
-    columns: tuple[SourceColumn, ...]
-    primary_key: tuple[str, ...]
-    unique_keys: tuple[tuple[str, ...], ...]
-    identities: tuple[Identity, ...]
+    is_logged: bool  # neither unlogged nor foreign
+    identity_kind: str  # as in pg_class
+    primary_key: tuple[str, ...]  # none if it is deferrable, and so cannot be an identity
+    indexes: tuple[Identity, ...]  # those that can be its identity; first the one that is
+    has_identity_index: bool
+    stored_columns: tuple[str, ...]  # its generated columns of either kind
+    virtual_columns: tuple[str, ...]
 
     @property
     def title(self) -> str:
@@ -82,8 +119,54 @@ class SourceTable(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def sql_name(self) -> str:
-        """Without the tables that inherit from it, which are published by themselves."""
-        return ("" if self.is_partitioned else "ONLY ") + quote_name("postgresql", self.schema, self.name)
+        return quote_name("postgresql", self.schema, self.name)
+
+    @property
+    def default_identity(self) -> Identity:
+        return Identity("DEFAULT", self.primary_key)
+
+    @property
+    def identity(self) -> Identity:
+        if self.identity_kind == "i":
+            return self.indexes[0] if self.has_identity_index else Identity("USING INDEX")
+        return {"d": self.default_identity, "f": FULL, "n": Identity("NOTHING")}[self.identity_kind]
+
+
+class SourceTable(msgspec.Struct, array_like=True, frozen=True):
+    """A table as a query sees it: with the rows of its partitions, and of the tables that inherit from it."""
+
+    oid: int
+    schema: str
+    name: str
+    is_partitioned: bool
+    has_row_security: bool  # for this user
+    columns: tuple[SourceColumn, ...]
+    primary_key: tuple[str, ...]
+    unique_keys: tuple[tuple[str, ...], ...]  # they do not hold across inheriting tables
+    members: tuple[Member, ...] = ()  # first the table itself
+
+    @property
+    def title(self) -> str:
+        return f"{self.schema}.{self.name}"
+
+    @property
+    def sql_name(self) -> str:
+        return quote_name("postgresql", self.schema, self.name)
+
+    @property
+    def published_members(self) -> tuple[Member, ...]:
+        """Those under whose names its changes are sent."""
+        return self.members[:1] if self.is_partitioned else self.members
+
+
+def json_text(value: object) -> str:
+    """Return a list as the parameter of a query."""
+    return msgspec.json.encode(value).decode()
+
+
+def read_members(session: Session, oids: Iterable[int]) -> dict[int, Member]:
+    """Return, by oid, those of the tables that exist, with their partitions and the tables that inherit from them."""
+    return {member.oid: member for members in _members(session, oids).values() for member in members}
 
 
 def read_tables(session: Session, names: Iterable[tuple[str, str]]) -> dict[tuple[str, str], SourceTable]:
@@ -111,7 +194,7 @@ def describe_schemas(session: Session, schemas: list[str]) -> dict[str, Any]:
         foreign_keys.setdefault(int(oid or 0), []).append(msgspec.json.decode(key or ""))
     return {
         "CatalogName": session.value("SELECT current_database()"),
-        "Tables": [_described(table, types) | {"ForeignKeys": foreign_keys.get(table.oid, [])} for table in tables],
+        "Tables": [_described(table, types) | {"ForeignKeys": _foreign_keys(table, foreign_keys)} for table in tables],
         "Errors": errors,
         "HasPermissionToSetup": session.value(_MAY_SET_UP) == "t",
         "Warnings": [],
@@ -120,10 +203,28 @@ def describe_schemas(session: Session, schemas: list[str]) -> dict[str, Any]:
 
 
 def _tables(session: Session, condition: str, parameter: object) -> list[SourceTable]:
-    rows = session.query(
-        f"{_TABLES} {condition} ORDER BY n.nspname, c.relname", msgspec.json.encode(parameter).decode()
-    )
-    return [msgspec.json.decode(row[0] or "", type=SourceTable) for row in rows]
+    rows = session.query(f"{_TABLES} {condition} ORDER BY n.nspname, c.relname", json_text(parameter))
+    tables = [msgspec.json.decode(row[0] or "", type=SourceTable) for row in rows]
+    members = _members(session, (table.oid for table in tables))
+    existing = (table for table in tables if table.oid in members)
+    return [msgspec.structs.replace(table, members=tuple(members[table.oid])) for table in existing]
+
+
+def _members(session: Session, oids: Iterable[int]) -> dict[int, list[Member]]:
+    members: dict[int, list[Member]] = {}
+    for top, text in session.query(_MEMBERS, json_text(list(oids))):
+        if text is not None:
+            members.setdefault(int(top or 0), []).append(msgspec.json.decode(text, type=Member))
+    return members
+
+
+def _foreign_keys(table: SourceTable, by_oid: dict[int, list[Any]]) -> list[Any]:
+    """Its own, then those that only its partitions or inheriting tables declare."""
+    names = {column.name for column in table.columns}
+    keys = list(by_oid.get(table.oid, ()))
+    for member in table.members[1:]:
+        keys += [key for key in by_oid.get(member.oid, ()) if key not in keys and names.issuperset(key["Columns"])]
+    return keys
 
 
 def _described(table: SourceTable, types: dict[int, ColumnType]) -> dict[str, Any]:
@@ -140,12 +241,14 @@ def _described(table: SourceTable, types: dict[int, ColumnType]) -> dict[str, An
         for column in table.columns
     ]
     warning = f"Table '{table.title}' has no replica identity. A task that reads it sets REPLICA IDENTITY FULL."
+    is_logged = all(member.is_logged for member in table.members)
+    has_identity = all(member.identity.is_full or member.identity.columns for member in table.members)
     return {
         "SourceTableSchema": table.schema,
         "SourceTableName": table.name,
         "Columns": columns,
         "PrimaryKeyColumns": table.primary_key,
         "IsCdcEnabled": True,
-        "UnsupportedReason": None if table.is_logged else "The table is unlogged, so its changes are not in the WAL.",
-        "Warnings": [] if all(each.is_full or each.columns for each in table.identities) else [warning],
+        "UnsupportedReason": None if is_logged else "The table is unlogged, so its changes are not in the WAL.",
+        "Warnings": [] if has_identity else [warning],
     }

@@ -13,9 +13,12 @@ from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
 from pynori.cdc.stored import delete_all, documents, key_of_document
 from pynori.cdc.writer import REFUSALS, Writer
-from pynori.errors import Conflict, StatementFailed
+from pynori.errors import Conflict, OperationFailed, StatementFailed
 from pynori.sql.postgresql import Session
 
+# Row-level security would hide rows from a load that replication sends. Turned off, it makes such a read an error.
+READ_SETTINGS = "SET row_security = off; SET statement_timeout = 0"
+ROW_SECURITY_ADVICE = "Give the task's user BYPASSRLS, or connect as a user to whom no policy applies."
 _PLAIN_BATCH_COUNT = 3  # plain rows are so cheap that the hand-over of a commit would outweigh those of one batch
 
 
@@ -38,6 +41,7 @@ class Loader:
             progress = writer.state.tables[self.names[table]]
             if progress.initial_load_completed:
                 continue
+            check_row_security(table)
             if table is root:
                 self._begin(root, collection, progress)
             self._load_table(table, progress)
@@ -48,10 +52,12 @@ class Loader:
             writer.commit()
 
     def fetch(self, table: MappedTable, keys: Keys) -> Values | None:
-        places = zip(table.places, keys, strict=True)
-        parts = {column: part for place, key in places for column, part in zip(place, key, strict=True)}
-        condition = " AND ".join(f"{sql_names([column])} = ${number}" for number, column in enumerate(parts, 1))
-        printed = [table.printed(column, part) for column, part in parts.items()]
+        parts: dict[str, tuple[str, str]] = {}  # by column: an expression of it, and its value
+        for level, key in enumerate(keys):
+            for column, expression, part in zip(table.places[level], table.compared(level), key, strict=True):
+                parts[column] = expression, table.printed(column, part)
+        comparisons = (f"{expression} = ${number}" for number, (expression, _) in enumerate(parts.values(), 1))
+        condition, printed = " AND ".join(comparisons), [value for _, value in parts.values()]
         rows = self._session.query(table.select(table.read_columns, condition) + " LIMIT 1", *printed, patient=True)
         return dict(zip(table.read_columns, rows[0], strict=True)) if rows else None
 
@@ -151,7 +157,7 @@ def among(session: Session, table: MappedTable, keys: list[Key]) -> str:
     """Return the condition for the rows of some documents."""
     columns = table.places[0]
     rows = (", ".join(map(session.literal, map(table.printed, columns, key))) for key in keys)
-    return f"({sql_names(columns)}) IN (({'), ('.join(rows)}))"
+    return f"({', '.join(table.compared(0))}) IN (({'), ('.join(rows)}))"
 
 
 def valid_keys(session: Session, root: MappedTable, keys: list[Key]) -> list[Key]:
@@ -171,6 +177,12 @@ def _are_valid(session: Session, root: MappedTable, keys: list[Key]) -> bool:
     except ValueError:
         return False
     return True
+
+
+def check_row_security(table: MappedTable) -> None:
+    """Raise OperationFailed if a read of the table would be subject to a policy."""
+    if table.source.has_row_security:
+        raise OperationFailed(f"row-level security may hide rows of '{table.source.title}'. {ROW_SECURITY_ADVICE}")
 
 
 def _changes(table: MappedTable, piece: Piece) -> list[Change]:

@@ -17,6 +17,7 @@ import msgspec
 
 from pynori.cdc.catalog import SourceTable, read_tables
 from pynori.cdc.definition import Column, Table
+from pynori.cdc.keys import Cast, KeyType, cast_between
 from pynori.errors import OperationFailed
 from pynori.sql.connections import quote_name
 from pynori.sql.postgresql import Session
@@ -26,6 +27,7 @@ Key = tuple[str, ...]
 Keys = tuple[Key, ...]
 Values = dict[str, str | None]  # by column, as PostgreSQL prints them
 Body = dict[str, Any]
+Casts = tuple[Cast | None, ...]  # one for each column of a key
 
 encode = msgspec.json.Encoder().encode
 decode = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode())).decode  # numbers keep their digits
@@ -78,7 +80,18 @@ class MappedTable:
         names = {each.column: each.name for each in definition.columns if each.type == "Default"}
         self._key_properties = [names[column] for column in definition.primary_key_columns]
         self.is_caseless = all(self.types[each].name in _CASELESS_TYPES for each in definition.primary_key_columns)
-        self.is_unique = any(set(key) <= set(self.place_columns) for key in self.source.unique_keys)
+        unique_keys = self.source.unique_keys if len(self.source.published_members) == 1 else ()
+        self.is_unique = any(set(key) <= set(self.place_columns) for key in unique_keys)
+        self._key_types = {each.name: KeyType(types[each.type_oid], each.modifier) for each in self.source.columns}
+        # For each column of its own key, whether it is a `numeric` that prints equal values in several ways.
+        self.free_scales = [self._key_types[column].has_free_scale for column in definition.primary_key_columns]
+        self.has_free_scale = any(self.free_scales)
+        self.has_free_ancestor = any(ancestor.has_free_scale for ancestor in self.chain[:-1])
+        self.casts: dict[int, Casts] = {}  # by the level of an ancestor whose key it prints differently
+        for level, ancestor in enumerate(self.chain[:-1]):
+            if any(casts := self._casts_to(ancestor, self.places[level])):
+                self.casts[level] = casts
+        self.link_casts: dict[str, Casts] = {}  # the same by the property of a link
         self.children = [MappedTable(each, self, sources, types) for each in definition.embedded_tables]
 
     def walk(self) -> Iterator[MappedTable]:
@@ -86,6 +99,15 @@ class MappedTable:
         yield self
         for child in self.children:
             yield from child.walk()
+
+    def bind_links(self, roots: Mapping[str, MappedTable]) -> None:
+        """Spell the ids of links as the linked tables do. roots: by their collections in lower case."""
+        for link in self.definition.linked_tables:
+            linked = roots.get(link.linked_collection_name.lower())
+            if linked is None or len(linked.places[0]) != len(link.join_columns):
+                continue
+            if any(casts := self._casts_to(linked, link.join_columns)):
+                self.link_casts[link.property_name] = casts
 
     def digest(self) -> str:
         """Of what the stored documents depend on, apart from scripts."""
@@ -104,11 +126,17 @@ class MappedTable:
     def keys(self, values: Values) -> Keys | None:
         """None: the row refers to no parent. Raises: RowFailed."""
         found = [self.key(values, place) for place in self.places]
+        for level, casts in self.casts.items():
+            found[level] = _cast(found[level], casts)
         if None in found[:-1]:
             return None
         if found[-1] is None:
             raise RowFailed("its primary key has a NULL")
         return tuple(filter(None, found))
+
+    def root_key(self, values: Values) -> Key | None:
+        """Return the key of the document to which a row belongs, or None if it refers to no parent."""
+        return _cast(self.key(values, self.places[0]), self.casts.get(0))
 
     def key(self, values: Values, columns: Sequence[str]) -> Key | None:
         parts = []
@@ -135,7 +163,7 @@ class MappedTable:
             raise RowFailed(f"a value cannot be stored as JSON: {error}") from None
         for link in self.definition.linked_tables:
             if all(column in values for column in link.join_columns):
-                key = self.key(values, link.join_columns)
+                key = _cast(self.key(values, link.join_columns), self.link_casts.get(link.property_name))
                 fields[link.property_name] = key and document_id(link.linked_collection_name, key)
         return fields
 
@@ -170,9 +198,19 @@ class MappedTable:
     def select(self, columns: Sequence[str], condition: str) -> str:
         return f"SELECT {sql_names(columns)} FROM {self.source.sql_name} WHERE {condition}"
 
+    def compared(self, level: int) -> list[str]:
+        """Return the expressions that equal the parts of the row's key at a level of its place."""
+        columns = [sql_names([column]) for column in self.places[level]]
+        casts = self.casts.get(level) or [None] * len(columns)
+        return [column if cast is None else cast.sql(column) for column, cast in zip(columns, casts, strict=True)]
+
     def printed(self, column: str, key_part: str) -> str:
         """The value that a part of a key was made from, for PostgreSQL."""
         return "\\x" + base64.b64decode(key_part).hex() if self.types[column].name == "bytea" else key_part
+
+    def _casts_to(self, parent: MappedTable, columns: Sequence[str]) -> Casts:
+        pairs = zip(columns, parent.definition.primary_key_columns, strict=True)
+        return tuple(cast_between(self._key_types[own], parent._key_types[theirs]) for own, theirs in pairs)
 
     def _parent_places(self) -> list[tuple[str, ...]]:
         """Join columns end with the key of the parent. They may begin with those of all further ancestors.
@@ -199,8 +237,12 @@ class MappedTable:
                 raise OperationFailed(f"table '{title}' has no column '{column}'{advice}")
         if generated := [c.name for c in self.source.columns if c.is_generated and c.name in self.place_columns]:
             raise OperationFailed(f"the generated column '{generated[0]}' of '{title}' cannot be a key")
-        if not self.source.is_logged:
-            raise OperationFailed(f"table '{title}' is unlogged, so its changes cannot be captured")
+        for member in self.source.members:
+            if not member.is_logged:
+                part = "" if member.oid == self.source.oid else f", which has rows of '{title}',"
+                raise OperationFailed(
+                    f"table '{member.title}'{part} is unlogged or foreign, so its changes cannot be captured"
+                )
 
     def _converter(self, column: Column) -> ToJson:
         kind = self.types[column.column]
@@ -221,7 +263,11 @@ def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:
     """Raises: OperationFailed."""
     sources = read_tables(session, {each.source for table in tables for each in table.walk()})
     types = column_types(session, (column.type_oid for source in sources.values() for column in source.columns))
-    return [MappedTable(table, None, sources, types) for table in tables]
+    roots = [MappedTable(table, None, sources, types) for table in tables]
+    by_collection = {root.collection.lower(): root for root in roots}
+    for table in (table for root in roots for table in root.walk()):
+        table.bind_links(by_collection)
+    return roots
 
 
 def document_id(collection: str, key: Key) -> str:
@@ -230,6 +276,12 @@ def document_id(collection: str, key: Key) -> str:
 
 def sql_names(columns: Sequence[str]) -> str:
     return ", ".join(quote_name("postgresql", column) for column in columns)
+
+
+def _cast(key: Key | None, casts: Casts | None) -> Key | None:
+    if key is None or casts is None:
+        return key
+    return tuple(part if cast is None else cast.apply(part) for part, cast in zip(key, casts, strict=True))
 
 
 def _key_part(value: Any) -> str:

@@ -16,6 +16,7 @@ BEGIN, COMMIT, RELATION, INSERT, UPDATE, DELETE, TRUNCATE = b"BCRIUDT"
 KIND = 25  # the offset of the kind of a message, after the header of the stream
 _EPOCH_SECONDS = 946_684_800  # 2000-01-01
 _NEW, _TEXT, _NULL = b"Ntn"
+_IS_KEY = 1  # a flag of a column
 _NUMBER, _COUNT, _LONG = (struct.Struct(form).unpack_from for form in (">I", ">H", ">Q"))
 _STATUS = struct.Struct(">cQQQQ?")
 
@@ -25,6 +26,14 @@ class Row(NamedTuple):
 
     old: Values | None  # the replica identity; the other columns are NULL. None: an insert, or an unchanged identity
     new: Values | None
+
+
+class Relation(NamedTuple):
+    """A table as it was when the rows that follow were written."""
+
+    oid: int
+    columns: list[tuple[str, int]]  # the name and the type of each
+    identity: set[str]  # the columns of its replica identity
 
 
 def start(session: Session, names: Names, lsn: int) -> None:
@@ -53,6 +62,11 @@ def transaction_id(message: bytes) -> int:
     return id
 
 
+def transaction_mark(message: bytes) -> str:
+    """Return what tells a BEGIN from any other: its position, time and transaction id, in hexadecimal."""
+    return message[KIND + 1 :].hex()
+
+
 def commit(message: bytes) -> int:
     """The position after the transaction."""
     lsn: int = _LONG(message, KIND + 10)[0]
@@ -64,15 +78,18 @@ def table_oid(message: bytes) -> int:
     return oid
 
 
-def relation(message: bytes) -> list[tuple[str, int]]:
-    """The name and type of each column of the rows that follow."""
+def relation(message: bytes) -> Relation:
     offset = message.index(0, message.index(0, KIND + 5) + 1) + 2  # after schema, name and identity
-    (count,), offset, columns = _COUNT(message, offset), offset + 2, []
+    (count,), offset = _COUNT(message, offset), offset + 2
+    described = Relation(table_oid(message), [], set())
     for _ in range(count):
         end = message.index(0, offset + 1)
-        columns.append((message[offset + 1 : end].decode(), _NUMBER(message, end + 1)[0]))
+        name = message[offset + 1 : end].decode()
+        described.columns.append((name, _NUMBER(message, end + 1)[0]))
+        if message[offset] & _IS_KEY:
+            described.identity.add(name)
         offset = end + 9
-    return columns
+    return described
 
 
 def truncated(message: bytes) -> set[int]:

@@ -31,7 +31,8 @@ def is_plain(table: MappedTable) -> bool:
     definition = table.definition
     has_distinct_keys = table.is_unique and (table.is_caseless or definition.case_sensitive_keys)
     is_array = table.parent is table.root and definition.type == "Array" and has_distinct_keys and not table.children
-    return (table.parent is None or is_array) and not definition.patch and not table.attachments
+    has_casts = table.casts or table.link_casts
+    return (table.parent is None or is_array) and not definition.patch and not table.attachments and not has_casts
 
 
 def new_documents(root: MappedTable, piece: Piece) -> Batch | None:

@@ -8,7 +8,10 @@ import msgspec
 
 from pynori.cdc.catalog import why_unusable
 from pynori.cdc.definition import Sink
+from pynori.cdc.loading import check_row_security
 from pynori.cdc.mapping import MappedTable, RowFailed, Values, bind, document_id, encode, sql_names
+from pynori.cdc.setup import plan_setup
+from pynori.cdc.slots import Names, has_failover_slots, read_slot
 from pynori.cdc.workspace import Draft, Workspace
 from pynori.documents.database import Database
 from pynori.documents.view import can_be_stored
@@ -57,14 +60,22 @@ def preview(session: Session, database: Database, sink: Sink, selection: Selecti
     }
 
 
-def check_source(session: Session, sink: Sink) -> dict[str, Any]:
-    """The response of `/admin/cdc-sink/dry-run`. Blocks. Raises: PynoriError."""
+def check_source(session: Session, sink: Sink, names: Names) -> dict[str, Any]:
+    """Return the response of `/admin/cdc-sink/dry-run`. It blocks, and changes nothing. Raises: PynoriError."""
     if reason := why_unusable(session):
         raise OperationFailed(reason)
-    tables = [table for root in bind(session, sink.enabled_tables) for table in root.walk()]
+    roots = bind(session, sink.enabled_tables)
+    tables = [table for root in roots for table in root.walk()]
     for table in tables:
+        if not sink.skip_initial_load:
+            check_row_security(table)
         session.query(table.select(table.read_columns, "false"))
-    return {"Success": True, "Error": None, "CompletedTables": [each.source.title for each in tables], "Warnings": []}
+    statements = [step.statement for step in plan_setup(session, roots, names.publication).steps]
+    if read_slot(session, names.slot) is None:
+        failover = ", failover => true" if has_failover_slots(session) else ""
+        statements.append(f"SELECT pg_create_logical_replication_slot('{names.slot}', 'pgoutput'{failover})")
+    titles = [table.source.title for table in tables]
+    return {"Success": True, "Error": None, "CompletedTables": titles, "Warnings": [], "Statements": statements}
 
 
 def _result(database: Database, table: MappedTable, values: Values, is_delete: bool) -> dict[str, Any]:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import msgspec
 
+from pynori.cdc.fingerprints import Fingerprint
+from pynori.cdc.history import History
 from pynori.cdc.slots import parse_lsn
 from pynori.documents.database import Database
 from pynori.errors import DocumentConflict, OperationFailed
 
 STATES = "@cdc-states"
 VERSION = 1
+MINOR_VERSION = 1  # its fields are optional: an earlier release reads the state, and writes it without them
 
 
 class TableState(msgspec.Struct, rename="pascal"):
@@ -23,22 +26,25 @@ class TableState(msgspec.Struct, rename="pascal"):
 class CollectionState(msgspec.Struct, rename="pascal"):
     """A root table with all that is embedded in it."""
 
-    digest: str  # of the mapping with which it was loaded
+    digest: str  # of the mapping with which it was loaded; "": it has to be loaded again
     since_lsn: str = "0/0"  # its load has seen all transactions that were committed before
     is_reload: bool = False  # documents of rows that are gone have yet to be deleted
     sweep: tuple[str, int] | None = None  # a database id, and its etag before the reload
+    fingerprints: list[Fingerprint] | msgspec.UnsetType = msgspec.UNSET  # of its tables, parents first
 
 
 class State(msgspec.Struct, rename="pascal"):
     configuration_name: str
     version: int = VERSION
-    slot_name: str = ""
+    minor_version: int | msgspec.UnsetType = msgspec.UNSET
+    slot_name: str = ""  # "": the slot has to be replaced
     generation: int = 0
     last_lsn: str = "0/0"  # all transactions that end here or before are applied
     partial: tuple[str, int] = ("0/0", 0)  # the commit of a later one, and how many of its changes are applied
     tables: dict[str, TableState] = {}
     collections: dict[str, CollectionState] = {}
     refreshing: list[tuple[str, tuple[str, ...]]] = []  # collection and key of documents to read from the source again
+    history: History | msgspec.UnsetType = msgspec.UNSET
     metadata: dict[str, object] = msgspec.field(default_factory=dict, name="@metadata")
 
     def json(self) -> bytes:

@@ -35,6 +35,13 @@ def key_in_id(root: MappedTable, id: str) -> Key:
     return tuple(_ESCAPE.sub(r"\1", part) for part in _KEY_PART.findall(id, len(root.collection)))
 
 
+@with_our_errors
+def count_documents(database: Database, prefix: str, count_max: int) -> int:
+    """Count the documents whose ids have a prefix, up to a bound."""
+    with closing(database.snapshot()) as snapshot:
+        return sum(1 for _ in snapshot.by_prefix(prefix, count=count_max))
+
+
 def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
     """None: the document is not made from a row, since its id does not follow from its properties."""
     if lower(id[: len(root.collection) + 1]) != lower(root.collection) + "/":

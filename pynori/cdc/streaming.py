@@ -6,20 +6,26 @@ takes over finds all that it lacks still in the slot, and a slot that is ahead o
 
 from __future__ import annotations
 
+import bisect
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from datetime import datetime
 from queue import SimpleQueue
+from typing import NoReturn
 
 from pynori import limits
-from pynori.cdc import pgoutput
+from pynori.cdc import pgoutput, validity
 from pynori.cdc.catalog import read_tables
+from pynori.cdc.fingerprints import observe
+from pynori.cdc.history import History
 from pynori.cdc.loading import Loader
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values
-from pynori.cdc.slots import Names, Slot, format_lsn, missing_setup, parse_lsn, read_slot
+from pynori.cdc.setup import plan_setup
+from pynori.cdc.slots import Names, Slot, format_lsn, parse_lsn, read_slot
 from pynori.cdc.stored import doubt_conflicts, truncate
+from pynori.cdc.undo import undo_harmful
 from pynori.cdc.visibility import Visibility
 from pynori.cdc.writer import Writer
 from pynori.errors import OperationFailed, SqlFailed
@@ -42,6 +48,7 @@ class Activity:
     heard_at: datetime | None = None
     slot: Slot | None = None
     lag_seconds: float = 0.0
+    restricted_tables: tuple[str, ...] = ()  # those that row-level security keeps the task from reading
     # Others add to this: the collections and keys of documents to repair, and a future for the end of that.
     repairs: SimpleQueue[tuple[list[tuple[str, Key]], Future[None]]] = field(default_factory=SimpleQueue)
 
@@ -54,11 +61,19 @@ class Stream:
         self._session, self._replication, self._names, self._roots = session, replication, names, roots
         self._writer, self._loader, self._activity = writer, loader, activity
         self._now_ms, self._visibility = writer.clock.monotonic_ms, Visibility(session, writer.interrupt)
-        self._tables: dict[int, list[MappedTable]] = {}  # by oid
+        self._tables: dict[int, list[MappedTable]] = {}  # by the oid under which their changes are sent
         for table in (table for root in roots for table in root.walk()):
-            self._tables.setdefault(table.source.oid, []).append(table)
+            for member in table.source.published_members:
+                self._tables.setdefault(member.oid, []).append(table)
         self._since = {root: parse_lsn(writer.state.collections[root.collection].since_lsn) for root in roots}
         self._columns: dict[int, list[str]] = {}  # by oid, of the rows that follow
+        self._incomplete: dict[int, set[MappedTable]] = {}  # by oid, the tables that need more than those columns
+        self._described = (0, 0, 0)  # the oid of the last relation, and the commit and count at which it came
+        self._mark = ""  # of the transaction that is arriving
+        assert isinstance(writer.state.history, History)
+        self._history = writer.state.history
+        # The commit and the mark of the last applied transaction, and of the whole ones that wait.
+        self._transactions = [(parse_lsn(self._history.commit_lsn), self._history.transaction)]
         self._skipped = parse_lsn(writer.state.partial[0]), writer.state.partial[1]
         self._end_lsn = parse_lsn(writer.state.last_lsn)  # of the last whole transaction
         self._commit_lsn = self._count = 0  # of the transaction that is arriving; 0: none
@@ -73,6 +88,7 @@ class Stream:
     def run(self) -> None:
         """Until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
         writer = self._writer
+        self._check_source()
         self._measure()
         if self._activity.slot is not None:
             self._confirmed_lsn = self._activity.slot.confirmed_lsn
@@ -108,22 +124,35 @@ class Stream:
         kind = message[pgoutput.KIND]
         if kind == pgoutput.BEGIN:
             (self._commit_lsn, self._committed_at), self._count = pgoutput.begin(message), 0
+            self._mark = pgoutput.transaction_mark(message)
             self._visibility.note(pgoutput.transaction_id(message))
         elif kind == pgoutput.COMMIT:
+            if self._count:
+                self._note_transaction()
             self._end_lsn, self._commit_lsn, self._whole_count = pgoutput.commit(message), 0, len(self._changes)
         elif kind == pgoutput.RELATION:
-            self._take_relation(pgoutput.table_oid(message), pgoutput.relation(message))
+            self._take_relation(pgoutput.relation(message))
         elif kind in (pgoutput.INSERT, pgoutput.UPDATE, pgoutput.DELETE, pgoutput.TRUNCATE):
             if self._commit_lsn != self._skipped[0] or self._count >= self._skipped[1]:
                 (self._take_truncate if kind == pgoutput.TRUNCATE else self._take_row)(message)
             self._count += 1
 
-    def _take_relation(self, oid: int, columns: list[tuple[str, int]]) -> None:
-        self._columns[oid] = [name for name, _ in columns]
-        for table in self._tables.get(oid, [])[:1]:
-            if columns != [(each.name, each.type_oid) for each in table.source.columns if not each.is_generated]:
-                self._flush(self._whole_count)
-                self._check_source()
+    def _take_relation(self, relation: pgoutput.Relation) -> None:
+        """The catalog shows only the present. These messages show a change that has been reverted since."""
+        oid, names = relation.oid, [name for name, _ in relation.columns]
+        before, self._described = self._described, (oid, self._commit_lsn, self._count)
+        tables = self._tables.get(oid, [])
+        self._columns[oid] = names
+        self._incomplete[oid] = {table for table in tables if not set(table.read_columns) <= set(names)}
+        for table in self._current(tables):
+            if oid == table.source.oid:
+                self._check_columns(table, relation)
+            if not table.source.is_partitioned:
+                self._check_identity(table, relation)
+        if not tables and before[1:] == self._described[1:]:  # a partition is described right after its table
+            for table in self._current(self._tables.get(before[0], ())):
+                if table.source.is_partitioned:
+                    self._check_partition(table, relation)
 
     def _take_row(self, message: bytes) -> None:
         oid = pgoutput.table_oid(message)
@@ -134,7 +163,7 @@ class Stream:
         old, new = pgoutput.row(message, columns)
         self._size_bytes += len(message)
         for table in tables:
-            is_incomplete = len(columns) != len(table.types) and not set(table.read_columns) <= set(columns)
+            is_incomplete = table in self._incomplete[oid]
             if is_incomplete and not set(table.place_columns) <= set(columns):
                 raise OperationFailed(f"earlier changes of '{table.source.title}' lack a key column. Reset the task.")
             is_move = bool(old and new and any(old.get(each) != new.get(each) for each in table.place_columns))
@@ -147,9 +176,24 @@ class Stream:
 
     def _take_truncate(self, message: bytes) -> None:
         self._flush(len(self._changes))
+        oids = pgoutput.truncated(message)
+        for table in self._current(table for oid in oids for table in self._tables.get(oid, ())):
+            if not oids.issuperset(member.oid for member in table.source.published_members):
+                self._reload(table, "only some of the tables that have its rows were truncated")
         for root in self._roots:
             if self._commit_lsn >= self._since[root]:
-                truncate(self._writer, root, pgoutput.truncated(message))
+                truncate(self._writer, root, oids)
+
+    def _current(self, tables: Iterable[MappedTable]) -> list[MappedTable]:
+        """Those whose load has not seen the transaction that is arriving."""
+        return [table for table in tables if self._commit_lsn >= self._since[table.root]]
+
+    def _note_transaction(self) -> None:
+        """Of several transactions after the last waiting change, only the latest can be the last applied one."""
+        last_change_lsn = self._changes[-1].position[1] if self._changes else 0
+        if self._transactions[-1][0] > last_change_lsn:
+            self._transactions.pop()
+        self._transactions.append((self._commit_lsn, self._mark))
 
     def _fetch(self, table: MappedTable, keys: Keys) -> Values | None:
         """Without a row, its document is read again later."""
@@ -168,6 +212,9 @@ class Stream:
         state = self._writer.state
         state.last_lsn = format_lsn(end_lsn)
         state.partial = (format_lsn(commit_lsn), done) if done and commit_lsn >= end_lsn else ("0/0", 0)
+        applied_count = bisect.bisect_left(self._transactions, (end_lsn, ""), lo=1)
+        applied_lsn, self._history.transaction = self._transactions[applied_count - 1]
+        self._history.commit_lsn = format_lsn(applied_lsn)
 
     def _flush(self, count: int) -> None:
         if count:
@@ -175,6 +222,7 @@ class Stream:
             writer.is_repeat = self._changes[0].position[0] < self._repeat_lsn
             writer.write(self._changes[:count], self._advance)
             del self._changes[:count]
+            del self._transactions[:-1]
             self._whole_count = 0
             self._size_bytes = sum(len(value or "") for each in self._changes for value in each.values.values())
             self._activity.lag_seconds = max(0.0, writer.clock.now().timestamp() - self._committed_at)
@@ -250,11 +298,48 @@ class Stream:
     def _measure(self) -> None:
         self._activity.slot = read_slot(self._session, self._names.slot)
 
+    # ---- what makes the documents stale
+
     def _check_source(self) -> None:
-        """Replication does not tell of a table that is dropped, replaced, or no longer published."""
+        """Replication does not tell of migrations, nor of a table that is dropped or no longer published."""
+        session, writer, publication = self._session, self._writer, self._names.publication
+        undo_harmful(session, publication, writer.surroundings.alterations())
         known = {table.definition.source: table.source for tables in self._tables.values() for table in tables}
-        if read_tables(self._session, known) != known or missing_setup(
-            self._session, self._roots, self._names.publication
-        ):
+        if read_tables(session, known) != known or plan_setup(session, self._roots, publication).steps:
             raise SourceChanged
+        observations = observe(session, self._roots, publication)
+        if any(validity.why_stale(session, writer, root, observations) for root in self._roots):
+            raise SourceChanged
+        changed = [validity.take_fingerprints(writer, root, observations, is_loaded=True) for root in self._roots]
+        if any(changed):
+            writer.commit()
         self._checked_ms = self._now_ms()
+
+    def _check_columns(self, table: MappedTable, relation: pgoutput.Relation) -> None:
+        sent = {name for name, _ in relation.columns}
+        expected = [column for column in table.source.columns if column.name in sent or not column.is_generated]
+        columns = [(column.name, column.type_oid) for column in expected]
+        if relation.columns != columns:
+            self._flush(self._whole_count)
+            self._check_source()
+            used = sent.intersection(table.used_columns)
+            if [pair for pair in relation.columns if pair[0] in used] != [pair for pair in columns if pair[0] in used]:
+                self._reload(table, "rows were written while its columns had other names or types")
+
+    def _check_identity(self, table: MappedTable, relation: pgoutput.Relation) -> None:
+        if not relation.identity.issuperset(table.place_columns):
+            self._reload(table, "rows were written while its replica identity lacked a key column")
+
+    def _check_partition(self, table: MappedTable, relation: pgoutput.Relation) -> None:
+        if all(member.oid != relation.oid for member in table.source.members):
+            self._flush(self._whole_count)
+            self._visibility.is_complete()  # waits until queries see the transaction, which may have created it
+            self._check_source()
+            self._reload(table, "rows were written to a partition that is gone")
+        self._check_identity(table, relation)
+
+    def _reload(self, table: MappedTable, reason: str) -> NoReturn:
+        self._flush(self._whole_count)
+        validity.invalidate(self._writer, table.root, f"table '{table.source.title}': {reason}")
+        self._writer.commit()
+        raise SourceChanged

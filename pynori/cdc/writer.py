@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
@@ -14,6 +14,7 @@ from pynori_core.documents import Batch
 from pynori import limits
 from pynori.cdc.assembly import Assembly, Fetch
 from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
+from pynori.cdc.setup import Alteration
 from pynori.cdc.state import State, state_id
 from pynori.cdc.workspace import Content, Workspace
 from pynori.documents.attachments import put_attachment
@@ -56,8 +57,14 @@ class Surroundings(Protocol):
     async def confirm_responsible(self) -> None:
         """Return if no other node has taken over the task."""
 
-    async def register_slot(self) -> None:
-        """See to it that the slot is dropped when the task is gone."""
+    def alterations(self) -> list[Alteration]:
+        """Return what the task has changed in its source. Any thread may call it."""
+
+    async def register_slot(self, alterations: Sequence[Alteration] = (), gone_oids: Collection[int] = ()) -> None:
+        """See to it that the slot is dropped, and these further alterations are undone, when the task is gone.
+
+        gone_oids: tables whose alterations can be forgotten.
+        """
 
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
         """Store the failures by document id, and how many more rows are applied."""
@@ -227,4 +234,4 @@ def _end_of_commit(changes: Sequence[Change], start: int, count: int, may_split:
 
 
 def _root_key(change: Change) -> Key | None:
-    return change.keys[0] if change.keys else change.table.key(change.values, change.table.places[0])
+    return change.keys[0] if change.keys else change.table.root_key(change.values)

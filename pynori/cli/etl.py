@@ -245,7 +245,7 @@ def _cells(task: Task, found: dict[str, Any]) -> tuple[str, ...]:
     )
     holds = [
         f"{found[field]:,} {unit}"
-        for field, unit in (("HeldTombstones", "tombstones"), ("HeldWalBytes", "bytes of WAL"))
+        for field, unit in (("HeldTombstones", "tombstones"), ("HeldWalBytes", "bytes of WAL"), ("Orphans", "orphans"))
         if found.get(field)
     ]
     return (

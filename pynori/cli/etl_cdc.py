@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -36,17 +37,35 @@ def forget_slot(url: str, slot: str) -> None:
     "--table", "roots", multiple=True, required=True, metavar="NAME", help="A table that becomes a collection."
 )
 @click.option("--embed", "embedded", multiple=True, metavar="NAME", help="A table that becomes an array in its parent.")
-@click.option("--dry-run", is_flag=True, help="Print the definition as JSON, and create nothing.")
+@click.option(
+    "--join",
+    "joins",
+    multiple=True,
+    metavar="TABLE:COLUMNS=PARENT",
+    help="The parent of an embedded table, and the columns that hold its primary key, separated by commas.",
+)
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Print the definition as JSON, and to stderr the statements that the task would run. Create nothing.",
+)
 @with_tls
 def command(
-    database: str, name: str, source: str, roots: Sequence[str], embedded: Sequence[str], dry_run: bool
+    database: str,
+    name: str,
+    source: str,
+    roots: Sequence[str],
+    embedded: Sequence[str],
+    joins: Sequence[str],
+    dry_run: bool,
 ) -> None:
     """Load PostgreSQL tables into DATABASE, a URL, and keep following their changes.
 
     \b
     pynori etl capture http://127.0.0.1:8080/Shop legacy --from postgresql://app@db/shop --table orders --embed lines
 
-    The parent of an embedded table is the first table before it to which it has a foreign key.
+    The parent of an embedded table is the first table before it to which it, or one of its partitions, has a foreign
+    key. Otherwise name it: --join payment:customer_id=customer.
     """
     try:
         address, database = parse_database_address(with_scheme(database))
@@ -61,9 +80,14 @@ def command(
         found = client.call("POST", f"{path}/schema", {"Connection": string, "Schemas": schemas})
         if found["Errors"]:
             end(exit_codes.FAILED, found["Errors"][0])
-        task = {"Name": name, "ConnectionStringName": name, "Tables": _tables(found["Tables"], roots, embedded)}
+        task = {"Name": name, "ConnectionStringName": name, "Tables": _tables(found["Tables"], roots, embedded, joins)}
+        check = client.call("POST", f"{path}/dry-run", {"Connection": string, "Configuration": task})
         if dry_run:
             show(*msgspec.json.format(msgspec.json.encode(task)).decode().split("\n"))
+            if not check["Success"]:
+                end(exit_codes.FAILED, check["Error"])
+            for statement in check.get("Statements", ()):
+                say(f"{statement};")
             return
         strings = database_path(database, "/admin/connection-strings")
         if client.get_json(strings)["SqlConnectionStrings"].get(name, string) != string:
@@ -71,25 +95,61 @@ def command(
         client.call("PUT", strings, string)
         client.call("PUT", path, task)
     say(f"The CDC sink '{name}' is created. `pynori etl list` shows its progress.")
+    if not check["Success"]:
+        say(f"It cannot start yet: {check['Error']}")
 
 
-def _tables(known: list[Json], roots: Sequence[str], embedded: Sequence[str]) -> list[Json]:
+def _tables(known: list[Json], roots: Sequence[str], embedded: Sequence[str], joins: Sequence[str]) -> list[Json]:
+    given = _parse_joins(known, embedded, joins)
     made = [_mapped(each := _find(known, name)) | {"CollectionName": each["SourceTableName"]} for name in roots]
     parents = list(made)
     for name in embedded:
         table = _find(known, name)
-        joins = ((parent, columns) for parent in parents if (columns := _join_columns(table, parent)))
-        if (join := next(joins, None)) is None:
-            raise click.UsageError(f"'{name}' has no foreign key to the primary key of a table before it")
+        keys = [given[_title(table)]] if _title(table) in given else table["ForeignKeys"]
+        candidates = ((parent, columns) for parent in parents if (columns := _join_columns(keys, parent)))
+        if (join := next(candidates, None)) is None:
+            if _title(table) in given:
+                raise click.UsageError(f"the parent of '{name}' must be a --table, or an --embed before it")
+            raise click.UsageError(
+                f"'{name}' has no foreign key to the primary key of a table before it. Name its parent with --join."
+            )
         own = {"PropertyName": table["SourceTableName"], "JoinColumns": join[1], "CaseSensitiveKeys": True}
         parents.append(_mapped(table) | own)
         join[0].setdefault("EmbeddedTables", []).append(parents[-1])
     return made
 
 
+def _parse_joins(known: list[Json], embedded: Sequence[str], joins: Sequence[str]) -> dict[str, Json]:
+    """Return each --join as a foreign key, by the title of its embedded table."""
+    embedded_titles = {_title(_find(known, name)) for name in embedded}
+    keys = {}
+    for join in joins:
+        if (parts := re.fullmatch(r"(.+?):(.+)=(.+)", join)) is None:
+            raise click.UsageError(f"--join must have the form TABLE:COLUMNS=PARENT, got '{join}'")
+        table, columns, parent = _find(known, parts[1]), parts[2].split(","), _find(known, parts[3])
+        if _title(table) not in embedded_titles:
+            raise click.UsageError(f"--join must name a table of --embed, got '{parts[1]}'")
+        if unknown := set(columns).difference(column["Name"] for column in table["Columns"]):
+            raise click.UsageError(f"table '{parts[1]}' has no column '{min(unknown)}'")
+        if len(columns) != len(parent["PrimaryKeyColumns"]):
+            expected = ", ".join(parent["PrimaryKeyColumns"])
+            raise click.UsageError(f"--join must have a column for each of '{parts[3]}' ({expected}), got '{parts[2]}'")
+        keys[_title(table)] = {
+            "Columns": columns,
+            "ReferencedSchema": parent["SourceTableSchema"],
+            "ReferencedTable": parent["SourceTableName"],
+            "ReferencedColumns": parent["PrimaryKeyColumns"],
+        }
+    return keys
+
+
+def _title(table: Json) -> str:
+    return f"{table['SourceTableSchema']}.{table['SourceTableName']}"
+
+
 def _find(known: list[Json], name: str) -> Json:
     for table in known:
-        if f"{table['SourceTableSchema']}.{table['SourceTableName']}" in (name, f"public.{name}"):
+        if _title(table) in (name, f"public.{name}"):
             if not table["PrimaryKeyColumns"]:
                 raise click.UsageError(f"table '{name}' has no primary key")
             return table
@@ -109,8 +169,8 @@ def _mapped(table: Json) -> Json:
     return {name: table[name] for name in names} | {"Columns": columns}
 
 
-def _join_columns(table: Json, parent: Json) -> list[str]:
-    for key in table["ForeignKeys"]:
+def _join_columns(foreign_keys: list[Json], parent: Json) -> list[str]:
+    for key in foreign_keys:
         own = dict(zip(key["ReferencedColumns"], key["Columns"], strict=True))
         is_to_parent = (key["ReferencedSchema"], key["ReferencedTable"]) == (
             parent["SourceTableSchema"], parent["SourceTableName"],

@@ -26,6 +26,9 @@ _SETTINGS = (
     "SET DateStyle = ISO; SET IntervalStyle = iso_8601; SET TimeZone = 'UTC'; SET extra_float_digits = 3; "
     "SET bytea_output = hex; SET idle_in_transaction_session_timeout = 0"
 )
+# The planner overrates queries of the catalog, and would spend seconds compiling what runs in a millisecond.
+_NO_JIT = "; SET jit = off"
+_JIT_VERSION = 11
 _FATAL_ERROR, _COPYING = 7, (3, 8)  # statuses of a result; COPY_OUT and COPY_BOTH
 _SQLSTATE, _MESSAGE, _HINT = b"CMH"  # fields of an error
 _ESCAPE = re.compile(r"\\(.)")
@@ -73,7 +76,7 @@ class Session:
         self._libpq = self._connection.pgconn
         self._socket = self._libpq.socket
         try:
-            self.query(_SETTINGS)
+            self.query(_SETTINGS + (_NO_JIT if self.version >= _JIT_VERSION else ""))
         except BaseException:
             self.close()
             raise

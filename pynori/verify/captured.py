@@ -171,7 +171,7 @@ class CapturedComparison(Comparison):
         for table in root.walk():
             if self._is_too_large(is_bounded):
                 break
-            within = f"({sql_names(table.places[0])}) IN ({root.select(root.places[0], condition)})"
+            within = f"({', '.join(table.compared(0))}) IN ({root.select(root.places[0], condition)})"
             columns = [*table.used_columns, _VERSION]
             statement = table.select(columns, condition if table is root else within)
             for piece in session.copy(statement, len(columns), limits.CDC_BATCH_ROWS_MAX, PAGE_SIZE_BYTES):
@@ -323,7 +323,7 @@ def _add_rows(
         try:
             keys = table.keys(values)
         except RowFailed as error:
-            id = document_id(table.collection, table.key(values, table.places[0]) or ())
+            id = document_id(table.collection, table.root_key(values) or ())
             failed[id] = Finding(Kind.FAILED, f"a row of {table.source.title}: {error}")
             continue
         if keys is not None:

@@ -1,10 +1,13 @@
 """Definitions of CDC sinks, and a database that is driven over HTTP beside its source."""
 
+import contextlib
 import json
 import urllib.error
 import urllib.request
 from decimal import Decimal
 from urllib.parse import quote
+
+import pytest
 
 from tests.waiting import wait_until
 
@@ -85,6 +88,37 @@ class Target:
 
     def holds(self, prefix, expected):
         self.becomes(lambda: self.documents(prefix), expected)
+
+    def problems(self):
+        """The response of /health, as a string."""
+        try:
+            health = self.ask("GET", "/health", raw=True).decode()
+        except OSError as error:
+            health = str(error)
+        return health
+
+    def state(self):
+        return self.documents("@cdc-states/")["legacy"]
+
+    def dry_run(self, *tables, **more):
+        connection = {"FactoryName": "Npgsql", "ConnectionString": self.source.connection_string}
+        task = {"Name": "legacy", "Tables": tables, **more}
+        return self.ask("POST", "~/admin/cdc-sink/dry-run", {"Connection": connection, "Configuration": task})
+
+    def remove(self):
+        self.ask("DELETE", f"~/admin/tasks?id={self.task_id}&type=CdcSink")
+
+    @contextlib.contextmanager
+    def disabled(self):
+        """What happens meanwhile happens between two looks of the task."""
+        self.becomes(lambda: self.statistics().get("Phase"), "streaming")
+        self.switch(False)
+        yield
+        self.switch(True)
+
+    def needs(self, version):
+        if self.source.server.version < version:
+            pytest.skip(f"needs PostgreSQL {version}: ci/postgresql")
 
     def says(self, words):
         self.becomes(lambda: words in (self.statistics()["Error"] or ""), True)

@@ -221,9 +221,10 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
     assert not stage.failures
 
 
-def test_state_of_version_1():
+@pytest.mark.parametrize("version", ["1", "1.1"])
+def test_stored_state(version):
     """It is read whole, and written the same."""
-    golden = (Path(__file__).parent / "testdata/state-1.json").read_bytes()
+    golden = (Path(__file__).parent / f"testdata/state-{version}.json").read_bytes()
     assert json.loads(msgspec.json.decode(golden, type=State).json()) == json.loads(golden)
 
 
@@ -248,7 +249,30 @@ def test_capture_command(target):
     wait_until(lambda: not target.slots())
 
 
+def test_capture_command_finds_or_is_told_the_join(target):
+    """A foreign key may be on a partition, or missing. A dry run prints the statements, and runs none."""
+    target.sql(f"""{ROWS}; create table p (id int primary key, t int) partition by range (id);
+        create table p1 partition of p default; alter table p1 add foreign key (t) references t;
+        create table u (id int primary key, owner int);
+        insert into p values (4, 1); insert into u values (5, 2), (6, 3)""")
+    database = f"{target.url}/{target.name}"
+    capture = ["capture", database, "legacy", "--from", target.source.url]
+    capture += ["--table", "t", "--embed", "p", "--embed", "u"]
+    assert "Name its parent with --join" in CliRunner().invoke(command, capture).output
+    for join, words in (("u=t", "must have the form"), ("u:x=t", "no column 'x'"), ("u:id,owner=t", "for each of")):
+        assert words in CliRunner().invoke(command, [*capture, "--join", join]).output
+    capture += ["--join", "u:owner=t"]
+    dry_run = CliRunner().invoke(command, [*capture, "--dry-run"])
+    assert json.loads(dry_run.stdout)["Name"] == "legacy" and not target.sql("select 1 from pg_publication")
+    assert 'ALTER TABLE "public"."p1" REPLICA IDENTITY FULL;' in dry_run.stderr
+    assert CliRunner().invoke(command, capture).exit_code == 0
+    first = {"id": 1, "n": 1.5, "p": [{"id": 4, "t": 1}], "u": []}
+    target.holds("t/", {"1": first, "2": {"id": 2, "n": 2, "p": [], "u": [{"id": 5, "owner": 2}]}})
+    target.becomes(lambda: "1 orphans" in CliRunner().invoke(command, ["list", database]).output, True)
+
+
 def test_a_publication_with_a_row_filter_is_refused(target):
+    target.needs(15)
     target.sql(f"{ROWS}; create publication part for table t where (id > 1)")
     target.define(root("t", "id n"), Postgres={"PublicationName": "part"})
     target.says("must not have a row filter")

@@ -114,6 +114,8 @@ class PostgreSql(SqlServer):
 
     def __init__(self, **settings):
         found = shutil.which("initdb") or max(glob.glob("/usr/lib/postgresql/*/bin/initdb"), default=None)
+        if chosen := os.environ.get("POSTGRESQL_BIN"):  # the folder of one version's programs
+            found = f"{chosen}/initdb"
         if found is None:
             pytest.skip("needs PostgreSQL: apt-get install postgresql")
         super().__init__()
@@ -130,6 +132,42 @@ class PostgreSql(SqlServer):
         self.command = [programs / "postgres", "-D", data, "-p", str(self.port)]
         self.command += [f"--{name}={value}" for name, value in settings.items()]
         self.start()
+        self.version = self.admin.execute("SELECT current_setting('server_version_num')::int / 10000")[0][0]
+
+    def take_image(self):
+        """Stops the server, copies its data directory, and starts it again. Returns the folder of the copy."""
+        image = self.folder / f"image-{uuid.uuid4().hex[:8]}"
+        self.stop()
+        self.prepare(["cp", "-a", self.folder / "data", image])
+        self.start()
+        return image
+
+    def put_back(self, image, promote=False):
+        """Starts again from an image, which is used up. promote: on a new timeline, as a standby that takes over."""
+        self.stop(crash=True)
+        shutil.rmtree(self.folder / "data")
+        image.rename(self.folder / "data")
+        if promote:
+            (self.folder / "data/standby.signal").touch()
+        self.start()
+        if promote:
+            self.admin.execute("SELECT pg_promote()")
+
+    def new_standby(self):
+        """Returns a running standby that may copy this server's failover slots. It restarts this server."""
+        standby = PostgreSql.__new__(PostgreSql)
+        SqlServer.__init__(standby)
+        data = self.take_image().rename(standby.folder / "data")
+        shutil.rmtree(data / "pg_replslot")
+        standby.prepare(["mkdir", data / "pg_replslot"])
+        (data / "standby.signal").touch()
+        self.admin.execute("SELECT pg_create_physical_replication_slot('standby', true)")
+        standby.version = self.version
+        standby.command = [self.command[0], "-D", data, "-p", str(standby.port), *self.command[5:]]
+        standby.command += [f"--primary_conninfo={self.admin.url}", "--primary_slot_name=standby"]
+        standby.command += ["--hot_standby_feedback=on"]
+        standby.start()
+        return standby
 
 
 class MariaDb(SqlServer):

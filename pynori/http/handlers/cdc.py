@@ -22,6 +22,7 @@ from pynori.server.tasks.etl.kinds import CDC_SINK
 
 if TYPE_CHECKING:
     from pynori.cdc.definition import Sink
+    from pynori.cdc.slots import Names
     from pynori.documents.database import Database
     from pynori.sql.postgresql import Session
 
@@ -88,15 +89,18 @@ async def test(request: Request) -> Response:
 
 
 async def dry_run(request: Request) -> Response:
-    """Check that the source of a CDC sink has its tables and columns, and lets them be read."""
+    """Check that a CDC sink can read its source and would not harm it, and list the statements that it would run."""
     from pynori.cdc.preview import check_source
 
     body = request.json_object()
     try:
         sink = _sink(body)
-        found = await _at_source(request, body, body["Configuration"], lambda session: check_source(session, sink))
+        names = _planned_names(request, body["Configuration"], sink)
+        found = await _at_source(
+            request, body, body["Configuration"], lambda session: check_source(session, sink, names)
+        )
     except (BadRequest, OperationFailed) as error:
-        found = {"Success": False, "Error": str(error), "CompletedTables": [], "Warnings": []}
+        found = {"Success": False, "Error": str(error), "CompletedTables": [], "Warnings": [], "Statements": []}
     return json_response(found)
 
 
@@ -104,6 +108,17 @@ def _sink(body: Mapping[str, Any]) -> Sink:
     from pynori.cdc.definition import parse_sink
 
     return parse_sink(typed(body, Configuration=OBJECT).get("Configuration") or {})
+
+
+def _planned_names(request: Request, configuration: Mapping[str, Any], sink: Sink) -> Names:
+    """Those of the task of this name, if it exists. Names that have yet to be generated are shown as placeholders."""
+    from pynori.cdc.slots import Names, names_of
+
+    record = record_of(request)
+    for task in CDC_SINK.tasks(record):
+        if task["Name"] == configuration.get("Name"):
+            return names_of(task, group_id(record), status_id(task))
+    return Names(sink.postgres.slot_name or "pynori_cdc_s_new", sink.postgres.publication_name or "pynori_cdc_p_new")
 
 
 def _compile(database: Database, task: Mapping[str, Any]) -> None:

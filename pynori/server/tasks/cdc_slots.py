@@ -1,14 +1,17 @@
-"""Drops the replication slots of CDC sinks that are gone, alone or with their database. The leader does it.
+"""Cleans up the sources of CDC sinks that are gone, alone or with their database. The leader does it.
 
-A slot that is left behind fills the source's disk. So the cluster remembers it, through outages and restarts.
+A slot that is left behind fills the source's disk. So the cluster remembers it, through outages and restarts, together
+with the changes that its task has made to tables.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from pynori import limits
 from pynori.cluster.commands.cdc_slots import KEY
@@ -16,11 +19,14 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.records import group_id
 from pynori.cluster.state import ClusterState
-from pynori.errors import InvalidArgument, PynoriError
+from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.etl.folders import Folders
 from pynori.runtime import log
 from pynori.runtime.problems import Problem
 from pynori.server.base.service import Service
+
+if TYPE_CHECKING:
+    from pynori.cdc.setup import Alteration
 
 Entry = Mapping[str, Any]
 
@@ -32,6 +38,21 @@ def registered_slots(state: ClusterState) -> Mapping[str, Entry]:
 
 def slot_key(group: str, task_id: int) -> str:
     return f"{group}/{task_id}"
+
+
+def alterations_of(entry: Entry | None) -> list[Alteration]:
+    """Return what the task of an entry has changed in its source."""
+    from pynori.cdc.setup import Alteration
+
+    return msgspec.convert((entry or {}).get("Alterations", []), list[Alteration])
+
+
+def with_alterations(entry: Entry, alterations: Iterable[Alteration]) -> dict[str, Any]:
+    """Return an entry that has these alterations too."""
+    from pynori.cdc.undo import merged
+
+    encoded = msgspec.json.encode(merged(alterations_of(entry), alterations))
+    return {**entry, "Alterations": msgspec.json.decode(encoded)}
 
 
 class CdcSlots(Service):
@@ -46,8 +67,8 @@ class CdcSlots(Service):
         while True:
             self._wake.clear()
             abandoned = self._abandoned()
-            for key, entry in abandoned.items() if self._state.driver.is_leader else ():
-                await self._drop(key, entry, is_retry=retry_ms > 0)
+            for key in abandoned if self._state.driver.is_leader else ():
+                await self._drop(key, is_retry=retry_ms > 0)
             self._problems = {key: each for key, each in self._problems.items() if key in self._abandoned()}
             retry_ms = min(max(2 * retry_ms, limits.TASK_RETRY_MS_MIN), limits.TASK_RETRY_MS_MAX) if abandoned else 0
             with suppress(TimeoutError):
@@ -80,31 +101,61 @@ class CdcSlots(Service):
         for key in keys:
             await self._state.driver.propose("cdc_slot.put", {"key": key, "entry": None})
 
-    async def _drop(self, key: str, entry: Entry, *, is_retry: bool) -> None:
-        living = [each for other, each in registered_slots(self._state).items() if self._has_task(other, each)]
+    async def _drop(self, key: str, *, is_retry: bool) -> None:
+        others = dict(registered_slots(self._state))
+        if (entry := others.pop(key, None)) is None:
+            return
+        living = {other for other in others if self._has_task(other, others[other])}
         try:
-            await asyncio.to_thread(_remove, entry, living, self._folders)
+            bequests = await asyncio.to_thread(_remove, entry, others, living, self._folders)
+            for heir, alterations in bequests.items():
+                if (heir_entry := registered_slots(self._state).get(heir)) is not None:
+                    fields = {"key": heir, "entry": with_alterations(heir_entry, alterations)}
+                    await self._state.driver.propose("cdc_slot.put", fields)
             await self._state.driver.propose("cdc_slot.put", {"key": key, "entry": None})
         except PynoriError as error:
             if not is_retry:  # its task may have yet to disconnect
                 return
             text = f"the slot '{entry['Slot']}' of a removed CDC sink cannot be dropped, and holds WAL: {error}"
+            if isinstance(error, _UndoFailed):
+                text = f"the changes that a removed CDC sink has made in its source cannot be undone: {error}"
             advice = f"The server keeps trying. If the source is gone for good: pynori etl forget-slot {entry['Slot']}"
             if key not in self._problems:
                 log.warn("cdc", text, db=entry["Database"])
             self._problems[key] = Problem(f"cdc-slot/{entry['Slot']}", text, advice)
 
 
-def _remove(entry: Entry, living: list[Entry], folders: Folders) -> None:
-    """A later task may have been given the same names."""
-    from pynori.cdc.slots import Names, remove
+class _UndoFailed(OperationFailed):
+    """The slot is dropped, but something else is left."""
+
+
+def _remove(
+    entry: Entry, others: Mapping[str, Entry], living: Collection[str], folders: Folders
+) -> dict[str, list[Alteration]]:
+    """Return, by key, the alterations that other tasks take over. A later task may have been given the same names."""
+    from pynori.cdc.slots import remove_slot
+    from pynori.cdc.undo import undo_all
     from pynori.sql.addresses import parse_address
     from pynori.sql.postgresql import Session
 
     address = parse_address(entry["ConnectionString"], entry["FactoryName"]).with_files(folders.allowed)
-    near = [e for e in living if parse_address(e["ConnectionString"], e["FactoryName"]).database == address.database]
-    unused = (
-        "" if any(each[field] == entry[field] for each in near) else entry[field] for field in ("Slot", "Publication")
-    )
+    near = {
+        key: other
+        for key, other in others.items()
+        if parse_address(other["ConnectionString"], other["FactoryName"]).database == address.database
+    }
+    # A task that is removed too takes over what its own publication needs, but keeps no publication alive.
+    publications = {key: other["Publication"] for key, other in near.items()}
+    heirs = {key: name for key, name in publications.items() if key in living or name != entry["Publication"]}
     with closing(Session(address)) as session:
-        remove(session, Names(*unused))
+        if not any(key in living and other["Slot"] == entry["Slot"] for key, other in near.items()):
+            remove_slot(session, entry["Slot"])
+        try:
+            bequests = undo_all(session, entry["Publication"], alterations_of(entry), set(heirs.values()))
+        except OperationFailed as error:
+            raise _UndoFailed(str(error)) from None
+    inherited: dict[str, list[Alteration]] = {}
+    for key, name in heirs.items():
+        if alterations := [bequest.alteration for bequest in bequests if bequest.publication == name]:
+            inherited[key] = alterations
+    return inherited

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from datetime import datetime
 from typing import Any
 
 from pynori import limits
+from pynori.cdc.assembly import ORPHANS, orphans_prefix_of
 from pynori.cdc.capture import Capture, Plan
 from pynori.cdc.definition import parse_sink
+from pynori.cdc.loading import ROW_SECURITY_ADVICE
 from pynori.cdc.mapping import Key
+from pynori.cdc.setup import Alteration
 from pynori.cdc.slots import OWNER, Names, names_of, parse_lsn, read_slot
 from pynori.cdc.state import State, read_state, state_id
+from pynori.cdc.stored import count_documents
 from pynori.cdc.streaming import Activity
+from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
@@ -23,7 +29,7 @@ from pynori.parts.fields import TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.clock import wire_time
 from pynori.runtime.problems import Problem, Severity
-from pynori.server.tasks.cdc_slots import registered_slots, slot_key
+from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
 from pynori.server.tasks.etl.kinds import Definition, EtlKind
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
 from pynori.server.tasks.responsible import ClusterHost
@@ -32,6 +38,7 @@ from pynori.sql.connections import require_driver
 from pynori.sql.postgresql import Session
 
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
+_ORPHANS_COUNTED_MAX = 100_000  # of one collection
 
 
 def checked(kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
@@ -84,6 +91,8 @@ class CdcSink(Pipeline):
         self._is_running = False
         self._measuring: asyncio.Future[None] | None = None
         self._measured_ms = -float("inf")
+        self._alterations: list[Alteration] = []  # replaced as a whole, since other threads read it
+        self._orphan_count = self._orphans_etag = 0
 
     async def run(self) -> None:
         progress, self.is_working = self.stored(), False
@@ -91,6 +100,7 @@ class CdcSink(Pipeline):
         failures = {each.document_id: _failed_row(each) for each in kept}
         address = await asyncio.to_thread(source_address, self._string, self.site.folders)
         entry = registered_slots(self.site.state).get(self._slot_key)
+        self._alterations = alterations_of(entry)
         plan = Plan(
             self._state_name, parse_sink(self.task), address, self._names(), self.generation,
             is_reset=entry is not None and entry["Generation"] != self.generation, has_run=bool(progress.position),
@@ -116,16 +126,22 @@ class CdcSink(Pipeline):
         if not self._has_task() or not self._host.is_responsible(self):
             raise Unavailable("another node has taken over the task")
 
-    async def register_slot(self) -> None:
+    def alterations(self) -> list[Alteration]:
+        return self._alterations
+
+    async def register_slot(self, alterations: Sequence[Alteration] = (), gone_oids: Collection[int] = ()) -> None:
         state, names = self.site.state, self._names()
         before = registered_slots(state).get(self._slot_key)
+        kept = [alteration for alteration in alterations_of(before) if alteration.oid not in gone_oids]
         entry = {
             "Database": self.site.database.name, "Slot": names.slot, "Publication": names.publication,
             "Generation": self.generation if before is None else before["Generation"],
             "ConnectionString": self._string["ConnectionString"], "FactoryName": self._string.get("FactoryName"),
         }  # fmt: skip
+        entry = with_alterations(entry, [*kept, *alterations])
         if entry != before:
             await state.driver.propose("cdc_slot.put", {"key": self._slot_key, "entry": entry})
+        self._alterations = alterations_of(entry)
 
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
         before, now = self.stored(), wire_time(self.site.clock.now())
@@ -201,6 +217,7 @@ class CdcSink(Pipeline):
             "HeldWalBytes": activity.slot.held_bytes,
             "LagWalBytes": lag_bytes,
             "LagSeconds": self._lag_seconds() if lag_bytes else 0.0,
+            "Orphans": self._orphan_count,
         }
 
     def problems(self) -> list[Problem]:
@@ -209,16 +226,24 @@ class CdcSink(Pipeline):
             text = f"{self.title} makes PostgreSQL keep {slot.held_bytes // limits.MIB} MB of WAL"
             advice = "Let the task catch up or remove it, before the source's disk is full."
             found.append(Problem(f"cdc-wal/{self.id}", text, advice, severity=Severity.HINT))
+        if titles := self._activity.restricted_tables:
+            text = f"{self.title} cannot load {', '.join(titles)} or repair documents, because of row-level security"
+            found.append(Problem(f"cdc-row-security/{self.id}", text, ROW_SECURITY_ADVICE, severity=Severity.HINT))
         return found
 
     async def tend(self) -> None:
         """A stream measures its slot itself. A task that does not stream holds the most."""
+        await self._count_orphans()
         now_ms, is_streaming = self.site.clock.monotonic_ms(), self._is_running and self._activity.phase == "streaming"
         is_due = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2 and not is_streaming
         is_due = is_due and (self._measuring is None or self._measuring.done())
         if is_due and self._slot_key in registered_slots(self.site.state) and self._host.is_responsible(self):
             self._measured_ms = now_ms
-            self._measuring = asyncio.ensure_future(asyncio.to_thread(self._measure))
+            # A run does this itself. But a task that is disabled or stopped can harm the source as well.
+            alterations = (
+                None if self._is_running else alterations_of(registered_slots(self.site.state)[self._slot_key])
+            )
+            self._measuring = asyncio.ensure_future(asyncio.to_thread(self._measure, alterations))
             await asyncio.wait([self._measuring], timeout=1)
 
     def end(self, is_removed: bool) -> None:
@@ -241,9 +266,21 @@ class CdcSink(Pipeline):
     def _names(self) -> Names:
         return names_of(self.task, self.site.group_id, status_id(self.task))
 
-    def _measure(self) -> None:
+    async def _count_orphans(self) -> None:
+        database = self.site.database
+        etag = database.collection_etags().get(ORPHANS, 0)
+        if etag != self._orphans_etag and self._host.is_responsible(self):
+            prefixes = [orphans_prefix_of(table.collection_name) for table in parse_sink(self.task).enabled_tables]
+            counts = (count_documents(database, prefix, _ORPHANS_COUNTED_MAX) for prefix in prefixes)
+            self._orphan_count = await asyncio.to_thread(lambda: sum(counts))
+            self._orphans_etag = etag
+
+    def _measure(self, alterations: Sequence[Alteration] | None) -> None:
+        """Read the slot. With alterations, also undo those that keep the application from writing."""
         with suppress(PynoriError), closing(Session(source_address(self._string, self.site.folders))) as session:
             self._activity.slot = read_slot(session, self._names().slot)
+            if alterations is not None:
+                undo_harmful(session, self._names().publication, alterations)
 
 
 def _failed_row(failure: Failure) -> FailedRow:

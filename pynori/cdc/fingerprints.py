@@ -1,0 +1,179 @@
+"""Notices what changes the rows of a table without a message in the stream, by comparing the catalog with the state.
+
+These are migrations that rewrite or rename values, partitions that come and go with their rows, and times at which the
+table was not published. PostgreSQL gives a catalog row a new `xmin` whenever it changes, so even a change that has been
+reverted leaves a trace. In doubt a table counts as changed: a needless load costs only time.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
+
+from pynori.cdc.catalog import json_text
+from pynori.cdc.mapping import MappedTable, encode
+from pynori.cdc.publications import Listing, read_listings
+from pynori.sql.postgresql import Session
+
+# ATTACH PARTITION updates the row of each column. One that is as old as a system column was never attached.
+_STORAGE = """
+SELECT c.oid, json_build_array(
+  c.relfilenode::int8,
+  ARRAY(SELECT xmin::text FROM pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno),
+  (SELECT json_object_agg(attname, xmin::text) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0),
+  COALESCE((SELECT json_object_agg(attname, d.oid::int8) FROM pg_attribute JOIN pg_attrdef d
+            ON adrelid = attrelid AND adnum = attnum WHERE attrelid = c.oid AND attgenerated <> ''), '{}'),
+  EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute s ON s.attrelid = a.attrelid AND s.attname = 'ctid'
+          WHERE a.attrelid = c.oid AND a.attnum > 0 AND a.xmin = s.xmin AND a.cmin = s.cmin))
+FROM pg_class c WHERE c.oid = ANY(ARRAY(SELECT json_array_elements_text($1)::oid))
+"""
+# The enums and composite types within each type: through domains, arrays, ranges, multiranges and fields.
+_TYPE_PARTS = """
+WITH RECURSIVE parts(whole, part) AS (
+  SELECT id::oid, id::oid FROM json_array_elements_text($1) id
+  UNION
+  SELECT whole, inner_type FROM parts JOIN pg_type t ON t.oid = part, LATERAL (
+    SELECT t.typbasetype UNION ALL SELECT t.typelem
+    UNION ALL SELECT rngsubtype FROM pg_range r
+              WHERE t.typtype IN ('r', 'm') AND t.oid::text IN (rngtypid::text, to_jsonb(r) ->> 'rngmultitypid')
+    UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0) i(inner_type)
+  WHERE inner_type <> 0)
+SELECT whole, e.oid, e.xmin::text FROM parts JOIN pg_enum e ON enumtypid = part
+UNION ALL
+SELECT whole, NULL, concat(attrelid, ' ', attnum) FROM parts JOIN pg_type t ON t.oid = part
+JOIN pg_attribute ON attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped
+"""
+_HAS_ROWS = "SELECT bool_or(pg_relation_size(relid) > 0) FROM pg_partition_tree($1::oid)"
+
+
+class Fingerprint(msgspec.Struct, rename="pascal", frozen=True):
+    """Digests of one mapped table, whose size does not grow with its partitions. FORMAT.md describes the fields."""
+
+    definition: str
+    labels: tuple[int, str]
+    partitions: tuple[int, str]
+    files: str
+    columns: str
+    is_loaded: bool
+
+
+class _Storage(msgspec.Struct, array_like=True, frozen=True):
+    """Of a table, a partition or an inheriting table."""
+
+    file: int  # equal to its oid until it is rewritten or truncated; 0: it is partitioned
+    links: tuple[str, ...]  # the versions of its rows in pg_inherits
+    columns: dict[str, str]  # the versions of its rows in pg_attribute
+    expressions: dict[str, int]  # by generated column
+    is_created_in_place: bool  # by PARTITION OF, so all its rows were published
+
+
+class _TypeParts(NamedTuple):
+    labels: dict[int, str]  # by oid, the version of each label of an enum
+    fields: list[str]  # of composite types
+
+
+@dataclass(frozen=True, slots=True)
+class Observation:
+    """What the catalog says of one mapped table now."""
+
+    definition: str
+    labels: Mapping[int, str]
+    partitions: Mapping[int, _Storage]
+    files: str
+    columns: str
+    may_be_unlogged: bool  # for a while: only a publication that names the table prevents it
+
+    def fingerprint(self, *, is_loaded: bool) -> Fingerprint:
+        last_label, last_partition = max(self.labels, default=0), max(self.partitions, default=0)
+        labels = last_label, self._labels_digest(last_label)
+        partitions = last_partition, self._partitions_digest(last_partition)
+        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, is_loaded)
+
+    def why_changed(self, session: Session, before: Fingerprint) -> str:
+        """Return why the rows may have changed unseen since a fingerprint was taken, or "" if they have not."""
+        if self.definition != before.definition:
+            return "its columns, the tables that inherit from it, or its publication have changed"
+        if self._labels_digest(before.labels[0]) != before.labels[1]:
+            return "a value of an enum has been renamed"
+        if self._partitions_digest(before.partitions[0]) != before.partitions[1]:
+            return "a partition has been attached, detached, dropped, truncated or rewritten"
+        for oid, storage in self.partitions.items():
+            if oid > before.partitions[0] and _may_have_unseen_rows(session, oid, storage):
+                return "a partition has been attached"
+        # VACUUM FULL changes only the file, and SET NOT NULL only the column. But a load whose snapshot is older than a
+        # rewrite may find the table empty.
+        is_suspect = self.columns != before.columns or self.may_be_unlogged or not before.is_loaded
+        return "it has been rewritten" if self.files != before.files and is_suspect else ""
+
+    def _labels_digest(self, last_oid: int) -> str:
+        return _digest(sorted(item for item in self.labels.items() if item[0] <= last_oid))
+
+    def _partitions_digest(self, last_oid: int) -> str:
+        known = sorted(oid for oid in self.partitions if oid <= last_oid)
+        return _digest([(oid, self.partitions[oid].links, self.partitions[oid].file) for oid in known])
+
+
+def observe(session: Session, roots: Sequence[MappedTable], publication: str) -> dict[MappedTable, Observation]:
+    """Read what the catalog says of all mapped tables, with three queries."""
+    tables = [table for root in roots for table in root.walk()]
+    oids = {member.oid for table in tables for member in table.source.members}
+    rows = session.query(_STORAGE, json_text(list(oids)))
+    storage = {int(oid or 0): msgspec.json.decode(text or "", type=_Storage) for oid, text in rows}
+    published = read_listings(session, {member.oid for table in tables for member in table.source.published_members})
+    listings = {oid: by_name[publication] for oid, by_name in published.items() if publication in by_name}
+    types = _read_type_parts(session, {column.type_oid for table in tables for column in table.source.columns})
+    return {table: _observation(table, storage, listings, types) for table in tables}
+
+
+def _observation(
+    table: MappedTable,
+    storage: Mapping[int, _Storage],
+    listings: Mapping[int, Listing],
+    types: Mapping[int, _TypeParts],
+) -> Observation:
+    source = table.source
+    columns = [column for column in source.columns if column.name in table.used_columns]
+    names = [column.name for column in columns]
+    present = {member.oid: storage[member.oid] for member in source.members if member.oid in storage}
+    named = {member.oid: present[member.oid] for member in source.published_members if member.oid in present}
+    own_listings = [listings.get(oid, Listing("")) for oid in named]
+    definition = [
+        [(column.name, column.number, sorted(types[column.type_oid].fields)) for column in columns],
+        [(oid, stored.links, [stored.expressions.get(name) for name in names]) for oid, stored in named.items()],
+        [(listing.version, listing.table_entries, listing.schema_entries) for listing in own_listings],
+        table.casts,
+        table.link_casts,
+        table.free_scales,
+    ]
+    return Observation(
+        definition=_digest(definition),
+        labels={oid: version for column in columns for oid, version in types[column.type_oid].labels.items()},
+        partitions={oid: stored for oid, stored in present.items() if oid not in named},
+        files=_digest([stored.file for stored in named.values()]),
+        columns=_digest([[stored.columns.get(name) for name in names] for stored in named.values()]),
+        may_be_unlogged=not all(listing.table_entries for listing in own_listings),
+    )
+
+
+def _read_type_parts(session: Session, oids: Iterable[int]) -> dict[int, _TypeParts]:
+    types = {oid: _TypeParts({}, []) for oid in oids}
+    for whole, label, text in session.query(_TYPE_PARTS, json_text(list(types))):
+        if label is None:
+            types[int(whole or 0)].fields.append(text or "")
+        else:
+            types[int(whole or 0)].labels[int(label)] = text or ""
+    return types
+
+
+def _may_have_unseen_rows(session: Session, oid: int, partition: _Storage) -> bool:
+    if partition.file not in (0, oid):
+        return True
+    return not partition.is_created_in_place and session.value(_HAS_ROWS, str(oid)) == "t"
+
+
+def _digest(value: object) -> str:
+    return hashlib.blake2b(encode(value), digest_size=8).hexdigest()

@@ -1,0 +1,99 @@
+"""Keys that are equal in PostgreSQL but print differently, such as 7 in an `integer` and 7.00 in a `numeric(10,2)`.
+
+A `Cast` spells the value of a join column as the key column of its parent does. A `numeric` without a scale has no one
+spelling, so such a parent is looked for under each of `spellings`.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from pynori.sql.postgresql_types import ColumnType
+
+_MODIFIER_OFFSET = 4  # PostgreSQL adds it to the length or the precision of a type
+_TRAILING_ZEROS_MAX = 20  # the scale of a quotient in PostgreSQL
+_MIDNIGHT = "T00:00:00.0000000"
+_FLOATS = ("float4", "float8")
+_STRINGS = ("text", "varchar", "bpchar")
+
+
+class KeyType(NamedTuple):
+    type: ColumnType
+    modifier: int  # as in pg_attribute; -1: none
+
+    @property
+    def has_free_scale(self) -> bool:
+        return self.type.name == "numeric" and self.modifier < 0
+
+
+class Cast(NamedTuple):
+    sql_type: Literal["bpchar", "text", "numeric", "float8", "timestamp", "date"]
+    size: int = 0  # the length of a `bpchar`, or the scale of a `numeric`
+
+    def apply(self, part: str) -> str:
+        """Return the part of a key in the parent's spelling. One that no parent can have stays different from all."""
+        match self.sql_type:
+            case "bpchar" | "text":
+                return part.rstrip(" ").ljust(self.size)
+            case "numeric":
+                return _with_scale(part, self.size)
+            case "float8":
+                return _with_scale(part, 1)
+            case "timestamp":
+                return part if "T" in part else part + _MIDNIGHT
+            case "date":
+                return part.removesuffix(_MIDNIGHT)
+
+    def sql(self, column: str) -> str:
+        """Return the expression that PostgreSQL compares with the parent's key."""
+        return f"{column}::{'timestamp' if self.sql_type == 'date' else self.sql_type}"
+
+
+def cast_between(child: KeyType, parent: KeyType) -> Cast | None:
+    """Return the cast from a join column to its parent's key column, or None if equal values print the same."""
+    source, target = child.type.name, parent.type.name
+    if (source, child.modifier) == (target, parent.modifier):
+        return None
+    if target == "bpchar" and source in _STRINGS:
+        return Cast("bpchar", max(0, parent.modifier - _MODIFIER_OFFSET))
+    if target in _STRINGS and source == "bpchar":
+        return Cast("text")
+    is_fraction = source == "numeric" or source in _FLOATS
+    if target == "numeric" and not parent.has_free_scale and (is_fraction or child.type.is_integer):
+        is_same_scale = source == target and not child.has_free_scale and _scale(child) == _scale(parent)
+        is_whole = child.type.is_integer and _scale(parent) == 0
+        return None if is_same_scale or is_whole else Cast("numeric", _scale(parent))
+    if parent.type.is_integer and is_fraction:
+        return Cast("numeric")
+    if target in _FLOATS and (source == "numeric" or child.type.is_integer):
+        return Cast("float8")
+    if (source, target) == ("date", "timestamp"):
+        return Cast("timestamp")
+    if (source, target) == ("timestamp", "date"):
+        return Cast("date")
+    return None
+
+
+def shortest(number: str) -> str:
+    """Return a number without the zeros at the end of its fraction."""
+    return _with_scale(number, 0)
+
+
+def spellings(number: str) -> list[str]:
+    """Return the ways in which a `numeric` without a scale may print a number, the shortest first."""
+    scale = len(shortest(number).partition(".")[2])
+    return [_with_scale(number, scale + zeros) for zeros in range(_TRAILING_ZEROS_MAX + 1)]
+
+
+def _scale(key: KeyType) -> int:
+    """The modifier has it in 11 bits with a sign. A negative scale prints no fraction."""
+    bits = (key.modifier - _MODIFIER_OFFSET) & 0x7FF
+    return bits if bits < 0x400 else 0
+
+
+def _with_scale(number: str, scale: int) -> str:
+    whole, _, fraction = number.partition(".")
+    if not (whole.removeprefix("-") + fraction).isdigit():  # NaN, Infinity, or an exponent
+        return number
+    fraction = fraction.rstrip("0").ljust(scale, "0")
+    return f"{whole}.{fraction}" if fraction else whole

@@ -1,0 +1,54 @@
+"""Decides whether the documents of a root table still follow from the source, or have to be loaded again."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from pynori.cdc.assembly import orphans_prefix
+from pynori.cdc.fingerprints import Observation
+from pynori.cdc.mapping import MappedTable
+from pynori.cdc.stored import count_documents
+from pynori.cdc.writer import Writer
+from pynori.runtime import log
+from pynori.sql.postgresql import Session
+
+Observations = Mapping[MappedTable, Observation]
+
+
+def why_stale(session: Session, writer: Writer, root: MappedTable, observations: Observations) -> str:
+    """Return why a root table that the state knows has to be loaded again, or "" if it need not."""
+    fingerprints = writer.state.collections[root.collection].fingerprints
+    for index, table in enumerate(root.walk()):
+        if fingerprints is msgspec.UNSET:
+            reason = _why_stale_in_version_1_0(writer, table)
+        else:
+            reason = observations[table].why_changed(session, fingerprints[index])
+        if reason:
+            return f"table '{table.source.title}': {reason}"
+    return ""
+
+
+def take_fingerprints(writer: Writer, root: MappedTable, observations: Observations, *, is_loaded: bool) -> bool:
+    """Note in the state what later observations are compared with. Return whether that has changed it."""
+    collection = writer.state.collections[root.collection]
+    before = collection.fingerprints
+    collection.fingerprints = [observations[table].fingerprint(is_loaded=is_loaded) for table in root.walk()]
+    return collection.fingerprints != before
+
+
+def invalidate(writer: Writer, root: MappedTable, reason: str) -> None:
+    """Note in the state that a root table has to be loaded again."""
+    log.info("cdc", f"the collection '{root.collection}' is loaded again: {reason}", db=writer.database.name)
+    writer.state.collections[root.collection].digest = ""
+
+
+def _why_stale_in_version_1_0(writer: Writer, table: MappedTable) -> str:
+    """Whoever writes a state without fingerprints reads no inheriting tables, and compares keys as they print."""
+    if len(table.source.published_members) > 1:
+        return "the rows of the tables that inherit from it are missing"
+    has_orphans = table.has_free_scale and count_documents(writer.database, orphans_prefix(table.root), 1)
+    if table.casts or table.link_casts or has_orphans:
+        return "its keys print differently from those that refer to them"
+    return ""
