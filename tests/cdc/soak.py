@@ -1,4 +1,7 @@
-"""Stops PostgreSQL, the nodes of a cluster and the link between them while rows change; then compares row by row.
+"""Disturbs a CDC sink while rows change; then compares row by row, and with `pynori etl verify`.
+
+It stops PostgreSQL, the nodes of a cluster and the link between them, migrates tables, and puts PostgreSQL back from an
+image. Two tables have a foreign key that cascades.
 
 python -m tests.cdc.soak [MINUTES] [--seed N]
 """
@@ -12,12 +15,29 @@ import threading
 import time
 
 from tests.cdc import model
-from tests.cdc.sinks import Target
+from tests.cdc.sinks import Target, child, root
 from tests.soak_seeds import asked, first_seed, move_on
 from tests.sql.servers import PostgreSql
 from tests.walk.stage import Stage
 
 DB, NODES, KEYS = "Soak", (1, 2, 3), 1_000
+FAULTS = ["shutdown", "crash", "link", "kill", "kill", "freeze", "migrate", "migrate", "restore"]
+SCHEMA = """
+create table customers (id int primary key, credit numeric(12, 4));
+create table addresses (
+    id int primary key, n int, customer int references customers on update cascade on delete cascade)
+"""
+CUSTOMERS = root("customers", "id credit", EmbeddedTables=[child("addresses", "id n", "customer")])
+MIGRATIONS = (
+    "alter table lines alter n type int using n + 1",
+    "alter table orders alter n type bigint",
+    "alter table orders alter n type int using n / 2",
+    "alter table customers alter credit type numeric(12, 1)",
+    "alter table customers alter credit type numeric(12, 4)",
+    "alter table addresses add if not exists added int default 1",
+    "alter table addresses drop if exists added",
+    "vacuum full notes",
+)
 
 
 class Link(threading.Thread):
@@ -43,6 +63,39 @@ class Link(threading.Thread):
                     (server if ready is client else client).sendall(data)
 
 
+def customer_statement(rand):
+    id, other, n = rand.randrange(100), rand.randrange(100), rand.randrange(10**6)
+    return rand.choice(
+        [
+            f"insert into customers values ({id}, {n} / 7.0) on conflict (id) do update set credit = excluded.credit",
+            f"insert into addresses select {other}, id, {n} from customers where id = {id} on conflict do nothing",
+            f"update customers set id = {other} where id = {id} and {other} not in (select id from customers)",
+            f"delete from customers where id = {id} and {n} % 3 = 0",
+        ]
+    )
+
+
+def verify(stage, node):
+    stage.command(node, "etl", "verify", f"{stage.url(node)}/{DB}", "legacy", "--wait=120")
+
+
+def restore(stage, target, work):
+    """The task must stop and ask for a reset, although the WAL grows past its position."""
+
+    def asks_for_reset():
+        return any("reset" in str(stage.ask(node, "GET", f"/databases/{DB}/etl/stats")).lower() for node in NODES)
+
+    image = target.source.server.take_image()
+    work(2)
+    stage.wait(
+        "the task has the rows that will be lost", lambda: model.stored(target) == model.expected(target.sql), 120
+    )
+    target.source.server.put_back(image)
+    work(4)
+    stage.wait("the task asks for a reset", asks_for_reset, 120)
+    stage.command(1, "etl", "reset", f"{stage.url(1)}/{DB}", "legacy")
+
+
 def compare(stage, targets):
     expected = model.expected(targets[0].sql)
     for node, target in zip(NODES, targets, strict=True):
@@ -50,6 +103,7 @@ def compare(stage, targets):
             found = model.stored(target)
             stage.step(f"{[id for id in found | expected if found.get(id) != expected.get(id)]} {target.statistics()}")
         stage.wait("no conflicts", lambda target=target: not target.ask("GET", "~/stats")["CountOfConflicts"])
+    verify(stage, NODES[-1])
 
 
 def soak(stage, rand, seconds):
@@ -60,26 +114,34 @@ def soak(stage, rand, seconds):
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             source.execute("; ".join(model.statement(rand, KEYS, 1e-5) for _ in range(rand.choice([1, 1, 3, 10]))))
+            source.execute(customer_statement(rand))
             time.sleep(0.02)
 
     stage.start(*NODES)
     stage.create(1, "First")
     stage.join(1, 2, 3)
     stage.create(1, DB, 3)
-    source.execute(model.SCHEMA)
+    source.execute(f"{model.SCHEMA}; {SCHEMA}")
     work(2)
     targets[0].connect(source.url_at(link.port))
-    targets[0].define(*model.TABLES, MentorNode="A")
+    targets[0].define(*model.TABLES, CUSTOMERS, MentorNode="A")
     end = time.monotonic() + seconds
     kinds = []
     while time.monotonic() < end:
-        kinds = kinds or rand.sample(["shutdown", "crash", "link", "kill", "kill", "freeze"], 6)
+        kinds = kinds or rand.sample(FAULTS, len(FAULTS))
         kind, pause = kinds.pop(), rand.uniform(1, 12)
         node = rand.choice([1, *NODES])
         stage.step(f"{kind} (node {node}, {pause:.0f} s)")
         if kind in ("shutdown", "crash"):
             source.server.stop(crash=kind == "crash")
             source.server.start()
+        elif kind == "migrate":
+            for statement in rand.sample(MIGRATIONS, 2):
+                stage.step(statement)
+                source.execute(statement)
+                work(pause / 6)
+        elif kind == "restore":
+            restore(stage, targets[0], work)
         elif kind == "link":
             link.is_cut = True
             work(pause / 3)
@@ -92,6 +154,11 @@ def soak(stage, rand, seconds):
         work(rand.uniform(0.5, 4))
         if not kinds:  # before later changes repair a wrong document
             compare(stage, targets)
+    compare(stage, targets)
+    writer = threading.Thread(target=work, args=[8])
+    writer.start()
+    verify(stage, 1)  # changes in flight make no difference
+    writer.join()
     compare(stage, targets)
     stage.see("failed rows", {}, targets[0].failures())
     targets[0].ask("DELETE", f"~/admin/tasks?id={targets[0].task_id}&type=CdcSink")

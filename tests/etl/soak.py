@@ -1,4 +1,7 @@
-"""Stops nodes, PostgreSQL and the network between them while documents change; then compares both sides row by row.
+"""Disturbs ETL tasks while documents change; then compares both sides row by row, and with `pynori etl verify`.
+
+It stops nodes, PostgreSQL and the network, migrates tables that have foreign keys, lets a queue fill up, and puts back
+old copies of a source's folder and of PostgreSQL.
 
 python -m tests.etl.soak [MINUTES] [--seed N]
 """
@@ -6,19 +9,41 @@ python -m tests.etl.soak [MINUTES] [--seed N]
 from __future__ import annotations
 
 import contextlib
+import json
 import random
+import shutil
 import socket
 import sys
 import threading
 import time
 
+from tests.etl.rabbitmq import RabbitMq
 from tests.soak_seeds import asked, first_seed, move_on
 from tests.sql.servers import PostgreSql
 from tests.walk.stage import Refused, Stage
 
 DB, COPY, NODES, DOCUMENTS = "Soak", "Copy", (1, 2, 3), 300
-TO_SQL = "loadToorders({ n: this.n }); for (const line of this.lines) loadTolines({ n: this.n, line })"
+TO_SQL = """
+loadToorders({ n: this.n, customer: this.customer });
+for (const line of this.lines) loadTolines({ n: this.n, line });
+"""
 TO_DOCUMENTS = "loadToOrders({ n: this.n }); for (const line of this.lines) loadToLines({ n: this.n, line })"
+VERIFIED = ("Customers", "Sql", "Raven")  # the names of tasks, parents first
+SCHEMA = """
+CREATE TABLE customers (id text PRIMARY KEY, n int);
+CREATE TABLE orders (id text PRIMARY KEY, n int, customer text REFERENCES customers ON DELETE CASCADE);
+CREATE TABLE lines (id text REFERENCES orders ON DELETE CASCADE, n int, line int)
+"""
+MIGRATIONS = (
+    "ALTER TABLE orders ALTER n TYPE bigint",
+    "ALTER TABLE orders ALTER n TYPE int",
+    "ALTER TABLE lines ADD IF NOT EXISTS added timestamptz DEFAULT clock_timestamp()",
+    "ALTER TABLE lines DROP IF EXISTS added",
+    "CREATE UNIQUE INDEX IF NOT EXISTS positions ON lines (id, line)",
+    "DROP INDEX IF EXISTS positions",
+    "VACUUM FULL customers",
+)
+QUEUE = {"x-queue-type": "quorum", "x-max-length": 5, "x-overflow": "reject-publish"}
 
 
 class Wire:
@@ -68,19 +93,35 @@ class Soak:
         stage.closers.callback(self.postgresql.remove)
         self.sql = self.postgresql.new_database()
         self.wire = Wire(self.postgresql.port)
+        self.rabbit = stage.closers.enter_context(contextlib.closing(RabbitMq()))
+        self.customers: list[str] = []
+        self.posted: set[int] = set()  # the numbers of the events that the database has acknowledged
+        self.received: set[int] = set()
+        self.is_consuming = True
 
     def run(self, seconds: float) -> None:
         stage = self.stage
         self.set_up()
         end = time.monotonic() + seconds
+        steps = []
         while time.monotonic() < end:
-            self.fault()
+            others = [self.migrate, self.fill_queue, self.restore_source, self.restore_target]
+            steps = steps or self.rand.sample([*others, *[self.fault] * 6], 10)
+            steps.pop()()
             self.write(self.rand.uniform(0, 2))
             if self.rand.random() < 0.2:  # later changes would hide a lost one
                 self.compare()
         self.compare()
         for task in stage.ask(1, "GET", f"/databases/{DB}/etl/stats")["Results"]:
             stage.see(f"failed documents of {task['TaskName']}", [], task["Stats"][0]["Statistics"]["FailedDocuments"])
+        writer = threading.Thread(target=self.write, args=[5])
+        writer.start()
+        for name in VERIFIED:  # changes in flight make no difference
+            self.verify(name)
+        writer.join()
+        self.compare()
+        for name in VERIFIED:
+            self.verify(name)
 
     def set_up(self) -> None:
         stage = self.stage
@@ -90,16 +131,73 @@ class Soak:
         stage.create(1, DB, 3)
         stage.create(4, COPY)
         stage.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DB}", {"ResolveToLatest": True})
-        self.sql.execute("CREATE TABLE orders (id text, n int); CREATE TABLE lines (id text, n int, line int)")
-        tables = [{"TableName": name, "DocumentIdColumn": "id"} for name in ("orders", "lines")]
-        for string, script in (
-            ({"Type": "Sql", "ConnectionString": self.sql.url_at(self.wire.port)}, TO_SQL),
-            ({"Type": "Raven", "Database": COPY, "TopologyDiscoveryUrls": [stage.url(4)]}, TO_DOCUMENTS),
-        ):
-            name, transforms = string["Type"], [{"Name": "s", "Collections": ["Orders"], "Script": script}]
-            stage.ask(1, "PUT", f"/databases/{DB}/admin/connection-strings", string | {"Name": name})
-            task = {"EtlType": name, "Name": name, "ConnectionStringName": name, "Transforms": transforms}
-            stage.ask(1, "PUT", f"/databases/{DB}/admin/etl", task | {"SqlTables": tables})
+        self.sql.execute(SCHEMA)
+        with self.rabbit.connect() as connection:
+            connection.channel().queue_declare("events", durable=True, arguments=QUEUE)
+        to_sql = {"Type": "Sql", "ConnectionString": self.sql.url_at(self.wire.port)}
+        tables = [{"TableName": name, "DocumentIdColumn": "id"} for name in ("customers", "orders", "lines")]
+        self.define("Customers", to_sql, "Customers", "loadTocustomers({ n: this.n })", SqlTables=tables[:1])
+        self.define("Sql", to_sql, "Orders", TO_SQL, SqlTables=tables[1:])
+        to_copy = {"Type": "Raven", "Database": COPY, "TopologyDiscoveryUrls": [stage.url(4)]}
+        self.define("Raven", to_copy, "Orders", TO_DOCUMENTS)
+        to_queue = {"Type": "Queue", "RabbitMqConnectionSettings": {"ConnectionString": self.rabbit.url}}
+        outbox = {"BrokerType": "RabbitMq", "Queues": [{"Name": "", "DeleteProcessedDocuments": True}]}
+        script = "loadTo('', { n: this.n }, 'events')"
+        self.define("Outbox", to_queue | {"BrokerType": "RabbitMq"}, "Events", script, **outbox)
+        self.write(1)
+
+    def define(self, name: str, string: dict, collection: str, script: str, **fields: object) -> None:
+        self.stage.ask(1, "PUT", f"/databases/{DB}/admin/connection-strings", string | {"Name": name})
+        transforms = [{"Name": "s", "Collections": [collection], "Script": script}]
+        task = {"EtlType": string["Type"], "Name": name, "ConnectionStringName": name, "Transforms": transforms}
+        self.stage.ask(1, "PUT", f"/databases/{DB}/admin/etl", task | fields)
+
+    def migrate(self) -> None:
+        for statement in self.rand.sample(MIGRATIONS, 3):
+            self.stage.step(statement)
+            self.sql.execute(statement)
+            self.write(0.5)
+
+    def fill_queue(self) -> None:
+        self.stage.step("nobody reads the queue")
+        self.is_consuming = False
+        self.write(self.rand.uniform(4, 9))
+        self.is_consuming = True
+
+    def restore_source(self) -> None:
+        """The other nodes have all that the old copy lacks."""
+        stage, node = self.stage, self.rand.choice(NODES)
+        stage.step(f"the folder of node {node} is put back")
+        folder, copy = stage.directory(node) / "Databases" / DB, stage.directory(node).with_name("copy")
+        stage.kill(node)
+        shutil.copytree(folder, copy)
+        stage.start(node)
+        self.write(2)
+        self.compare()
+        stage.kill(node)
+        shutil.rmtree(folder)
+        copy.rename(folder)
+        stage.start(node)
+
+    def restore_target(self) -> None:
+        """The tasks cannot notice that, so a verification has to find and repair it."""
+        self.stage.step("PostgreSQL is put back from an image")
+        self.compare()
+        image = self.postgresql.take_image()
+        self.write(2)
+        self.compare()
+        self.postgresql.put_back(image)
+        self.verify("Sql", code=7)
+        for name in VERIFIED[:2]:
+            self.verify(name, "--repair", "--unknown=delete")
+        self.compare()
+
+    def verify(self, name: str, *words: str, code: int = 0) -> None:
+        node = self.rand.choice(NODES)
+        self.stage.command(node, "etl", "verify", f"{self.stage.url(node)}/{DB}", name, *words, code=code)
+
+    def consume(self) -> None:
+        self.received.update(json.loads(body)["n"] for _, body in self.rabbit.take("events"))
 
     def fault(self) -> None:
         stage, wire, node, seconds = self.stage, self.wire, self.rand.choice((*NODES, 4)), self.rand.uniform(1, 9)
@@ -127,12 +225,26 @@ class Soak:
             node = self.rand.choice([each for each in NODES if each != without])
             id, lines = f"orders/{self.rand.randrange(DOCUMENTS)}", list(range(self.rand.randrange(4)))
             with contextlib.suppress(Refused, OSError):
-                if self.rand.random() < 0.15:
+                dice = self.rand.random()
+                if dice < 0.1 or not self.customers:  # renamed, or new and perhaps behind its first order
+                    is_new = dice < 0.03 or not self.customers
+                    customer = f"customers/{self.number}" if is_new else self.rand.choice(self.customers)
+                    self.put(node, customer, "Customers")
+                    self.customers += [customer] * is_new
+                    self.put(node, id, "Orders", lines=lines, customer=customer)
+                elif dice < 0.2:
+                    self.put(node, f"events/{self.number}", "Events")
+                    self.posted.add(self.number)
+                elif dice < 0.3:
                     self.stage.delete(node, DB, id)
                 else:
-                    document = {"n": self.number, "lines": lines, "@metadata": {"@collection": "Orders"}}
-                    self.stage.put(node, DB, id, document)
+                    self.put(node, id, "Orders", lines=lines, customer=self.rand.choice(self.customers))
+            if self.is_consuming and self.number % 10 == 0:
+                self.consume()
             time.sleep(0.02)
+
+    def put(self, node: int, id: str, collection: str, **fields: object) -> None:
+        self.stage.put(node, DB, id, {"n": self.number, **fields, "@metadata": {"@collection": collection}})
 
     def compare(self) -> None:
         stage, counts = self.stage, f"/databases/{DB}/stats"
@@ -141,6 +253,7 @@ class Soak:
         for name, rows in (("PostgreSQL", self.in_sql), ("the other database", self.in_copy)):
             if not stage.wait(f"{name} has the same rows", lambda rows=rows: rows() == self.expected(1), 120):
                 stage.see("rows that differ", set(), set(rows()) ^ set(self.expected(1)))
+        stage.wait("each event has arrived", lambda: self.consume() or self.posted <= self.received, 120)
 
     def documents(self, node: int, database: str) -> list[tuple[str, dict]]:
         found = self.stage.ask(node, "GET", f"/databases/{database}/docs?startsWith=orders/&pageSize=100000")["Results"]
@@ -151,7 +264,7 @@ class Soak:
         return sorted((id, each["n"], line) for id, each in self.documents(node, DB) for line in (-1, *each["lines"]))
 
     def in_sql(self) -> list[tuple[str, int, int]]:
-        return sorted(self.sql.execute("SELECT id, n, -1 FROM orders UNION ALL TABLE lines"))
+        return sorted(self.sql.execute("SELECT id, n, -1 FROM orders UNION ALL SELECT id, n, line FROM lines"))
 
     def in_copy(self) -> list[tuple[str, int, int]]:
         found = self.documents(4, COPY)
