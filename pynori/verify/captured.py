@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
 from typing import Final, Protocol
@@ -28,7 +28,7 @@ from pynori.documents.database import Database
 from pynori.etl.source import etag_of, is_possible_id
 from pynori.runtime.scheduling import jobs, threads
 from pynori.sql.postgresql import Session
-from pynori.verify.report import Finding, Kind, Options, combined
+from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options, combined
 from pynori.verify.values import ABSENT, is_same_value
 from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
 
@@ -36,6 +36,7 @@ Rows = dict[MappedTable, dict[Keys, dict[Key, Values]]]  # by table, by the plac
 
 PAGE_ROWS: Final = 8_192  # of the root table
 PAGE_SIZE_BYTES: Final = 4 * limits.MIB  # a page of several documents may have four times as much
+BUCKETS: Final = 65_536  # of ids, by their hashes
 _FIRST_PAGE_ROWS: Final = 64
 _VERSION: Final = "xmin"  # PostgreSQL's column for the transaction that has written a row
 _ASSIGNED: Final = re.compile(
@@ -73,6 +74,8 @@ class CapturedComparison(Comparison):
         self._assigned = {"".join(match) for script in scripts for match in _ASSIGNED.findall(script)}
         self._ignored = {name.lower() for name in options.ignore}
         self._size_bytes = 0  # of the last page
+        # By bucket: the hashes of the ids of all rows, less those of all documents. Only the rest can hide extra ones.
+        self._balances = [0] * BUCKETS
 
     def scan(self) -> Iterator[Page]:
         yield from self._scan_rows()
@@ -133,15 +136,22 @@ class CapturedComparison(Comparison):
                 continue
             roots = rows[root][()]
             with closing(self._database.snapshot()) as snapshot:
-                suspects = [id for id, finding in self._findings(snapshot, rows) if finding]
+                findings = dict(self._findings(snapshot, rows))
+            self._add_to_balances(findings, 1)
+            suspects = [id for id, finding in findings.items() if finding]
             yield Page(len(roots), [*failed, *suspects])
             if not ends:
                 return
             after = f"({self._key_names}) > ({end}) AND ({self._key_names}) IS NOT NULL"
             count = min(2 * count, count * PAGE_SIZE_BYTES // (self._size_bytes + 1) + 1, PAGE_ROWS)
 
-    def _scan_documents(self) -> Iterator[Page]:
-        root, after = self._root, ""
+    def _add_to_balances(self, ids: Iterable[str], sign: int) -> None:
+        balances = self._balances
+        for id_hash in map(_hash_of, ids):
+            balances[id_hash % BUCKETS] += sign * id_hash
+
+    def _document_ids(self) -> Iterator[list[str]]:
+        after = ""
         while True:
             with closing(self._database.snapshot()) as snapshot:
                 scan = snapshot.by_prefix(f"{self.name}/", start_after=after, count=limits.CDC_REFRESH_DOCUMENTS_MAX)
@@ -149,6 +159,16 @@ class CapturedComparison(Comparison):
             if not ids:
                 return
             after = ids[-1]
+            yield ids
+
+    def _scan_documents(self) -> Iterator[Page]:
+        """Look for documents without a row."""
+        root = self._root
+        for ids in self._document_ids():
+            jobs.check()
+            self._add_to_balances(ids, -1)
+        for page in self._document_ids() if any(self._balances) else ():
+            ids = [id for id in page if self._balances[_hash_of(id) % BUCKETS]]
             rows = []
             if keys := self._keys_of(ids):
                 rows = self._session.query(root.select(root.places[0], among(self._session, root, keys)), patient=True)
@@ -243,7 +263,7 @@ class CapturedComparison(Comparison):
         if document is None:
             item = snapshot.newest(id)
             is_conflict = item is not None and item.kind == "CONFLICT"
-            return Finding(Kind.DIFFERENT, "in conflict") if is_conflict else Finding(Kind.MISSING, "the document")
+            return IN_CONFLICT if is_conflict else Finding(Kind.MISSING, "the document")
         if document.collection != root.collection and key_of(document.collection) != key_of(root.collection):
             raise RowFailed(f"a document of the collection '{document.collection}' has its id")
         if document.id != id and normal_key(root, key_in_id(root, document.id)) != normal_key(root, key):
@@ -328,6 +348,10 @@ def _add_rows(
             continue
         if keys is not None:
             rows[_place(table.parent, keys[:-1]) if table.parent else ()][keys[-1]] = values
+
+
+def _hash_of(id: str) -> int:
+    return hash(id.lower())
 
 
 def _place(table: MappedTable, keys: Keys) -> Keys:

@@ -43,6 +43,18 @@ class _Metadata(msgspec.Struct):
     collection: str = msgspec.field(name="@collection", default="@empty")
 
 
+class _BareMetadata(msgspec.Struct, forbid_unknown_fields=True):
+    """Metadata that has only what every stored document has."""
+
+    collection: msgspec.Raw = msgspec.field(name="@collection")
+    id: msgspec.Raw = msgspec.field(name="@id")
+    change_vector: msgspec.Raw = msgspec.field(name="@change-vector")
+    last_modified: msgspec.Raw = msgspec.field(name="@last-modified")
+
+
+_decode_bare = msgspec.json.Decoder(_BareMetadata).decode
+
+
 class _Head(msgspec.Struct):
     metadata: _Metadata = msgspec.field(name=METADATA)
 
@@ -117,7 +129,7 @@ class DocumentComparison(OutgoingComparison):
             copy = copies[id]
             if stored is None:
                 parts[copy.owner].append(Finding(Kind.MISSING, f"document {id}"))
-            elif names := self._differing_names(copy, stored):
+            elif not _is_plainly_same(copy, stored) and (names := self._differing_names(copy, stored)):
                 parts[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} ({', '.join(names)})"))
         for id, collection in self._collections_of([id for id in filtered if id not in copies]).items():
             if key_of(collection) == key_of(filtered[id]):
@@ -233,6 +245,18 @@ class DocumentComparison(OutgoingComparison):
         """Return the collection of each id that the target has."""
         loaded = self._load([id for id in ids if is_possible_id(id)], metadata_only=True)
         return {id: msgspec.json.decode(stored[METADATA], type=_Metadata).collection for id, stored in loaded if stored}
+
+
+def _is_plainly_same(copy: _Copy, stored: Fields) -> bool:
+    """Return whether a document without extensions and metadata of its own has the very same JSON."""
+    try:
+        collection = _decode_bare(stored[METADATA]).collection
+    except msgspec.ValidationError:
+        return False
+    metadata = copy.fields[METADATA]
+    is_bare = len(metadata) == 1 and not copy.attachments and not copy.extensions
+    is_same_collection = is_bare and encode(metadata.get("@collection")) == bytes(collection)
+    return is_same_collection and copy.fields == stored | {METADATA: metadata}
 
 
 def _deletes(command: Command, id: str) -> bool:

@@ -18,7 +18,7 @@ from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Change, Position, Source, etag_of, is_possible_id
 from pynori.etl.targets.base import Refused, Setting, Target
 from pynori.runtime.scheduling import jobs
-from pynori.verify.report import Finding, Kind, Options
+from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options
 from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
 from pynori.verify.volatile import variants_of
 
@@ -141,6 +141,7 @@ class OutgoingComparison(Comparison):
                 part, documents, strays = self._read(snapshot, ids[start : start + self._count])
                 before = {id: self._version(snapshot, id) for id in part}
                 entries, differing = self.expected(snapshot, documents)
+                differing |= {id: IN_CONFLICT for id in strays if self._is_in_conflict(snapshot, id)}
             differing |= self._compare_in_halves(entries)
             differing |= self.compare_strays(strays) if strays else {}
             shared = {document.id for document in documents if self.is_neighbours(document.collection)}
@@ -229,12 +230,13 @@ class OutgoingComparison(Comparison):
     def _conflicts(self) -> Iterator[Page]:
         """The task sends a document in conflict when that is resolved."""
         after = ""
-        finding = Finding(Kind.UNVERIFIED, "not compared", "the document is in conflict")
         while ids := self.database.conflicted(after, PAGE_ITEMS):
             after = ids[-1]
-            with closing(self.database.snapshot()) as snapshot:
-                items = [item for item in map(snapshot.newest, ids) if item is not None]
-            yield Page(0, (), {item.id: finding for item in items if self.source.has(item.collection)})
+            yield Page(0, ids)
+
+    def _is_in_conflict(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        item = snapshot.newest(id) if is_possible_id(id) else None
+        return item is not None and item.kind == "CONFLICT" and self.source.has(item.collection)
 
     def _has_changes(self, source: Source, position: Position, last_etag: int) -> bool:
         """Return whether there is a change for the script after a position, up to an etag."""

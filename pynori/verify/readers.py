@@ -12,11 +12,13 @@ from typing import Any, ClassVar, Final
 
 from pynori.etl.targets.dialects import Column, Dialect, MySql, PostgreSql, Relation, Sqlite
 from pynori.sql.addresses import Kind, SqlAddress
+from pynori.sql.connections import sql_errors
 
 Row = tuple[Any, ...]  # the id, and the values of some columns
 Group = tuple[list[str], list[dict[str, Any]]]  # the ids of some rows, and their fields, which have the same names
 
 _EXPECTED: Final = "pynori_expected"
+_MYSQL_GEOMETRY: Final = ("geom", "point", "linestring", "polygon", "multi")  # these types have no cast
 
 
 class Reader(Dialect):
@@ -31,25 +33,26 @@ class Reader(Dialect):
         rows: list[Row] = []
         select = self._select(relation, columns)
         for condition, parameters in self._matching(relation, ids):
-            rows += self._fetch(f"{select} WHERE {condition} LIMIT {count_max + 1 - len(rows)}", parameters)
+            # The type of the column may refuse an id, which is then the document's fault.
+            self._cursor.execute(f"{select} WHERE {condition} LIMIT {count_max + 1 - len(rows)}", parameters)
+            rows += _with_string_ids(self._cursor.fetchall())
             if len(rows) > count_max:
                 break
         return rows
 
+    def has_exactly(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], group: Group) -> bool:
+        """Return True if the ids have exactly these rows, and False if the rows have to be read. Raises: Refused."""
+        return False
+
     def converted(self, relation: Relation, columns: Sequence[Column], groups: Sequence[Group]) -> list[list[Row]]:
         """Return the rows of each group as the table would hold them. Raises: Refused."""
-        temporary = relation._replace(quoted=self.temporary_schema + _EXPECTED, takes_copy=self.has_copy)
-        names = ", ".join(f"target.{self._name(column)}" for column in (relation.id_column, *columns))
-        # The outer join makes the columns nullable, for a group may lack some.
-        source = f"(SELECT 1 AS one) one LEFT JOIN {self._escaped(relation.quoted)} target ON 1 = 0"
-        self._cursor.execute(f"{self.drop} {temporary.quoted}")
-        self._cursor.execute(f"CREATE TEMPORARY TABLE {_EXPECTED} AS SELECT {names} FROM {source} LIMIT 0", [])
+        temporary = self._temporary_like(relation, columns)
         converted = []
         for ids, rows in groups:
             self.insert(temporary, ids, rows)
             converted.append(self._fetch(self._select(temporary, columns), []))
             if len(converted) < len(groups):
-                self._cursor.execute(f"DELETE FROM {temporary.quoted}")
+                self._execute(f"DELETE FROM {temporary.quoted}", [])
         return converted
 
     def spellings(self, relation: Relation, ids: Sequence[str]) -> list[str]:
@@ -64,8 +67,7 @@ class Reader(Dialect):
         last: list[Any] = []
         while True:
             with self.transaction(keeps=False):
-                self._cursor.execute(f"{select} WHERE {condition} ORDER BY {name} LIMIT {count}", last)
-                rows = self._cursor.fetchall()
+                rows = self._execute(f"{select} WHERE {condition} ORDER BY {name} LIMIT {count}", last)
                 if not rows:
                     return
                 condition, last = f"{name} > {self.mark}", list(rows[-1])
@@ -81,6 +83,16 @@ class Reader(Dialect):
         """Return an expression that the driver reads without loss."""
         return self._name(column)
 
+    def _temporary_like(self, relation: Relation, columns: Sequence[Column]) -> Relation:
+        """Create an empty table with the types of some columns, and without their constraints."""
+        temporary = relation._replace(quoted=self.temporary_schema + _EXPECTED, takes_copy=self.has_copy)
+        names = ", ".join(f"target.{self._name(column)}" for column in (relation.id_column, *columns))
+        # The outer join makes the columns nullable, for a group may lack some.
+        source = f"(SELECT 1 AS one) one LEFT JOIN {self._escaped(relation.quoted)} target ON 1 = 0"
+        self._execute(f"{self.drop} {temporary.quoted}", [])
+        self._execute(f"CREATE TEMPORARY TABLE {_EXPECTED} AS SELECT {names} FROM {source} LIMIT 0", [])
+        return temporary
+
     def _ids_where(self, relation: Relation, condition: str, parameters: Sequence[Any]) -> list[str]:
         select = f"SELECT DISTINCT {self._distinct(relation.id_column)} FROM {self._escaped(relation.quoted)}"
         return [id for (id,) in self._fetch(f"{select} WHERE {condition}", parameters)]
@@ -90,8 +102,13 @@ class Reader(Dialect):
         return f"SELECT {listed} FROM {self._escaped(relation.quoted)}"
 
     def _fetch(self, statement: str, parameters: Sequence[Any]) -> list[Row]:
-        self._cursor.execute(statement, parameters)
-        return [row if type(row[0]) is str else (_id_of(row[0]), *row[1:]) for row in self._cursor.fetchall()]
+        return _with_string_ids(self._execute(statement, parameters))
+
+    def _execute(self, statement: str, parameters: Sequence[Any]) -> Sequence[Row]:
+        """Run a statement that has no values of documents, so that none is to blame for an error. Raises: SqlFailed."""
+        with sql_errors(self.address, "cannot verify"):
+            self._cursor.execute(statement, parameters)
+            return self._cursor.fetchall() if self._cursor.description else []
 
 
 class PostgreSqlReader(Reader, PostgreSql):
@@ -111,6 +128,23 @@ class PostgreSqlReader(Reader, PostgreSql):
 
 class MySqlReader(Reader, MySql):
     drop = "DROP TEMPORARY TABLE IF EXISTS"
+
+    def has_exactly(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], group: Group) -> bool:
+        """The driver reads rows slowly, so the server adds up their hashes."""
+        hashed = (relation.id_column, *columns)
+        if any(column.type.startswith(_MYSQL_GEOMETRY) for column in hashed):
+            return False
+        values = ", ".join(f"QUOTE(CAST({self._exact(column)} AS BINARY))" for column in hashed)
+        row_hash = f"SHA2(IFNULL(CONCAT({values}), RAND()), 224)"  # a row beyond max_allowed_packet equals none
+        select = f"SELECT IFNULL(SUM(CAST(CONV(LEFT({row_hash}, 16), 16, 10) AS UNSIGNED)), 0) FROM"
+        temporary = self._temporary_like(relation, columns)
+        self.insert(temporary, *group)
+        expected = int(self._execute(f"{select} {temporary.quoted}", [])[0][0])
+        stored = 0
+        for condition, parameters in self._matching(relation, ids):
+            statement = f"{select} {self._escaped(relation.quoted)} WHERE {condition}"
+            stored += int(self._execute(statement, parameters)[0][0])
+        return stored == expected != 0
 
     def _distinct(self, column: Column) -> str:
         is_text = "char" in column.type or "text" in column.type
@@ -139,6 +173,10 @@ READERS: dict[Kind, Callable[[SqlAddress, str], Reader]] = {
     "mysql": MySqlReader,
     "sqlite": SqliteReader,
 }
+
+
+def _with_string_ids(rows: Sequence[Row]) -> list[Row]:
+    return [row if type(row[0]) is str else (_id_of(row[0]), *row[1:]) for row in rows]
 
 
 def _id_of(value: object) -> str:

@@ -39,6 +39,9 @@ class Finding(NamedTuple):
     version: object = None  # is the same in two findings only if no change has come between them
 
 
+IN_CONFLICT = Finding(Kind.UNVERIFIED, "not compared", "the document is in conflict")
+
+
 def combined(findings: Sequence[Finding]) -> Finding:
     """Join the findings for the parts of a document."""
     kinds = {finding.kind for finding in findings}

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from pynori_core.documents import DocumentSnapshot, key_of
 
@@ -149,8 +149,10 @@ class TableComparison(OutgoingComparison):
         """Return the findings, and the ids of which no expected row is there."""
         reader, relation = self._target.reader, self._target.relation(table)
         groups = [self._without_ignored(table, group) for group in rows.values()]
-        loaded = [_columns_of(relation, fields[0]) for _, fields in groups]
+        loaded = [list(reader.columns_of(relation, fields[0])) for _, fields in groups]
         columns = list(dict.fromkeys(column for group in loaded for column in group))
+        if len(groups) == 1 and reader.has_exactly(relation, columns, ids, groups[0]):
+            return {}, set()
         converted = reader.converted(relation, columns, groups) if groups else []
         count_max = sum(map(len, converted)) + SURPLUS_ROWS_MAX if len(ids) > 1 else _ALL_ROWS
         stored = reader.stored(relation, columns, ids, count_max)
@@ -186,11 +188,6 @@ class TableComparison(OutgoingComparison):
         ids, rows = group
         kept = [name for name in rows[0] if not self.is_ignored(table.name, name)]
         return group if len(kept) == len(rows[0]) else (ids, [{name: row[name] for name in kept} for row in rows])
-
-
-def _columns_of(relation: Relation, fields: dict[str, Any]) -> list[Column]:
-    columns = (relation.columns.get(name) or relation.columns.get(name.lower()) for name in fields)
-    return [column for column in columns if column is not None and column != relation.id_column]
 
 
 def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[bytes]:

@@ -23,6 +23,7 @@ Findings = dict[str, Finding]  # by id
 
 SUSPECTS_MAX: Final = 16_384  # that share one wait for the task
 ROUNDS: Final = 3  # of comparing a document that keeps changing
+RETRY_WAIT_MS: Final = 5_000  # for documents that the task tries again by itself
 _POLL_MS: Final = 50
 
 
@@ -42,6 +43,9 @@ class WatchedTask(Protocol):
 
     def failures(self) -> dict[str, str]:
         """Return the reason for each document that the task lists as failed, by id."""
+
+    def waiting_ids(self) -> list[str]:
+        """Return the failed documents that the task tries again by itself, such as children without a parent."""
 
 
 class Comparison(ABC):
@@ -135,6 +139,8 @@ class Verification:
             if not earlier:
                 break
             reason = self._catch_up(comparison)
+            if not reason:
+                self._await_retries(comparison.task, earlier)
             later = self._compare(comparison, list(earlier))
             if reason:
                 return confirmed | {id: _unverified(finding, reason) for id, finding in later.items()}, {}
@@ -173,6 +179,15 @@ class Verification:
             jobs.check()
         self._has_waited_in_vain = False
         return ""
+
+    def _await_retries(self, task: WatchedTask, findings: Findings) -> None:
+        """Give the task a moment for documents that wait for others, which may be in flight themselves."""
+        keys = {key_of(id) for id in findings}
+        deadline_ms = self._clock.monotonic_ms() + min(RETRY_WAIT_MS, self._options.wait_seconds * 1_000)
+        while not keys.isdisjoint(map(key_of, task.waiting_ids())):
+            if task.why_stopped() or self._clock.monotonic_ms() >= deadline_ms:
+                return
+            threads.sleep(_POLL_MS)
 
     def _why_unrepairable(self, finding: Finding) -> str:
         if finding.is_unknown and self._options.unknown != "delete":

@@ -133,6 +133,18 @@ def test_rows_are_compared_as_the_target_converts_them_and_repaired(db, sql):
     assert sql.execute("SELECT count(*) FROM items")[0][0] == 29 * 3 + 1
 
 
+def test_equal_rows_of_mariadb_are_compared_by_their_hashes(db, mariadb, monkeypatch):
+    mariadb.execute("CREATE TABLE t (id varchar(9), n float, s text CHARACTER SET latin1, j json, b bit(3), z text)")
+    db.put("a/1", n=0.1)
+    db.define_sql(mariadb.url, "loadTot({ n: this.n, s: 'é', j: [1], b: 5, z: null })", "t")
+    db.settle()
+    with monkeypatch.context() as patched:
+        patched.delattr("pynori.verify.readers.Reader.converted")
+        assert verify(db)["Outcome"] == "Equal"
+    mariadb.execute("UPDATE t SET z = 'NULL'")
+    assert found(verify(db)) == {"a/1": "Different: t (z)"}
+
+
 def test_an_id_that_the_collation_takes_for_another_is_extra(db, sql):
     sql.execute("CREATE TABLE t (id varchar(50), n integer)")
     db.put_all({f"e/{n}": {"n": n} for n in range(9)})
@@ -267,6 +279,32 @@ def test_changes_in_flight_are_no_differences(db, postgresql):
     with writer.client, repeating(change):
         for _ in range(3):
             assert list(verify(db)["ById"]) == ["a/9"]
+
+
+def test_a_child_that_waits_for_its_parent_is_in_flight(db, postgresql, monkeypatch):
+    postgresql.execute("CREATE TABLE parents (n integer PRIMARY KEY)")
+    postgresql.execute("CREATE TABLE t (id text, n int REFERENCES parents)")
+    db.put("a/1", n=1)
+    db.define_sql(postgresql.url, COPY, "t")
+    wait_until(db.failures, ignore=(IndexError,))
+    assert "foreign key" in found(verify(db, "--wait=0"))["a/1"]
+    monkeypatch.setattr("pynori.verify.verification.RETRY_WAIT_MS", 60_000)
+    parent = threading.Timer(0.3, postgresql.execute, ["INSERT INTO parents VALUES (1)"])
+    parent.start()
+    assert verify(db)["Outcome"] == "Equal"
+    parent.join()
+
+
+def test_a_missing_privilege_is_an_error_and_no_difference(db, postgresql):
+    name = postgresql.name
+    postgresql.execute(
+        f"CREATE TABLE t (id text, n int); CREATE USER {name} PASSWORD 'x'; GRANT ALL ON t TO {name};"
+        f"REVOKE TEMPORARY ON DATABASE {name} FROM PUBLIC"
+    )
+    db.put("a/1", n=1)
+    db.define_sql(f"postgresql://{name}:x@127.0.0.1:{postgresql.server.port}/{name}", COPY, "t")
+    result = CliRunner().invoke(command, ["verify", db.url, "task"])
+    assert result.exit_code == 1 and "permission denied to create temporary tables" in result.output
 
 
 def test_wrong_requests(db, tmp_path):

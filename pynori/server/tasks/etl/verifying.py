@@ -159,6 +159,9 @@ class _Watching(Generic[Watched]):
     def failures(self) -> dict[str, str]:
         return {failure.document_id: failure.error for failure in self._read(self._pipeline.stored).failures}
 
+    def waiting_ids(self) -> list[str]:
+        return [failure.document_id for failure in self._read(self._pipeline.stored).failures if failure.is_waiting]
+
     def _read(self, read: Callable[[], Result]) -> Result:
         async def call() -> Result:
             return read()
