@@ -199,7 +199,7 @@ class Assembly:
                 parent[table.name].pop(",".join(table.key_of(item)), None)
             else:
                 parent[table.name].remove(item)
-        draft.attachments |= dict.fromkeys(draft.attachment_names(_attachment_prefix(table, keys)))
+        draft.attachments |= dict.fromkeys(draft.attachment_names(attachment_prefix(table, keys)))
         draft.is_changed = True
 
     def _occupant(self, parent: Body, table: MappedTable, key: Key) -> Body | None:
@@ -245,7 +245,7 @@ class Assembly:
                 orphans = self._space.get(orphans_id(table, keys))
                 orphans.body, orphans.is_changed = orphans.body or _stand_in(table, keys), True
                 orphans.body[child.name] = item[child.name]
-                self._carry(draft, orphans, f"{_attachment_prefix(table, keys)}{child.name}/")
+                self._carry(draft, orphans, f"{attachment_prefix(table, keys)}{child.name}/")
 
     def _carry(self, source: Draft, target: Draft, prefix: str) -> None:
         target.attachments |= {name: self._space.content(source, name) for name in source.attachment_names(prefix)}
@@ -256,7 +256,7 @@ class Assembly:
             if each.column in values:
                 value = values[each.column]
                 content = None if value is None else table.content(each.column, value)
-                draft.attachments[_attachment_prefix(table, keys) + each.name] = content
+                draft.attachments[attachment_prefix(table, keys) + each.name] = content
         if table.definition.patch:
             self._space.patch(draft, table.definition.patch, table.row_json(values), old_json)
             self._indexes.clear()  # the document consists of new objects
@@ -265,7 +265,7 @@ class Assembly:
 def orphans_prefix(root: MappedTable, key: Key | None = None) -> str:
     """Of the ids of all stand-ins of a collection, or of one document."""
     prefix = orphans_prefix_of(root.collection)
-    return prefix if key is None else f"{prefix}{_hash(_normal(root, key))}/"
+    return prefix if key is None else f"{prefix}{_hash(normal_key(root, key))}/"
 
 
 def orphans_prefix_of(collection: str) -> str:
@@ -273,7 +273,7 @@ def orphans_prefix_of(collection: str) -> str:
 
 
 def orphans_id(table: MappedTable, keys: Keys) -> str:
-    place = [(each.name, _normal(each, key)) for each, key in zip(table.chain, keys, strict=True)]
+    place = [(each.name, normal_key(each, key)) for each, key in zip(table.chain, keys, strict=True)]
     return orphans_prefix(table.root, keys[0]) + _hash(place)
 
 
@@ -281,7 +281,7 @@ def _hash(value: object) -> str:
     return hashlib.blake2b(encode(value), digest_size=12).hexdigest()
 
 
-def _normal(table: MappedTable, key: Key) -> Key:
+def normal_key(table: MappedTable, key: Key) -> Key:
     if table.has_free_scale:
         return _shortest(table, key)
     return tuple(map(lower, key)) if table.is_caseless else key
@@ -297,7 +297,7 @@ def _spellings(table: MappedTable, key: Key) -> Iterator[Key]:
 
 
 def _is_same(table: MappedTable, item: Body, key: Key) -> bool:
-    return (stored := table.key_of(item)) == key or _normal(table, stored) == _normal(table, key)
+    return (stored := table.key_of(item)) == key or normal_key(table, stored) == normal_key(table, key)
 
 
 def _slot(table: MappedTable, key: Key) -> str:
@@ -310,7 +310,7 @@ def _stand_in(table: MappedTable, keys: Keys) -> Body:
     return {child.name: child.empty() for child in table.children} | {"@metadata": metadata}
 
 
-def _attachment_prefix(table: MappedTable, keys: Keys) -> str:
+def attachment_prefix(table: MappedTable, keys: Keys) -> str:
     return "".join(f"{document_id(each.name, key)}/" for each, key in zip(table.chain[1:], keys[1:], strict=True))
 
 
@@ -320,8 +320,3 @@ def _deleted_row(change: Change, item: Body) -> bytes:
     sent = decode(table.row_json({name: value for name, value in change.values.items() if value is not None}))
     stored = {each.column: item.get(each.name) for each in table.definition.columns if each.type == "Default"}
     return encode(dict.fromkeys(table.types) | stored | sent)
-
-
-# A verification finds items and attachments by the same rules.
-normal_key = _normal
-attachment_prefix = _attachment_prefix

@@ -14,6 +14,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cdc.definition import parse_sink
+from pynori.cdc.loading import READ_SETTINGS
 from pynori.cdc.mapping import Key, bind
 from pynori.cdc.state import State
 from pynori.errors import InvalidArgument, OperationCanceled, Unavailable, with_our_errors
@@ -119,7 +120,7 @@ class Verifying:
 
     def _verify_sink(self, verification: Verification, sink: CdcSink) -> None:
         with closing(Session(sink.source_address(), self._interrupt)) as session:
-            session.query("SET row_security = off; SET statement_timeout = 0")
+            session.query(READ_SETTINGS)
             for root in bind(session, parse_sink(sink.task).enabled_tables):
                 task = _Capturing(self, sink)
                 verification.run(CapturedComparison(sink.site.database, session, root, task, self._options))
