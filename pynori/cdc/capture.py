@@ -18,7 +18,7 @@ from typing import NoReturn
 import msgspec
 
 from pynori.cdc import slots, validity
-from pynori.cdc.catalog import read_members, why_unusable
+from pynori.cdc.catalog import SourceChanged, read_members, why_unusable
 from pynori.cdc.definition import Sink
 from pynori.cdc.fingerprints import observe
 from pynori.cdc.history import Server, identify, why_other_changes, why_other_wal
@@ -27,7 +27,7 @@ from pynori.cdc.mapping import MappedTable, bind
 from pynori.cdc.setup import Setup, plan_setup, run_step
 from pynori.cdc.slots import Names, Slot, format_lsn, parse_lsn
 from pynori.cdc.state import MINOR_VERSION, CollectionState, State, TableState, read_state
-from pynori.cdc.streaming import Activity, SourceChanged, Stream
+from pynori.cdc.streaming import Activity, Stream
 from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import Writer
 from pynori.errors import OperationFailed, StatementFailed
@@ -182,7 +182,7 @@ class Capture:
         for root in roots:
             is_skipped = plan.sink.skip_initial_load and before is None and not plan.is_reset
             self._plan_load(root, loader, 0, is_reload=is_reload, is_skipped=is_skipped)
-            validity.take_fingerprints(writer, root, observations, is_loaded=is_skipped)
+            validity.take_fingerprints(writer, root, observations)
         writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # it has run
         writer.commit()
 
@@ -241,7 +241,7 @@ class Capture:
                 if root not in current:
                     is_skipped = plan.sink.skip_initial_load and root.collection not in known
                     self._plan_load(root, loader, lsn, is_reload=True, is_skipped=is_skipped)
-                    validity.take_fingerprints(writer, root, observations, is_loaded=is_skipped)
+                    validity.take_fingerprints(writer, root, observations)
         self._retry_failures(roots)
         if state.json() != stored or state.refreshing:
             writer.commit()
@@ -265,8 +265,8 @@ class Capture:
             collection = state.collections.get(root.collection)
             if collection is None or not collection.digest:
                 continue
-            progress = [state.tables.get(loader.names[table]) for table in root.walk()]
-            if collection.digest != root.digest() or None in progress:
+            has_tables = all(loader.names[table] in state.tables for table in root.walk())
+            if collection.digest != root.digest() or not has_tables:
                 reason = "its mapping or its tables have changed"
             elif any(root in step.roots for step in setup.steps):
                 reason = "a table was not published, or lacked its replica identity"
@@ -275,8 +275,7 @@ class Capture:
             if reason:
                 validity.invalidate(writer, root, reason)
             else:
-                is_loaded = all(table is not None and table.initial_load_completed for table in progress)
-                validity.take_fingerprints(writer, root, observations, is_loaded=is_loaded)
+                validity.take_fingerprints(writer, root, observations)
                 current.append(root)
         return current
 

@@ -69,6 +69,10 @@ FROM pg_roles WHERE rolname = current_user
 """
 
 
+class SourceChanged(Exception):
+    """The tables are not what they were when the run began."""
+
+
 class SourceColumn(msgspec.Struct, array_like=True, frozen=True):
     name: str
     number: int

@@ -58,7 +58,6 @@ class Fingerprint(msgspec.Struct, rename="pascal", frozen=True):
     partitions: tuple[int, str]
     files: str
     columns: str
-    is_loaded: bool
 
 
 class _Storage(msgspec.Struct, array_like=True, frozen=True):
@@ -87,11 +86,11 @@ class Observation:
     columns: str
     may_be_unlogged: bool  # for a while: only a publication that names the table prevents it
 
-    def fingerprint(self, *, is_loaded: bool) -> Fingerprint:
+    def fingerprint(self) -> Fingerprint:
         last_label, last_partition = max(self.labels, default=0), max(self.partitions, default=0)
         labels = last_label, self._labels_digest(last_label)
         partitions = last_partition, self._partitions_digest(last_partition)
-        return Fingerprint(self.definition, labels, partitions, self.files, self.columns, is_loaded)
+        return Fingerprint(self.definition, labels, partitions, self.files, self.columns)
 
     def why_changed(self, session: Session, before: Fingerprint) -> str:
         """Return why the rows may have changed unseen since a fingerprint was taken, or "" if they have not."""
@@ -104,9 +103,8 @@ class Observation:
         for oid, storage in self.partitions.items():
             if oid > before.partitions[0] and _may_have_unseen_rows(session, oid, storage):
                 return "a partition has been attached"
-        # VACUUM FULL changes only the file, and SET NOT NULL only the column. But a load whose snapshot is older than a
-        # rewrite may find the table empty.
-        is_suspect = self.columns != before.columns or self.may_be_unlogged or not before.is_loaded
+        # VACUUM FULL changes only the file, and SET NOT NULL only the column.
+        is_suspect = self.columns != before.columns or self.may_be_unlogged
         return "it has been rewritten" if self.files != before.files and is_suspect else ""
 
     def _labels_digest(self, last_oid: int) -> str:

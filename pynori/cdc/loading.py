@@ -8,6 +8,7 @@ from concurrent.futures import Future
 from pynori import limits
 from pynori.cdc import plain
 from pynori.cdc.assembly import orphans_prefix
+from pynori.cdc.catalog import SourceChanged, json_text
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values, document_id, sql_names
 from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
@@ -19,6 +20,11 @@ from pynori.sql.postgresql import Session
 # Row-level security would hide rows from a load that replication sends. Turned off, it makes such a read an error.
 READ_SETTINGS = "SET row_security = off; SET statement_timeout = 0"
 ROW_SECURITY_ADVICE = "Give the task's user BYPASSRLS, or connect as a user to whom no policy applies."
+# The column is as old as the snapshot, and the function tells of the present.
+_REWRITTEN = """
+SELECT oid FROM pg_class WHERE oid = ANY(ARRAY(SELECT json_array_elements_text($1)::oid))
+AND relfilenode <> COALESCE(pg_relation_filenode(oid), 0) LIMIT 1
+"""
 _PLAIN_BATCH_COUNT = 3  # plain rows are so cheap that the hand-over of a commit would outweigh those of one batch
 
 
@@ -42,6 +48,7 @@ class Loader:
             if progress.initial_load_completed:
                 continue
             check_row_security(table)
+            self._lock(table)
             if table is root:
                 self._begin(root, collection, progress)
             self._load_table(table, progress)
@@ -89,6 +96,12 @@ class Loader:
                 gone = (key for key in keys if key not in found)
                 self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in gone])
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
+
+    def _lock(self, table: MappedTable) -> None:
+        """A table that was rewritten after the snapshot looks empty in it. The next run goes on in a newer one."""
+        self._session.query(table.select(table.place_columns, "true") + " LIMIT 0", patient=True)
+        if self._session.value(_REWRITTEN, json_text([member.oid for member in table.source.members])):
+            raise SourceChanged
 
     def _begin(self, root: MappedTable, collection: CollectionState, progress: TableState) -> None:
         """A reload knows the documents that it has not written by their etags, which hold on one instance only."""

@@ -93,10 +93,15 @@ def identity_statement(member: Member, identity: Identity) -> str:
 
 
 def _try_writes(session: Session, member: Member) -> None:
-    """EXPLAIN makes PostgreSQL check the replica identity, but touches no row and fires no trigger."""
+    """EXPLAIN makes PostgreSQL check the replica identity, but touches no row and fires no trigger.
+
+    The rollback releases its locks, of which thousands of partitions would take too many.
+    """
     if not member.is_partitioned and (column := session.value(_WRITABLE_COLUMN, str(member.oid))):
-        session.query(f"EXPLAIN UPDATE ONLY {member.sql_name} SET {sql_names([column])} = DEFAULT")
-        session.query(f"EXPLAIN DELETE FROM ONLY {member.sql_name}")
+        session.query(
+            f"SAVEPOINT trial; EXPLAIN UPDATE ONLY {member.sql_name} SET {sql_names([column])} = DEFAULT; "
+            f"EXPLAIN DELETE FROM ONLY {member.sql_name}; ROLLBACK TO trial; RELEASE trial"
+        )
 
 
 class _Planner:
@@ -172,8 +177,8 @@ class _Planner:
         columns = sql_names(list(dict.fromkeys([*current.columns, *needed])))
         raise OperationFailed(
             f"the replica identity of '{member.title}' must have the columns {columns}. With REPLICA IDENTITY FULL, "
-            f"PostgreSQL would refuse the application's updates and deletes, because {reason}. Make these columns "
-            "NOT NULL, create a unique index on them, and include them in every column list of the table."
+            f"PostgreSQL would refuse the application's updates and deletes, because {reason}. Remove that "
+            "cause, or create a unique index on these columns. They must be NOT NULL, and in every column list."
         )
 
     def _check_identity(self, member: Member, needed: Sequence[str]) -> None:

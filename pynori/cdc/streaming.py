@@ -17,7 +17,7 @@ from typing import NoReturn
 
 from pynori import limits
 from pynori.cdc import pgoutput, validity
-from pynori.cdc.catalog import read_tables
+from pynori.cdc.catalog import SourceChanged, read_tables
 from pynori.cdc.fingerprints import observe
 from pynori.cdc.history import History
 from pynori.cdc.loading import Loader
@@ -34,10 +34,6 @@ from pynori.sql.postgresql import Session
 
 Position = tuple[int, int, int]  # the end of a transaction; the commit of the next, and a count of its changes
 _BUSY_TICK_MS, _IDLE_TICK_MS = 200, 2_000
-
-
-class SourceChanged(Exception):
-    """The tables are not what they were when the run began."""
 
 
 @dataclass(slots=True)
@@ -88,7 +84,6 @@ class Stream:
     def run(self) -> None:
         """Until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
         writer = self._writer
-        self._check_source()
         self._measure()
         if self._activity.slot is not None:
             self._confirmed_lsn = self._activity.slot.confirmed_lsn
@@ -310,7 +305,7 @@ class Stream:
         observations = observe(session, self._roots, publication)
         if any(validity.why_stale(session, writer, root, observations) for root in self._roots):
             raise SourceChanged
-        changed = [validity.take_fingerprints(writer, root, observations, is_loaded=True) for root in self._roots]
+        changed = [validity.take_fingerprints(writer, root, observations) for root in self._roots]
         if any(changed):
             writer.commit()
         self._checked_ms = self._now_ms()

@@ -30,11 +30,11 @@ def why_stale(session: Session, writer: Writer, root: MappedTable, observations:
     return ""
 
 
-def take_fingerprints(writer: Writer, root: MappedTable, observations: Observations, *, is_loaded: bool) -> bool:
+def take_fingerprints(writer: Writer, root: MappedTable, observations: Observations) -> bool:
     """Note in the state what later observations are compared with. Return whether that has changed it."""
     collection = writer.state.collections[root.collection]
     before = collection.fingerprints
-    collection.fingerprints = [observations[table].fingerprint(is_loaded=is_loaded) for table in root.walk()]
+    collection.fingerprints = [observations[table].fingerprint() for table in root.walk()]
     return collection.fingerprints != before
 
 

@@ -123,11 +123,12 @@ def test_a_failover_slot(target):
         copy = Target(target.url, target.name, SqlDatabase(standby, target.source.name))
 
         def is_synchronized():
-            target.sql("insert into t select count(*), 0 from t")
+            """A copy is kept once the original has passed the standby's oldest transaction."""
             target.sql("select pg_log_standby_snapshot()")
             standby.admin.execute("select pg_sync_replication_slots()")
             return copy.sql("select 1 from pg_replication_slots where synced and not temporary")
 
+        target.sql("insert into t values (0, 0)")
         wait_until(is_synchronized, ignore=(psycopg.Error,))
         is_equal(target)
         target.ask("PATCH", "~/docs?id=T/0", {"Patch": {"Script": "this.n = 'a load would undo this'"}})

@@ -7,6 +7,7 @@ from decimal import Decimal
 import pytest
 from click.testing import CliRunner
 
+from pynori.cdc.loading import Loader
 from pynori.cli.etl import command
 from tests.cdc.sinks import Target, child, root
 from tests.sql.servers import SqlDatabase
@@ -88,7 +89,8 @@ def test_harmless_migrations_and_a_state_of_the_last_release_load_nothing(target
     is_equal(target, "id a n s")
     first = loaded_at(target)
     for migration in (
-        "vacuum full t; alter type state add value 'sent' before 'payed'; create index on t (a)",
+        "vacuum full t, pg_attribute, pg_enum, pg_publication",
+        "alter type state add value 'sent' before 'payed'; create index on t (a)",
         "alter table t alter a set default 1, alter n type numeric(12, 4), add c int default 3",
         "alter table t alter other type bigint; truncate t",
     ):
@@ -103,6 +105,22 @@ def test_harmless_migrations_and_a_state_of_the_last_release_load_nothing(target
     is_equal(target, "id a n s")
     target.sql("alter table t alter a type int using a + 1")
     is_equal(target, "id a n s")
+
+
+def test_a_table_that_is_rewritten_before_its_turn_in_a_load(target, monkeypatch):
+    """The load's snapshot would show it empty, although no mapped column has changed."""
+    target.sql(TABLE)
+    load, migrations = Loader.load, ["alter table t alter other type bigint"]
+
+    def load_after_a_migration(loader, table):
+        with closing(target.source.connect()) as connection:
+            while migrations:
+                connection.execute(migrations.pop())
+        load(loader, table)
+
+    monkeypatch.setattr(Loader, "load", load_after_a_migration)
+    target.define(root("t", "id a"))
+    target.holds("T/", {"1": {"id": 1, "a": 5}})
 
 
 def test_partitions(target):
@@ -134,6 +152,16 @@ def test_partitions(target):
     is_equal(target)
     target.sql("create unlogged table t7 partition of t default")
     target.says("'public.t7', which has rows of 'public.t', is unlogged")
+
+
+def test_a_table_that_was_unlogged_for_a_while(target):
+    """A publication of all tables allows that."""
+    target.sql(f"{TABLE}; create publication p for all tables")
+    target.define(root("t", "id a"), Postgres={"PublicationName": "p"})
+    with target.disabled():
+        for statement in ("alter table t set unlogged", "update t set a = 6", "alter table t set logged"):
+            target.sql(statement)
+    is_equal(target)
 
 
 def test_inheritance(target):
@@ -241,7 +269,7 @@ def test_keys_that_print_differently(target):
         [(1, 1), (2, 0)],
     )
     after("delete from c{0} where id = 2; insert into g{0} values (6, {child}, 1)", [(1, 2)])
-    after("update c{0} set j = '{{'; delete from g{0} where id = 6", [(1, 1)])
+    after("update c{0} set j = '{{'; delete from g{0} where id = 6", [])  # read again, without the row
     after("update c{0} set j = '3'", [(3, 1)])
     target.becomes(lambda: (target.failures(), target.statistics()["Orphans"]), ({}, 0))
     verification = CliRunner().invoke(command, ["verify", f"{target.url}/{target.name}", "legacy"])
