@@ -59,7 +59,7 @@ class Folder(Destination):
     @contextlib.contextmanager
     def write(self, name: str) -> Iterator[BinaryIO]:
         path = self.path / checked_name(name)
-        unfinished = path.with_name(path.name + UNFINISHED_SUFFIX)
+        unfinished = self.path / self._unfinished_name(name)
         with _failures("write", path):
             _make_folder(path.parent)
             unfinished.unlink(missing_ok=True)
@@ -76,7 +76,7 @@ class Folder(Destination):
             with contextlib.suppress(OSError):
                 file.close()
             with contextlib.suppress(StorageFailed):
-                self.delete(name + UNFINISHED_SUFFIX)
+                self.delete(self._unfinished_name(name))
             raise
 
     def delete(self, name: str) -> None:
@@ -90,6 +90,10 @@ class Folder(Destination):
     def delete_unfinished(self, folder: str) -> None:
         for each in (self.path / checked_name(folder)).glob(f"*{UNFINISHED_SUFFIX}"):
             self.delete(str(each.relative_to(self.path)))
+
+    def _unfinished_name(self, name: str) -> str:
+        """Return the name that a file has while it is written."""
+        return name + UNFINISHED_SUFFIX
 
 
 def _make_folder(path: Path) -> None:

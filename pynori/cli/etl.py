@@ -13,7 +13,7 @@ from pynori import limits
 from pynori.cli import etl_cdc, etl_verify, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.etl_remote import Remote, Task, remote_at
-from pynori.cli.etl_targets import connection_string, kind_fields, sql_tables
+from pynori.cli.etl_targets import connection_string, kind_fields, parquet_fields, sql_tables
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
@@ -48,10 +48,18 @@ def command() -> None:
 @click.option("--script", type=click.File("rb"), help="The file with the script; - is standard input.")
 @click.option(
     "--table", "tables", multiple=True, metavar="TABLE[:COLUMN]",
-    help="A table and its column for the document's id; repeatable, parents first.  [default: the script's, with id]",
+    help="A table and its column for the document's id; repeatable.  [default: the script's, with id]",
 )  # fmt: skip
 @click.option("--insert-only", is_flag=True, help="Never delete rows.")
 @click.option("--schedule", metavar="CRON", help="When Parquet files are written, in UTC.")
+@click.option(
+    "--column",
+    "columns",
+    multiple=True,
+    metavar="TABLE.COLUMN:TYPE",
+    help="A Parquet column and its type: String, Boolean, DateTime, Int64, Decimal or Double; repeatable.",
+)
+@click.option("--format-version", type=click.IntRange(1, 2), help="The format of Parquet files.  [default: 2]")
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
 @click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database feed a target without TLS.")
 @click.option("--node", help="The node that runs it while that node is available.")
@@ -60,7 +68,8 @@ def command() -> None:
 def create(
     database: str, name: str, url: str | None, connection: str | None, collections: tuple[str, ...],
     script: IO[bytes] | None, tables: tuple[str, ...], insert_only: bool, schedule: str | None,
-    max_failures: int | None, allow_unencrypted: bool, node: str | None, disabled: bool,
+    columns: tuple[str, ...], format_version: int | None, max_failures: int | None, allow_unencrypted: bool,
+    node: str | None, disabled: bool,
 ) -> None:  # fmt: skip
     """Create the task NAME. It sends the documents that exist, and then each change."""
     if not url and not connection:
@@ -90,6 +99,7 @@ def create(
             "AllowEtlOnNonEncryptedChannel": allow_unencrypted,
             **kind_fields(string, source, tables, insert_only, schedule),
         }  # fmt: skip
+        task |= parquet_fields(task, columns, format_version)
         if not connection:
             remote.call("PUT", "/admin/connection-strings", string)
         try:

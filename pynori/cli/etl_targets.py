@@ -95,16 +95,39 @@ def kind_fields(
     return {"EtlType": kind, **({"BrokerType": string.get("BrokerType")} if kind == "Queue" else {})}
 
 
+def parquet_fields(task: Mapping[str, Any], columns: Sequence[str], format_version: int | None) -> dict[str, Any]:
+    """Return what `--column` and `--format-version` add to a task. Raises: InvalidArgument."""
+    if not columns and format_version is None:
+        return {}
+    if task["EtlType"] != "Olap":
+        raise InvalidArgument(f"{'--column' if columns else '--format-version'} does not apply to this kind of target")
+    loaded = _loaded_by(task["Transforms"][0]["Script"])
+    tables = {table["TableName"].lower(): dict(table) for table in task["OlapTables"]}
+    for column in columns:
+        path, _, type = column.rpartition(":")
+        table = max((name for name in loaded if path.lower().startswith(f"{name.lower()}.")), key=len, default=None)
+        if table is None:
+            raise InvalidArgument(
+                f"--column must be TABLE.COLUMN:TYPE with a table that the script loads to, got '{column}'"
+            )
+        declared = tables.setdefault(table.lower(), {"TableName": table, "DocumentIdColumn": None})
+        declared.setdefault("Columns", {})[path[len(table) + 1 :]] = type
+    return {"OlapTables": list(tables.values()), "FormatVersion": format_version}
+
+
 def sql_tables(script: str, tables: Sequence[str], is_insert_only: bool) -> list[dict[str, Any]]:
     """Those of `--table`, after the others that the script loads to. Raises: InvalidArgument."""
-    transform = Transform.of({"Name": "", "Script": script, "ApplyToAllDocuments": True, "DocumentIdPostfix": ""})
-    loaded = {name.lower(): name for name in transform.loaded()}
+    loaded = {name.lower(): name for name in _loaded_by(script)}
     columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
     for name in columns:
         if loaded.pop(name.lower(), None) is None:
-            named = ", ".join(transform.loaded()) or "none"
+            named = ", ".join(_loaded_by(script)) or "none"
             raise InvalidArgument(f"--table must name a table that the script loads to ({named}), got '{name}'")
     return [
         {"TableName": name, "DocumentIdColumn": column or "id", "InsertOnlyMode": is_insert_only}
         for name, column in (dict.fromkeys(loaded.values(), "") | columns).items()
     ]
+
+
+def _loaded_by(script: str) -> list[str]:
+    return Transform.of({"Name": "", "Script": script, "ApplyToAllDocuments": True, "DocumentIdPostfix": ""}).loaded()

@@ -21,7 +21,9 @@ MESSAGE_SIZE_BYTES_MAX = 100_000
 
 
 class RabbitMq:
-    def __init__(self):
+    """With `certificates` (tests/secured.py) it has `tls_url` too, which wants a client's certificate."""
+
+    def __init__(self, certificates=None):
         program = shutil.which("rabbitmq-server") or shutil.which(INSTALLED)
         if program is None or not (Path(program).parent / "epmd").exists():
             pytest.skip("needs RabbitMQ: micromamba create -p build/rabbitmq -c conda-forge rabbitmq-server")
@@ -32,6 +34,17 @@ class RabbitMq:
         (folder / "rabbitmq.conf").write_text(
             f"listeners.tcp.default = 127.0.0.1:{self.port}\nmax_message_size = {MESSAGE_SIZE_BYTES_MAX}\n"
         )
+        if certificates is not None:
+            tls_port = free_port()
+            self.tls_url = f"amqps://guest:guest@localhost:{tls_port}/%2F"
+            with (folder / "rabbitmq.conf").open("a") as file:
+                file.write(
+                    f"listeners.ssl.default = 127.0.0.1:{tls_port}\n"
+                    f"ssl_options.cacertfile = {certificates.authority_path}\n"
+                    f"ssl_options.certfile = {certificates.server_path}\n"
+                    f"ssl_options.keyfile = {certificates.server_path}\n"
+                    "ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true\n"
+                )
         environment = {
             "PATH": f"{Path(program).parent}:/usr/bin:/bin", "HOME": folder, "LANG": "C.UTF-8",
             "ERL_EPMD_ADDRESS": "127.0.0.1", "ERL_EPMD_PORT": names_port, "RABBITMQ_DIST_PORT": nodes_port,
@@ -55,6 +68,12 @@ class RabbitMq:
 
     def connect(self):
         return pika.BlockingConnection(pika.URLParameters(self.url))
+
+    def declare(self, queue, **arguments):
+        """Create a durable queue; `max_length` stands for the argument `x-max-length`."""
+        with self.connect() as connection:
+            arguments = {"x-" + name.replace("_", "-"): value for name, value in arguments.items()}
+            connection.channel().queue_declare(queue, durable=True, arguments=arguments)
 
     def take(self, queue):
         """The properties and the body of each message that waits."""

@@ -2,11 +2,13 @@
 
 import contextlib
 import os
+import threading
 import uuid
 
 import pytest
 
-from pynori.client.http import RequestFailed
+from pynori import limits
+from pynori.client.http import HttpClient, RequestFailed
 from tests.etl.conftest import Db
 from tests.waiting import wait_until
 
@@ -129,6 +131,70 @@ def test_a_document_that_the_target_refuses_fails_alone(db, target):
     db.retry()
     wait_until(lambda: not db.failures())
     assert target.documents() == db.documents()
+
+
+@pytest.fixture
+def intercept(monkeypatch, target):
+    """Has a function see each batch on its way to the target. What it returns replaces the target's response."""
+
+    def install(function):
+        def request(client, method, path, body=None, *more):
+            is_batch = path.startswith(f"/databases/{target.name}/bulk_docs")
+            return (is_batch and function(body)) or send(client, method, path, body, *more)
+
+        monkeypatch.setattr(HttpClient, "request", request)
+
+    send = HttpClient.request
+    return install
+
+
+def test_an_unknown_error_fails_a_document_only_if_others_are_taken(db, target, intercept):
+    def fail(body):
+        if b"bad" in body:
+            raise RequestFailed(500, "System.UnheardOfException", "unheard of")
+
+    intercept(fail)
+    db.put_all({"bad/1": {}, "bad/2": {}})
+    feed(db, target, "")
+    assert "cannot write 'bad/1'" in db.error() and not db.failures()
+    db.put("orders/1")
+    wait_until(lambda: list(db.failures()) == ["bad/1", "bad/2"])
+    assert list(target.documents()) == ["orders/1"]
+
+
+def test_the_page_of_a_proxy_confirms_nothing(db, target, intercept):
+    intercept(lambda body: b"<html>Log in</html>")
+    db.put("orders/1")
+    feed(db, target, "")
+    assert "not that of a database" in db.error() and db.stats()["LagDocuments"] == 1
+
+
+def test_a_slow_target_is_a_problem(db, target, intercept, monkeypatch):
+    monkeypatch.setattr(limits, "ETL_STALL_MS", 100)
+    released = threading.Event()
+    intercept(lambda body: not released.wait(60))
+    db.put("orders/1")
+    feed(db, target, "")
+    wait_until(lambda: "has waited" in db.problems())
+    released.set()
+    wait_until(lambda: list(target.documents()) == ["orders/1"])
+
+
+def test_a_full_target_fails_no_document(db, target):
+    def is_full():
+        try:
+            target.put("filler", Text="x")
+        except RequestFailed as error:
+            return error.status == 507
+
+    target.put("ballast", Text=os.urandom(3_000_000).hex())
+    target.call("PUT", "/admin/configuration/settings", {"Limits.MaxSizeInMb": 4})
+    wait_until(is_full)
+    db.put("orders/1")
+    feed(db, target, "")
+    assert "quota" in db.error() and not db.failures()
+    target.call("PUT", "/admin/configuration/settings", {"Limits.MaxSizeInMb": 1_000})
+    wait_until(lambda: "orders/1" in target.documents())
 
 
 def test_a_script_that_would_read_its_own_output_is_stopped(db):

@@ -1,19 +1,34 @@
-"""ETL appends partitioned Parquet files to a folder or a bucket, which DuckDB and Polars read."""
+"""ETL appends partitioned Parquet files to a folder or a bucket, which DuckDB, Polars and pandas read."""
 
+import errno
 import io
+import os
+import re
+import shutil
+import threading
 from datetime import UTC, datetime
 from decimal import Decimal
+from pathlib import Path
 
 import duckdb
+import pandas
 import polars
+import pyarrow.dataset
+import pyarrow.parquet
 import pytest
+from click.testing import CliRunner
 
 from pynori import limits
 from pynori.backup.destinations import Bucket
+from pynori.cli.etl import command
+from pynori.client.http import RequestFailed
+from pynori.cluster.state import ClusterState
 from pynori.errors import Unavailable
 from pynori.server.tasks.etl.pipeline import Pipeline
 from tests.waiting import wait_until
 
+MANUAL = Path(__file__).parents[2] / "docs/etl.md"
+GOLDEN = Path(__file__).with_name("testdata")
 BY_CITY = "loadToOrders(partitionBy(['city', this.City]), { total: this.Total, at: this.At, lines: this.Lines })"
 
 
@@ -30,6 +45,13 @@ def rows(folder, columns):
     files = f"read_parquet('{folder}/Orders/**/*.parquet', hive_partitioning = true, union_by_name = true)"
     with duckdb.connect() as connection:
         return connection.sql(f"SELECT {columns} FROM {files} ORDER BY ALL").fetchall()
+
+
+def current(folder, columns):
+    """What the query of the manual gives."""
+    query = re.search(r"```sql\n(SET VARIABLE.*?)```", MANUAL.read_text(), re.DOTALL)[1]
+    with duckdb.connect() as connection:
+        return connection.sql(query.replace("'out/", f"'{folder}/")).project(columns).order("ALL").fetchall()
 
 
 def test_partitions_and_types_are_read_back(db, tmp_path):
@@ -116,3 +138,114 @@ def test_numbers_of_64_bits_keep_their_digits(db, tmp_path):
     to_folder(db, tmp_path, "loadToOrders(noPartition(), { a: this.a, b: this.b, c: this.c })")
     db.settle()
     assert rows(tmp_path, "a, b, c") == [(2**63 - 1, Decimal(2**64 - 1), Decimal("1234567890.123456789012345678"))]
+
+
+def test_files_are_one_table_for_all_readers_and_give_the_current_state(db, tmp_path):
+    script = "for (const line of this.Lines) loadToOrders(partitionBy(['city', this.City]), line)"
+    db.put_all({id: {"City": "a", "Lines": [{"total": 10, "note": None}]} for id in "abcde"})
+    to_folder(db, tmp_path, script, collections=("Orders", "Former"))
+    db.settle()
+    assert current(tmp_path, "_id, total") == [(id, 10) for id in "abcde"]
+    db.put("a", City="b", Lines=[{"total": 10.5}, {"total": 1e-17, "note": "late"}])
+    db.settle()
+    db.put("a", City="b", Lines=[{"total": 10.25}, {"total": 2}])
+    db.put("b", City="a", Lines=[])
+    db.delete("c")
+    moved = {"City": "a", "Lines": [{"total": 4}], "@metadata": {"@collection": "Former"}}
+    db.batch({"Type": "DELETE", "Id": "d"}, {"Type": "PUT", "Id": "d", "Document": moved})
+    db.put("e", City="a", Lines=[{"total": 1e30}])
+    db.settle()
+    assert "has the type Decimal, which cannot hold" in db.failures()["e"]
+    expected = [("a", 2), ("a", Decimal("10.25")), ("d", 4), ("e", 10)]
+    assert current(tmp_path, "_id, total") == expected
+    with duckdb.connect() as connection:
+        from_duckdb = connection.sql(f"FROM '{tmp_path}/Orders/**/*.parquet'").pl()
+    for frame in (from_duckdb, polars.read_parquet(tmp_path / "Orders"), pandas.read_parquet(tmp_path / "Orders")):
+        assert sum(frame["total"]) == Decimal("76.75000000000000001") and list(frame["note"]).count("late") == 1
+
+    db.put("e", Lines=[{"total": 5}])
+    db.call("RESET", "/admin/etl", configurationName="task")
+    wait_until(lambda: len(rows(tmp_path, "_id")) >= 14)
+    db.settle()
+    assert current(tmp_path, "_id, total") == [*expected[:3], ("e", 5)]
+    frame = pandas.read_parquet(tmp_path / "Orders", partitioning=pyarrow.dataset.partitioning(flavor="hive"))
+    assert len(frame) == len(polars.read_parquet(tmp_path / "Orders"))
+
+
+def test_declared_columns_are_in_every_file(db, tmp_path):
+    def create(*columns):
+        words = ["create", db.url, "task", "--script", "-", "--to", f"parquet:///{tmp_path}"]
+        return CliRunner().invoke(command, words + [f"--column={column}" for column in columns], input=BY_CITY).output
+
+    assert "must be one of String" in create("Orders.total:Money") and "TABLE.COLUMN:TYPE" in create("total:Int64")
+    db.put_all({"orders/1": {"Total": 2.0}, "orders/2": {"Total": 2.5}})
+    assert "created" in create("orders.total:Int64", "Orders.at:DateTime", "Orders.weight:Double")
+    db.settle()
+    schema = polars.read_parquet(tmp_path / "Orders").schema
+    assert (schema["total"], schema["weight"]) == (polars.Int64, polars.Float64) and schema["at"].is_temporal()
+    assert list(db.failures()) == ["orders/2"]
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_task_keeps_the_format_of_the_golden_files(db, tmp_path, monkeypatch, version):
+    """Those of version 1 are from the release 0.2.0. A cluster that has such a node creates tasks of that version."""
+
+    def describe(folder):
+        names = {re.sub(r"\d{12}-[0-9a-f]{16}", "*", str(path.relative_to(folder))): path for path in files(folder)}
+        return {name: pyarrow.parquet.read_schema(path) for name, path in names.items()}
+
+    def files(folder):
+        return sorted(folder.rglob("*.parquet"))
+
+    golden = GOLDEN / f"parquet-{version}"
+    db.put("orders/1", City="a", Total=10, At="2024-03-05T10:00:00Z", Lines=[1])
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterState, "nodes_below", lambda state, level: ["B"] if level > 3 and version == 1 else [])
+        task = to_folder(db, tmp_path / "new", BY_CITY)
+    with pytest.raises(RequestFailed, match="cannot change"):
+        db.call("PUT", "/admin/etl", task | {"FormatVersion": 3 - version}, id=task["TaskId"])
+    db.call("PUT", "/admin/etl", task, id=task["TaskId"])
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1, ignore=(IndexError,))
+    db.delete("orders/1")
+    db.put("orders/2", City="b", Total=10.5)
+    db.settle()
+    assert describe(tmp_path / "new") == describe(golden)
+    shutil.copytree(golden, tmp_path / "new", dirs_exist_ok=True)
+    assert rows(tmp_path / "new", "total") == [(10,), (10,), (10.5,), (10.5,)]
+
+
+def test_a_slow_or_full_disk_shows_no_part_of_a_file_and_fails_no_document(db, tmp_path, monkeypatch):
+    def fsync(descriptor):
+        if os.readlink(f"/proc/self/fd/{descriptor}").startswith(f"{tmp_path}/."):
+            released.wait(60)
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        real_fsync(descriptor)
+
+    released, real_fsync = threading.Event(), os.fsync
+    db.put("orders/1", City="a", Total=1)
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "ETL_STALL_MS", 100)
+        patch.setattr(os, "fsync", fsync)
+        to_folder(db, tmp_path, BY_CITY)
+        wait_until(lambda: "has waited" in db.problems() and list(tmp_path.glob(".*")))
+        assert not list(tmp_path.glob("Orders/*/*"))
+        released.set()
+        wait_until(lambda: "No space left" in db.error())
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+    assert rows(tmp_path, "total") == [(1,)] and not db.failures() and not list(tmp_path.glob(".*"))
+
+
+def test_a_bucket_that_refuses_fails_no_document_and_its_files_get_late_columns(db, s3_settings):
+    db.put("orders/1", City="a", Total=1)
+    db.define({"Type": "Olap", "S3Settings": s3_settings | {"AwsSecretKey": "wrong"}}, BY_CITY)
+    assert "403" in db.error() and not db.failures()
+    db.call("PUT", "/admin/connection-strings", {"Type": "Olap", "Name": "task", "S3Settings": s3_settings})
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+    db.put("orders/2", City="b c", Lines=[])
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 2)
+    bucket = Bucket(s3_settings)
+    frames = []
+    for name in bucket.files(depth=2):
+        with bucket.read(name) as file:
+            frames.append(polars.read_parquet(io.BytesIO(file.read())))
+    assert polars.concat(frames)["lines"].to_list() == [None, "[]"]

@@ -2,18 +2,24 @@
 
 import contextlib
 import json
+import os
+import signal
+from urllib.parse import urlencode
 
 import confluent_kafka
 import pytest
 
+from pynori import limits
 from pynori.client.http import RequestFailed
+from pynori.cluster.state import ClusterState
+from tests.etl.kafka import MockCluster
 from tests.etl.rabbitmq import MESSAGE_SIZE_BYTES_MAX, RabbitMq
 from tests.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
-def rabbit():
-    with contextlib.closing(RabbitMq()) as server:
+def rabbit(certificates):
+    with contextlib.closing(RabbitMq(certificates)) as server:
         yield server
 
 
@@ -79,6 +85,84 @@ def test_an_outbox_loses_only_the_documents_that_a_queue_has_taken(db, rabbit):
     assert list(db.documents()) == list(db.failures()) == ["orders/2"]
 
 
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_a_full_queue_loses_nothing_and_the_task_goes_on_as_it_empties(db, rabbit, monkeypatch, kind):
+    monkeypatch.setattr(limits, "ETL_STALL_MS", 100)
+    rabbit.declare(kind, queue_type=kind, max_length=2, overflow="reject-publish")
+    db.put_all({f"orders/{n}": {"N": [n]} for n in range(10)} | {"orders/10": {"N": list(range(10, 16))}})
+    db.put_all({"orders/bad": {}, "orders/16": {"N": [16]}})
+    script = f"for (const n of this.N) loadTo('', {{ n }}, '{kind}')"
+    to_rabbit(db, rabbit.url, script, Queues=[{"Name": "", "DeleteProcessedDocuments": True}])
+    wait_until(lambda: f"the queue '{kind}' refuses messages" in db.problems() and db.stats()["LoadSuccesses"] >= 2)
+    assert len(db.documents()) >= 10 and db.stats()["LoadSuccesses"] <= 3 and not db.failures()
+
+    numbers = []
+    wait_until(lambda: numbers.extend(json.loads(body)["n"] for _, body in rabbit.take(kind)) or len(numbers) >= 17)
+    wait_until(lambda: list(db.documents()) == list(db.failures()) == ["orders/bad"])
+    assert sorted(numbers) == list(range(17)) and [n for n in numbers if 10 <= n < 16] == list(range(10, 16))
+    assert rabbit.take(kind) == [] and "has waited" not in db.problems()
+
+
+def test_a_broker_that_stands_still_has_confirmed_nothing(db, rabbit, monkeypatch):
+    monkeypatch.setattr(limits, "ETL_STALL_MS", 100)
+    db.put("orders/1")
+    to_rabbit(db, rabbit.url, "loadToSlow({})", Queues=[{"Name": "Slow", "DeleteProcessedDocuments": True}])
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+    os.killpg(rabbit.processes[1].pid, signal.SIGSTOP)
+    try:
+        db.put("orders/2")
+        wait_until(lambda: "has waited" in db.problems())
+        assert list(db.documents()) == ["orders/2"]
+    finally:
+        os.killpg(rabbit.processes[1].pid, signal.SIGCONT)
+    wait_until(lambda: not db.documents())
+    assert len(rabbit.take("Slow")) == 2
+
+
+def test_a_missing_exchange_fails_no_document(db, rabbit):
+    db.put("orders/1")
+    to_rabbit(db, rabbit.url, "loadToMissing({})", SkipAutomaticQueueDeclaration=True)
+    assert "NOT_FOUND" in db.error() and not db.failures()
+
+
+def test_a_quorum_queue_is_bound_and_each_event_has_its_own_identity(db, rabbit, monkeypatch):
+    rabbit.declare("Existing", queue_type="quorum")
+    script = {"Collections": ["Orders"], "Script": "loadToExisting({}); loadTo('', {}, 'Existing')"}
+    db.put("orders/1")
+    task = to_rabbit(db, rabbit.url, "", Transforms=[script | {"Name": name} for name in "ab"])
+    events = []
+    wait_until(lambda: events.extend(event.headers for event, _ in rabbit.take("Existing")) or len(events) >= 4)
+    assert len({(event["cloudEvents:source"], event["cloudEvents:id"]) for event in events}) == 4
+
+    wait_until(
+        lambda: all(s["Statistics"]["LoadSuccesses"] for s in db.call("GET", "/etl/stats")["Results"][0]["Stats"])
+    )
+    monkeypatch.setattr(ClusterState, "node_urls", lambda state, url: {"A": "http://127.0.0.2"})
+    db.call("PUT", "/admin/etl", task, id=task["TaskId"])
+    db.put("orders/2")
+    wait_until(lambda: events.extend(event.headers for event, _ in rabbit.take("Existing")) or len(events) >= 8)
+    assert {event["cloudEvents:source"] for event in events} == {f"{db.url}/task", f"{db.url}/task/b"}
+
+
+def test_tls_with_a_private_authority(db, rabbit, certificates):
+    def test(**options):
+        settings = {"ConnectionString": f"{rabbit.tls_url}?{urlencode(options)}"}
+        string = {"Type": "Queue", "BrokerType": "RabbitMq", "RabbitMqConnectionSettings": settings}
+        return db.call("POST", "/admin/connection-strings/test", string).get("Error")
+
+    authority, client = str(certificates.authority_path), str(certificates.server_path)
+    assert "CERTIFICATE_VERIFY_FAILED" in test(certfile=client)
+    assert "mismatch" in test(cacertfile=authority, certfile=client, server_name_indication="other")
+    assert "must be absolute" in test(cacertfile="authority.crt")
+    assert not test(ssl_options={"ca_certs": authority, "certfile": client})
+    with pytest.raises(RequestFailed, match="ssl_options must be"):
+        to_rabbit(db, f"{rabbit.tls_url}?{urlencode({'ssl_options': {'cert_reqs': 0}})}", "loadToSecure({})")
+    db.put("orders/1")
+    to_rabbit(db, f"{rabbit.tls_url}?cacertfile={authority}&certfile={client}&heartbeat=90", "loadToSecure({})")
+    db.settle()
+    assert len(rabbit.take("Secure")) == 1
+
+
 def test_a_wrong_password_is_not_repeated(db, rabbit):
     db.put("orders/1")
     to_rabbit(db, rabbit.url.replace(":guest@", ":hunter2@"), "loadToOrders({})")
@@ -109,6 +193,34 @@ def test_kafka_gets_the_events_of_a_document_in_one_partition(db, kafka):
         b"application/json",
     )
     assert list(db.failures()) == ["orders/large"]
+
+
+def test_kafka_that_is_slow_full_or_refusing_fails_only_the_bad_document(db, monkeypatch):
+    monkeypatch.setattr(limits, "ETL_STALL_MS", 100)
+    with contextlib.closing(MockCluster()) as cluster:
+        cluster.refuse_next(confluent_kafka.KafkaError.TOPIC_AUTHORIZATION_FAILED)
+        db.put("orders/0")
+        to_kafka(
+            db, cluster.address, "loadToOrders({}, { PartitionKey: 'one' })", **{"queue.buffering.max.messages": 4}
+        )
+        wait_until(lambda: "authorization failed" in db.error())
+        wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+
+        cluster.refuse_next(confluent_kafka.KafkaError.NOT_ENOUGH_REPLICAS, count=1_000)
+        db.put_all({f"orders/{n}": {} for n in range(1, 10)})
+        wait_until(lambda: "has waited" in db.problems())
+        assert db.stats()["LoadSuccesses"] == 1
+        cluster.accept_all()
+        wait_until(lambda: db.stats()["LoadSuccesses"] == 10)
+
+        cluster.refuse_next(confluent_kafka.KafkaError.MSG_SIZE_TOO_LARGE)  # a batch of records that fit on their own
+        db.put_all({f"orders/{n}": {} for n in range(10, 14)})
+        wait_until(lambda: db.stats()["LoadSuccesses"] == 14)
+        assert not db.failures()
+
+        cluster.refuse_next(confluent_kafka.KafkaError.INVALID_RECORD)
+        db.put("orders/bad")
+        wait_until(lambda: list(db.failures()) == ["orders/bad"])
 
 
 def test_kafka_options_load_no_code(db, kafka):

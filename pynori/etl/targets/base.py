@@ -38,9 +38,13 @@ class Blocked(Refused):
     """The target refuses a document because of what it has, or still lacks, of other documents."""
 
 
+class Doubtful(Refused):
+    """The error does not tell whether a document or the target has caused it."""
+
+
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """What a target is made of. identity: differs for each script and each of its resets. url: of this node."""
+    """What a target is made of. identity: differs for each script and each of its resets. url: of the first node."""
 
     database: Database
     task: Definition
@@ -83,7 +87,7 @@ class Target(ABC):
 
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:
-        """The local files and folders that it would write. `open` checks them again."""
+        """The local files and folders that it would use. `open` checks them again."""
         return []
 
     @classmethod

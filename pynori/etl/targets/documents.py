@@ -8,16 +8,16 @@ from contextlib import closing, suppress
 from typing import Any, Final
 
 import msgspec
-from pynori_core.documents import DocumentSnapshot
+from pynori_core.documents import DocumentSnapshot, StoredDocument
 
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.documents.contents import read_chunk
 from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_our_errors
 from pynori.etl.definitions import Definition
-from pynori.etl.script import TRANSFORMATION, Entry
+from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Extension
-from pynori.etl.targets.base import HalvingTarget, Refused, Setting, encode
+from pynori.etl.targets.base import Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
@@ -30,6 +30,13 @@ _FAULTS: Final = (
     _MISSING_DOCUMENT, "DocumentCollectionMismatchException", "SchemaValidationException", "ArgumentException",
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
+DOUBTFUL_DOCUMENTS_MAX: Final = 8  # so many fail with an unknown error, and none is accepted: it is an outage
+
+
+class _Committed(msgspec.Struct, rename="pascal"):
+    """The response to a batch."""
+
+    results: msgspec.Raw
 
 
 class DocumentTarget(HalvingTarget):
@@ -42,6 +49,7 @@ class DocumentTarget(HalvingTarget):
         self._name = str(setting.string.get("Database"))
         self._urls = [without_users(url) for url in setting.string.get("TopologyDiscoveryUrls") or ()]
         self._client: HttpClient | None = None
+        self._accepted: Sequence[Entry] = ()  # the last entry of this batch that has put a document
 
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
@@ -93,6 +101,23 @@ class DocumentTarget(HalvingTarget):
             self._client.close()
         self._client = None
 
+    def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
+        """An unknown error fails a document only if the target takes another one afterwards."""
+        self.open()
+        self._accepted = ()
+        failed: list[Failed] = []
+        doubtful: list[Failed] = []
+        for entry, refusal in self.refusals(entries):
+            failed.append(failure_of(entry, refusal))
+            if isinstance(refusal, Doubtful):
+                doubtful.append(failed[-1])
+            if len(failed) == failures_max or (len(doubtful) == DOUBTFUL_DOCUMENTS_MAX and not self._accepted):
+                break
+        if doubtful and not self._accepts_again():
+            change, _, reason, _ = doubtful[0]
+            raise Unavailable(f"cannot write '{change.id}' to {self.address(self.setting.string)}: {reason}")
+        return failed
+
     def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
         if self._commands.adds:
             last = {change.id: change for change, _ in entries if isinstance(change, Extension) and change.is_alone}
@@ -119,6 +144,8 @@ class DocumentTarget(HalvingTarget):
                     attached += [command] if "content" in command else []
                     size_bytes += len(texts[-1])
             self._send(snapshot, texts, attached, entries)
+        if isinstance(entries[-1][0], StoredDocument) and (entries[-1][1] or not self.setting.transform.loaded()):
+            self._accepted = entries[-1:]
 
     @with_our_errors
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
@@ -129,6 +156,15 @@ class DocumentTarget(HalvingTarget):
                 command |= {"FromEtl": True, "RemoteParameters": None, "Hash": content.hash}
                 command["SizeInBytes"] = content.size_bytes
         return {"Commands": commands, "DebugOutput": self._commands.script.output}
+
+    def _accepts_again(self) -> bool:
+        if not self._accepted:
+            return False
+        try:
+            self.write(self._accepted)
+        except Refused:
+            return False
+        return True
 
     def _commands_of(self, snapshot: DocumentSnapshot, entry: Entry, is_test: bool) -> Iterator[Command]:
         try:
@@ -149,11 +185,17 @@ class DocumentTarget(HalvingTarget):
             if attached:
                 boundary = SystemRand().random_bytes(16).hex()
                 parts = _multipart(snapshot, boundary.encode(), body, attached)
-                self._client.request("POST", path, parts, f"multipart/mixed; boundary={boundary}")
+                response = self._client.request("POST", path, parts, f"multipart/mixed; boundary={boundary}")
             else:
-                self._client.request("POST", path, body)
+                response = self._client.request("POST", path, body)
+            msgspec.json.decode(response, type=_Committed)
+        except msgspec.DecodeError:  # a proxy may redirect the request, or respond with a page of its own
+            address = self.address(self.setting.string)
+            raise Unavailable(f"cannot write to {address}: the response is not that of a database") from None
         except (RequestFailed, ServerNotReachable) as error:
             reason = str(error).partition("\n")[0]
+            if isinstance(error, RequestFailed) and error.status == 500 and not _is_fault(error):
+                raise Doubtful(reason) from None
             if not isinstance(error, RequestFailed) or not _is_fault(error):
                 raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
             # A counter may change while its document has not arrived. It goes along when that does.

@@ -1,46 +1,60 @@
 """ETL to Parquet: each batch adds one file to each partition that it has rows for, in a folder or a bucket.
 
 The name of a file counts the changes that the script has stored before it, so a batch that is repeated replaces its own
-files. The types of a table's columns are remembered with the position. They only widen: integer, decimal, double.
+files. The types of a table's columns are remembered with the position. `pynori/etl/FORMAT.md` has both versions of the
+format. In version 2 all files of a table have the same columns, and a second folder says which documents have no rows.
 """
 
 from __future__ import annotations
 
 import hashlib
-import re
-from collections.abc import Sequence
-from datetime import UTC, datetime
-from decimal import Context, Decimal
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from datetime import datetime
 from typing import Any, Final
 from urllib.parse import quote
 
+from pynori_core.documents import now_ticks
+
 from pynori import limits
 from pynori.backup.destinations import Bucket, Destination, Folder
+from pynori.backup.destinations_base import UNFINISHED_SUFFIX
 from pynori.backup.schedule import Schedule
-from pynori.errors import InvalidArgument
+from pynori.documents.stream.readers import Departure
+from pynori.errors import InvalidArgument, StorageFailed
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, TRANSFORMATION, Entry, Failed, Load
-from pynori.etl.targets.base import METADATA, Refused, Setting, Target, encode, own_metadata
-from pynori.parts.fields import OBJECTS, TEXT, typed
+from pynori.etl.targets import parquet_columns
+from pynori.etl.targets.base import METADATA, Refused, Setting, Target, own_metadata
+from pynori.etl.targets.parquet_columns import INTEGER, STRING, TYPES, Row, Types
+from pynori.parts.fields import NUMBER, OBJECT, OBJECTS, TEXT, typed
 from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.scheduling import jobs
 
-ID_COLUMN, TIME_COLUMN = "_id", "_lastModifiedTime"
-Types = dict[str, str]  # by column, in RavenDB's words
-STRING, BOOLEAN, TIMESTAMP = "String", "Boolean", "DateTime"
-_NUMBERS: Final = ("Int64", "Decimal", "Double")  # each holds those before it
+FORMAT: Final = "FormatVersion"  # a field of a definition; without it the version is 1
+NEWEST_FORMAT: Final = 2
+ID_COLUMN, TIME_COLUMN, VERSION_COLUMN = "_id", "_lastModifiedTime", "_etlVersion"
+DELETED_FOLDER: Final = "_deleted"
+Partitions = dict[tuple[str, str], list[Row]]  # by table and folder
 _KINDS: Final = ("Local", "S3", "Azure", "Glacier", "GoogleCloud", "Ftp")
-_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,7})?(?:Z|[-+]\d\d:\d\d)?")
-_DECIMAL_STEP, _DECIMAL_MIN, _DECIMALS = Decimal("1e-18"), Decimal("1e-9"), Context(prec=38)
+_ENDINGS: Final = {1: ".parquet", 2: "-v2.parquet"}  # of the names of files
+_TICKS_1970: Final = 621_355_968_000_000_000
 _NO_VALUE: Final = "__HIVE_DEFAULT_PARTITION__"  # readers take it for null
 _NAME_SIZE_MAX: Final = 255  # of a folder
 _PATH_SIZE_MAX: Final = 768  # a key in a bucket has 1,024 bytes
 
 
+class _TablesFolder(Folder):
+    """Keeps a file out of its table's folder until it is whole, since readers take every file there for Parquet."""
+
+    def _unfinished_name(self, name: str) -> str:
+        return f".{hashlib.sha256(name.encode()).hexdigest()[:32]}{UNFINISHED_SUFFIX}"
+
+
 class ParquetTarget(Target):
-    is_raw, takes_deletions = False, False
+    is_raw = False
     batch_items = limits.ETL_PARQUET_ITEMS, limits.ETL_PARQUET_ITEMS
     batch_size_bytes = limits.ETL_PARQUET_FILE_SIZE_BYTES
 
@@ -48,16 +62,22 @@ class ParquetTarget(Target):
         super().__init__(setting)
         tables = setting.task.get("OlapTables") or ()
         self._id_columns = {each["TableName"].lower(): each.get("DocumentIdColumn") for each in tables}
+        self._declared = {table["TableName"].lower(): table.get("Columns") or {} for table in tables}
+        self._format: int = setting.task.get(FORMAT) or 1
+        self.takes_deletions = self._format > 1
         self._destinations: list[Destination] = []
 
     @classmethod
     def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
-        task = typed(task, OlapTables=OBJECTS, RunFrequency=TEXT, CustomPartitionValue=TEXT)
+        task = typed(task, OlapTables=OBJECTS, RunFrequency=TEXT, CustomPartitionValue=TEXT, **{FORMAT: NUMBER})
+        if task.get(FORMAT) not in (None, *_ENDINGS):
+            raise InvalidArgument(f"'{FORMAT}' must be 1 or 2, got {task[FORMAT]}")
         if task.get("Format") not in (None, "Parquet", 0):
             raise InvalidArgument(f"'Format' must be Parquet, got {str(task['Format'])[:40]}")
         for table in task.get("OlapTables") or ():
-            if not typed(table, TableName=TEXT, DocumentIdColumn=TEXT).get("TableName"):
+            if not typed(table, TableName=TEXT, DocumentIdColumn=TEXT, Columns=OBJECT).get("TableName"):
                 raise InvalidArgument("each of 'OlapTables' must have a 'TableName'")
+            _check_columns(table)
         if task.get("RunFrequency"):
             Schedule(task["RunFrequency"], "")
         return task | {"Format": "Parquet", "OlapTables": task.get("OlapTables") or []}
@@ -94,51 +114,65 @@ class ParquetTarget(Target):
         return "olap"
 
     def open(self) -> None:
-        self._destinations = destinations_of(self.setting.string, self.setting.folders)
+        self._destinations = [
+            _TablesFolder(destination.path) if self._format > 1 and isinstance(destination, Folder) else destination
+            for destination in destinations_of(self.setting.string, self.setting.folders)
+        ]
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
-        tables, failed, allowed = dict(self.memory), list[Failed](), set[str]()
-        partitions: dict[tuple[str, str], list[dict[str, Any]]] = {}
+        earlier = self._known_types()
+        tables = self._with_declared(earlier)
+        version = self._next_version() if self._format > 1 else 0
+        failed: list[Failed] = []
+        accepted: list[Entry] = []
+        allowed: set[str] = set()
+        partitions: Partitions = defaultdict(list)
         for change, loads in jobs.checked(entries):
             try:
-                rows = [(load.name, _folder_of(load), self._row(change, load)) for load in loads]
-                for _, folder, _ in rows:
+                rows = [(load.name, self._folder_of(load), self._row(change, load, version)) for load in loads]
+                grown = tables
+                for table, folder, row in rows:
                     if folder not in allowed:
                         self._check_folder(folder)
                         allowed.add(folder)
-                tables = _widened(tables, rows)
+                    grown = self._with_row(grown, table, row)
             except Refused as refusal:
                 failed.append(Failed(change, LOAD, str(refusal)))
                 if len(failed) == failures_max:
                     break
                 continue
+            tables = grown
+            accepted.append((change, loads))
             for table, folder, row in rows:
-                partitions.setdefault((table, folder), []).append(row)
-        writer = hashlib.sha256(f"{self.setting.identity}/{self.setting.database.id}".encode()).hexdigest()[:16]
-        for (table, folder), found in partitions.items():
-            content = _file_of(tables[table], found)
-            for destination in self._destinations:
-                jobs.check()
-                with destination.write(f"{folder}/{self.sequence:012}-{writer}.parquet") as file:
-                    file.write(content)
-        self.memory = tables
+                partitions[table, folder].append(row)
+        if self._format > 1:
+            self._extend_files(earlier, tables)
+        for (table, folder), partition in partitions.items():
+            self._write(folder, tables[table], partition)
+        if self._format > 1:
+            self._write_deletions(accepted, tables, version)
+        self.memory = tables if self._format == 1 else {"Tables": tables, "Version": version}
         return failed
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
-        partitions: dict[str, list[tuple[str, str, dict[str, Any]]]] = {}
-        for load in entry[1]:
+        change, loads = entry
+        partitions: Partitions = defaultdict(list)
+        for load in loads:
+            self._folder_of(load)
             key = "/".join([load.name, *(f"{name}={value}" for name, value in load.options)])
-            partitions.setdefault(key, []).append((load.name, _folder_of(load), self._row(entry[0], load)))
+            partitions[load.name, key].append(self._row(change, load, 0))
         items = []
-        for key, rows in partitions.items():
-            (table, types), *_ = _widened({}, rows).items()
+        for (table, key), rows in partitions.items():
+            tables: dict[str, Types] = {}
+            for row in rows:
+                tables = self._with_row(tables, table, row)
             own = (self._id_column(table), TIME_COLUMN)
-            columns = [
-                {"Name": name, "Type": types[name], "Values": [_shown(row.get(name), types[name]) for *_, row in rows]}
-                for name in (*sorted(types.keys() - own), *own)
-            ]
-            items.append({"Key": key, "Columns": columns})
+            names = (*sorted(tables[table].keys() - {*own, VERSION_COLUMN}), *own)
+            items.append({"Key": key, "Columns": [_shown_column(name, tables[table][name], rows) for name in names]})
+        for table in self.setting.transform.loaded() if isinstance(change, Departure) else ():
+            column = {"Name": self._id_column(table), "Type": STRING, "Values": [change.id]}
+            items.append({"Key": f"{DELETED_FOLDER}/{table}", "Columns": [column]})
         return {"ItemsByPartition": items}
 
     def rest_ms(self, now: datetime, idle_ms: float) -> float:
@@ -157,10 +191,122 @@ class ParquetTarget(Target):
     def _id_column(self, table: str) -> str:
         return self._id_columns.get(table.lower()) or ID_COLUMN
 
-    def _row(self, change: Any, load: Load[Any]) -> dict[str, Any]:
+    def _row(self, change: Any, load: Load[Any], version: int) -> Row:
         seconds = int(datetime.fromisoformat(change.last_modified).timestamp())
         row = load.fields | {self._id_column(load.name): change.id, TIME_COLUMN: seconds}
+        if self._format > 1:
+            row[VERSION_COLUMN] = version
         return row | {METADATA: own_metadata(row[METADATA])} if METADATA in row else row
+
+    def _folder_of(self, load: Load[Any]) -> str:
+        """Return the folder in the form that readers know from Hive. No name can lead out of it. Raises: Refused."""
+        if not load.name.strip(".") or (self._format > 1 and load.name == DELETED_FOLDER):
+            raise Refused(f"a table cannot have the name '{load.name}'", TRANSFORMATION)
+        parts = [_escaped(load.name)]
+        parts += [f"{_escaped(name)}={_escaped(value) if value else _NO_VALUE}" for name, value in load.options]
+        if max(map(len, parts)) > _NAME_SIZE_MAX or len(folder := "/".join(parts)) > _PATH_SIZE_MAX:
+            raise Refused("the name of the partition is too long for a folder", TRANSFORMATION)
+        return folder
+
+    def _with_row(self, tables: dict[str, Types], table: str, row: Row) -> dict[str, Types]:
+        if self._format > 1 and table not in tables:
+            own = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
+            tables = tables | {table: own | self._declared.get(table.lower(), {})}
+        return parquet_columns.with_row(tables, table, row, widens=self._format == 1)
+
+    def _write(self, folder: str, types: Types, rows: list[Row]) -> None:
+        writer = hashlib.sha256(f"{self.setting.identity}/{self.setting.database.id}".encode()).hexdigest()[:16]
+        content = parquet_columns.file_of(types, rows)
+        for destination in self._destinations:
+            jobs.check()
+            with destination.write(f"{folder}/{self.sequence:012}-{writer}{_ENDINGS[self._format]}") as file:
+                file.write(content)
+
+    # ---- version 2
+
+    def _next_version(self) -> int:
+        last: int = self.memory.get("Version", 0)
+        return max((now_ticks() - _TICKS_1970) // 10, last + 1)
+
+    def _known_types(self) -> dict[str, Types]:
+        """Return the types that the files have. After a reset they are read from the files themselves."""
+        if self._format == 1:
+            return self.memory
+        tables = dict(self.memory.get("Tables", {}))
+        for table in self.setting.transform.loaded():
+            if table not in tables and (stored := next(self._files_of(table), None)):
+                destination, name = stored
+                with destination.read(name) as file:
+                    tables[table] = parquet_columns.types_in(file)
+        return tables
+
+    def _with_declared(self, tables: dict[str, Types]) -> dict[str, Types]:
+        """Return the types with the declared columns. Raises: InvalidArgument when the files have another type."""
+        if self._format == 1:
+            return tables
+        for table, types in tables.items():
+            for name, type in self._declared.get(table.lower(), {}).items():
+                if types.get(name, type) != type:
+                    raise InvalidArgument(
+                        f"the column '{name}' of '{table}' is declared as {type}, but its files have {types[name]}. "
+                        "Move the files away, and reset the task."
+                    )
+        return {table: types | self._declared.get(table.lower(), {}) for table, types in tables.items()}
+
+    def _extend_files(self, earlier: dict[str, Types], tables: dict[str, Types]) -> None:
+        """Add the new columns of each table to its files, since readers take the columns of the first for all."""
+        for table, types in earlier.items():
+            if types.keys() == tables[table].keys():
+                continue
+            for destination, name in self._files_of(table):
+                jobs.check()
+                with destination.read(name) as file:
+                    content = parquet_columns.extended(file, tables[table])
+                if content is not None:
+                    with destination.write(name) as file:
+                        file.write(content)
+
+    def _files_of(self, table: str) -> Iterator[tuple[Destination, str]]:
+        """Yield the files of version 2 that a table has. A bucket that only lets the task write shows none."""
+        try:
+            self._check_folder(self._folder_of(Load(table, {}, ())))
+        except Refused:
+            return  # no document gets there
+        for destination in self._destinations:
+            try:
+                names = destination.files(_escaped(table), depth=_PATH_SIZE_MAX)
+            except StorageFailed as error:
+                if "AccessDenied" not in str(error):
+                    raise
+                continue
+            yield from ((destination, name) for name in names if name.endswith(_ENDINGS[2]))
+
+    def _write_deletions(self, entries: Sequence[Entry], tables: dict[str, Types], version: int) -> None:
+        """Record the documents that have no rows in a table, whether they were deleted or the script loads none."""
+        for table in self.setting.transform.loaded():
+            if table not in tables:
+                continue
+            loaded = {change.id for change, loads in entries if any(load.name == table for load in loads)}
+            ids = dict.fromkeys(change.id for change, _ in entries if change.id not in loaded)
+            if not ids:
+                continue
+            folder, id_column = f"{DELETED_FOLDER}/{_escaped(table)}", self._id_column(table)
+            try:
+                self._check_folder(folder)
+            except Refused as refusal:
+                raise InvalidArgument(str(refusal)) from None
+            rows = [{id_column: id, VERSION_COLUMN: version} for id in ids]
+            self._write(folder, {id_column: STRING, VERSION_COLUMN: INTEGER}, rows)
+
+
+def choose_format(task: Definition, earlier: Definition | None, default: int) -> int:
+    """Return the format of a new task, or of one that replaces `earlier`. Raises: InvalidArgument."""
+    version: int = (task.get(FORMAT) or default) if earlier is None else (earlier.get(FORMAT) or 1)
+    if task.get(FORMAT) not in (None, version):
+        raise InvalidArgument(f"the '{FORMAT}' of a task cannot change. Create another task with another folder.")
+    if version == 1 and any(table.get("Columns") for table in task["OlapTables"]):
+        raise InvalidArgument(f"declared columns need a task whose '{FORMAT}' is 2, and nodes that know it")
+    return version
 
 
 def destinations_of(string: Definition, folders: Folders) -> list[Destination]:
@@ -183,84 +329,21 @@ def _destinations(string: Definition) -> dict[str, Definition]:
     return {kind: settings for kind, settings in found if isinstance(settings, dict) and not settings.get("Disabled")}
 
 
-def _folder_of(load: Load[Any]) -> str:
-    """Below the destination, in the form that readers know from Hive. No name can lead out of it. Raises: Refused."""
-    parts = [quote(load.name, safe="")]
-    parts += [
-        f"{quote(name, safe='')}={_NO_VALUE if not value else quote(value, safe='')}" for name, value in load.options
-    ]
-    if not parts[0].strip("."):
-        raise Refused(f"a table cannot have the name '{load.name}'", TRANSFORMATION)
-    if max(map(len, parts)) > _NAME_SIZE_MAX or len(folder := "/".join(parts)) > _PATH_SIZE_MAX:
-        raise Refused("the name of the partition is too long for a folder", TRANSFORMATION)
-    return folder
+def _check_columns(table: Definition) -> None:
+    """Raises: InvalidArgument."""
+    columns = table.get("Columns") or {}
+    if len(columns) > limits.ETL_COLUMNS_MAX:
+        raise InvalidArgument(f"a table can have at most ETL_COLUMNS_MAX ({limits.ETL_COLUMNS_MAX}) columns")
+    for name, type in columns.items():
+        if type not in TYPES:
+            raise InvalidArgument(f"the type of a column must be one of {', '.join(TYPES)}, got '{str(type)[:40]}'")
+        if name in (table.get("DocumentIdColumn") or ID_COLUMN, TIME_COLUMN, VERSION_COLUMN):
+            raise InvalidArgument(f"the column '{name[:60]}' is filled by the task, and cannot be declared")
 
 
-def _type_of(value: Any) -> str:
-    if isinstance(value, bool):
-        return BOOLEAN
-    if isinstance(value, int) and -(2**63) <= value < 2**63:
-        return "Int64"
-    if isinstance(value, int | Decimal):
-        return "Decimal" if not value or _DECIMAL_MIN <= Decimal(value).copy_abs() < 2**64 else "Double"
-    return TIMESTAMP if isinstance(value, str) and _time_of(value) else STRING
+def _escaped(name: str) -> str:
+    return quote(name, safe="")
 
 
-def _time_of(text: str) -> datetime | None:
-    """Without an offset it is in UTC."""
-    try:
-        time = datetime.fromisoformat(text) if _TIMESTAMP.fullmatch(text) else None
-        return time and (time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC))
-    except (ValueError, OverflowError):
-        return None
-
-
-def _widened(tables: dict[str, Types], rows: Sequence[tuple[str, str, dict[str, Any]]]) -> dict[str, Types]:
-    """The types of all tables once they have these rows. Changes nothing in place. Raises: Refused."""
-    for table, _, row in rows:
-        types = tables.get(table, {})
-        for name, value in row.items():
-            known = types.get(name)
-            if value is None or known == STRING or (found := _type_of(value)) == known:
-                continue
-            if known is not None and not (known in _NUMBERS and found in _NUMBERS):
-                raise Refused(
-                    f"the column '{name[:60]}' of '{table}' has the type {known}, got {found}", TRANSFORMATION
-                )
-            if known is None or _NUMBERS.index(found) > _NUMBERS.index(known):
-                types = types | {name: found}
-                tables = tables | {table: types}
-                if sum(map(len, tables.values())) > limits.ETL_COLUMNS_MAX or len(name) > _NAME_SIZE_MAX:
-                    raise Refused(
-                        f"a script can load at most ETL_COLUMNS_MAX ({limits.ETL_COLUMNS_MAX}) columns, with names of "
-                        f"at most {_NAME_SIZE_MAX} characters"
-                    )
-    return tables
-
-
-def _shown(value: Any, type: str) -> Any:
-    """Objects and arrays are stored as JSON."""
-    return encode(value).decode() if type == STRING and not isinstance(value, str | None) else value
-
-
-def _file_of(types: Types, rows: list[dict[str, Any]]) -> memoryview:
-    import pyarrow
-    import pyarrow.parquet
-
-    forms: dict[str, tuple[Any, Any]] = {
-        STRING: (pyarrow.string(), lambda value: _shown(value, STRING)),
-        BOOLEAN: (pyarrow.bool_(), bool),
-        TIMESTAMP: (pyarrow.timestamp("us", "UTC"), _time_of),
-        "Int64": (pyarrow.int64(), int),
-        "Decimal": (pyarrow.decimal128(38, 18), lambda value: _DECIMALS.quantize(Decimal(value), _DECIMAL_STEP)),
-        "Double": (pyarrow.float64(), lambda value: float(Decimal(value))),
-    }
-    columns = {}
-    for name, type in types.items():
-        form, convert = forms[type]
-        columns[name] = pyarrow.array(
-            [None if (each := row.get(name)) is None else convert(each) for row in rows], form
-        )
-    sink = pyarrow.BufferOutputStream()
-    pyarrow.parquet.write_table(pyarrow.table(columns), sink, compression="snappy")
-    return memoryview(sink.getvalue())
+def _shown_column(name: str, type: str, rows: list[Row]) -> dict[str, Any]:
+    return {"Name": name, "Type": type, "Values": [parquet_columns.shown(row.get(name), type) for row in rows]}

@@ -1,7 +1,8 @@
 """ETL to queues: each loaded object becomes a CloudEvent in binary mode, whose attributes are headers.
 
-A batch is confirmed by the broker before its position is stored, and a repeat keeps its order. So each message arrives
-at least once, and the last one of a document is its newest. `brokers.py` speaks to RabbitMQ and Kafka.
+A position is stored only as far as the broker has confirmed the messages, and a repeat keeps their order. So each
+message arrives at least once, and the last one of a document is its newest. When a queue is full, the rest of the batch
+is postponed: the run stores its position, and brings that rest again.
 """
 
 from __future__ import annotations
@@ -16,10 +17,14 @@ from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, Entry, Failed, Load
 from pynori.etl.targets.base import METADATA, Setting, Target, encode, own_metadata
-from pynori.etl.targets.brokers import BROKERS, Broker, Message
+from pynori.etl.targets.brokers import Broker, Message, Receipt
+from pynori.etl.targets.kafka import Kafka
+from pynori.etl.targets.rabbitmq import RabbitMq
 from pynori.parts.fields import OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.extras import require_extra
 
+BROKERS: dict[str, type[Broker]] = {"RabbitMq": RabbitMq, "Kafka": Kafka}
+NODE_URL: Final = "NodeUrl"  # in the memory: with which the source of its events begins, whichever node sends them
 _ATTRIBUTES: Final = ("Id", "Type", "Source", "PartitionKey", "DataSchema", "Subject", "Time")
 _TYPES: Final = ("None", "Kafka", "RabbitMq", "AzureQueueStorage", "AmazonSqs", "AzureServiceBus")  # by their numbers
 
@@ -31,8 +36,10 @@ class QueueTarget(Target):
         super().__init__(setting)
         queues = setting.task.get("Queues") or ()
         self._emptying = {each["Name"].lower() for each in queues if each.get("DeleteProcessedDocuments")}
-        self._source = f"{setting.url}/{quote(setting.database.name)}/{quote(setting.task['Name'])}"
         self._broker: Broker | None = None
+        # Of the postponed entries, by their etags and ids: how many first messages are confirmed, and why one failed.
+        self._confirmed: dict[tuple[int, str], int] = {}
+        self._refused: dict[tuple[int, str], str] = {}
 
     @classmethod
     def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
@@ -54,6 +61,10 @@ class QueueTarget(Target):
                 f"the task is for {task['BrokerType']}, but its connection string for {_type_of(string)}"
             )
         require_extra(task["BrokerType"].lower(), f"ETL to {task['BrokerType']}")
+
+    @classmethod
+    def paths(cls, task: Definition, string: Definition) -> list[str]:
+        return BROKERS[task["BrokerType"]].paths(_settings_of(string))
 
     @classmethod
     def address(cls, string: Definition) -> str:
@@ -88,15 +99,31 @@ class QueueTarget(Target):
         """A refused message does not end the batch. What follows the last allowed failure is sent again later."""
         self.open()
         assert self._broker is not None
-        refused = self._broker.send(
-            [each for place, entry in enumerate(entries) for each in self._messages(place, entry)]
-        )
+        if NODE_URL not in self.memory:
+            self.memory = self.memory | {NODE_URL: self.setting.url}
+        source = self.memory[NODE_URL] + _source_path(self.setting)
+        keys = [(change.etag, change.id) for change, _ in entries]
+        refused = {place: self._refused[key] for place, key in enumerate(keys) if key in self._refused}
+        messages = [
+            message
+            for place, entry in enumerate(entries)
+            if place not in refused
+            for message in _messages(place, entry, source, self._confirmed.get(keys[place], 0))
+        ]
+        receipt = self._broker.send(messages)
+        refused |= receipt.refused
+        count = self._postpone(entries, Receipt(refused, receipt.postponed))
         self.processed = [
             change
-            for place, (change, loads) in enumerate(entries if self._emptying else ())
+            for place, (change, loads) in enumerate(entries[:count] if self._emptying else ())
             if place not in refused and any(load.name.lower() in self._emptying for load in loads)
         ]
-        return [Failed(entries[place][0], LOAD, refused[place]) for place in sorted(refused)[:failures_max]]
+        places = sorted(place for place in refused if place < count)
+        return [Failed(entries[place][0], LOAD, refused[place]) for place in places[:failures_max]]
+
+    def obstacle(self) -> str:
+        broker = self._broker
+        return "" if broker is None else broker.obstacle()
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
         queues: dict[str, list[dict[str, Any]]] = {}
@@ -108,22 +135,51 @@ class QueueTarget(Target):
             )
         return {"Summary": [{"QueueName": name, "Messages": messages} for name, messages in queues.items()]}
 
-    def _messages(self, place: int, entry: Entry) -> Iterator[Message]:
-        """The id of an event is the change vector, so a consumer can tell a repeat. Further events get a number."""
-        change: Any = entry[0]
-        counts: dict[str, int] = {}
-        for load in entry[1]:
-            key, given = load.options or (None, None)
-            counts[load.name] = count = counts.get(load.name, 0) + 1
-            attributes = {
-                "specversion": "1.0",
-                "id": change.change_vector + (f"/{count}" if count > 1 else ""),
-                "type": "ravendb.etl.put",
-                "source": self._source,
-                "partitionkey": change.id,
-                **{name.lower(): value for name, value in (given or {}).items()},
-            }
-            yield Message(place, load.name, key or "", attributes, _body(load))
+    def _postpone(self, entries: Sequence[Entry], receipt: Receipt) -> int:
+        """Remember what the broker has of the entries that come again, and return the number of the others."""
+        first_missing: dict[int, int] = {}
+        for message in receipt.postponed:
+            if message.place not in receipt.refused:
+                first_missing.setdefault(message.place, message.index_in_document)
+        count = min(first_missing, default=len(entries))
+        self.postponed = len(entries) - count
+        self._confirmed, self._refused = {}, {}
+        for place, (change, loads) in enumerate(entries[count:], count):
+            self._confirmed[change.etag, change.id] = first_missing.get(place, len(loads))
+            if place in receipt.refused:
+                self._refused[change.etag, change.id] = receipt.refused[place]
+        return count
+
+
+def _messages(place: int, entry: Entry, source: str, start: int) -> Iterator[Message]:
+    """Yield the messages of a document from an index on.
+
+    The id of an event is the change vector, so a consumer can tell a repeat. Further events get a number.
+    """
+    change: Any = entry[0]
+    for index, load in enumerate(entry[1][start:], start):
+        key, given = load.options or (None, None)
+        attributes = {
+            "specversion": "1.0",
+            "id": change.change_vector + (f"/{index + 1}" if index else ""),
+            "type": "ravendb.etl.put",
+            "source": source,
+            "partitionkey": change.id,
+            **{name.lower(): value for name, value in (given or {}).items()},
+        }
+        yield Message(place, index, load.name, key or "", attributes, _body(load))
+
+
+def _source_path(setting: Setting) -> str:
+    """Return the path of the task, and of the script if an earlier one makes events with the same ids."""
+    path = f"/{quote(setting.database.name)}/{quote(setting.task['Name'])}"
+    own = {name.lower() for name in setting.transform.collections}
+    for script in setting.task["Transforms"]:
+        if script["Name"] == setting.transform.name:
+            break
+        if not own or script["ApplyToAllDocuments"] or own.intersection(map(str.lower, script["Collections"])):
+            return f"{path}/{quote(setting.transform.name)}"
+    return path
 
 
 def _body(load: Load[Any]) -> bytes:

@@ -21,9 +21,9 @@ from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
 from pynori.etl.definitions import Definition
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
-from pynori.etl.targets.base import METADATA, HalvingTarget, Refused, Setting, failure_of, own_metadata
+from pynori.etl.targets.base import METADATA, Doubtful, HalvingTarget, Refused, Setting, failure_of, own_metadata
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
-from pynori.etl.targets.sql_faults import Doubtful, Duplicate
+from pynori.etl.targets.sql_faults import Duplicate
 from pynori.etl.targets.sql_tables import Fields, Group, TableChange, TargetTable
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs

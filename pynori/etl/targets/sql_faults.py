@@ -10,17 +10,13 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from pynori.etl.targets.base import Blocked, Refused
+from pynori.etl.targets.base import Blocked, Doubtful, Refused
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.connections import describe
 
 
 class Duplicate(Blocked):
     """A row violates a unique key."""
-
-
-class Doubtful(Refused):
-    """The error does not tell whether a row or the table has caused it."""
 
 
 # The beginnings of SQLSTATEs. These mean an outage wherever they are raised.

@@ -21,6 +21,8 @@ from pynori.server.tasks.etl.kinds import KINDS, OUTGOING, EtlKind, etl_tasks
 from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, RETRIES, STEERING, Site
 from pynori.server.tasks.responsible import responsible_node
 
+PARQUET_2_LEVEL = 4  # of the nodes that write version 2 of the Parquet format
+
 
 async def put(request: Request) -> Response:
     """Create an ETL task, or replace the one that `id` names. `reset` names scripts that start again."""
@@ -29,6 +31,8 @@ async def put(request: Request) -> Response:
     given = request.json_object()
     kind, site = _outgoing_kind(given.get("EtlType")), _site_of(request)
     task = definition_of(request, kind, given)
+    if kind.string_type == "Olap":
+        _set_parquet_format(request, kind, task)
     target, string = outgoing.TARGETS[kind.string_type], kind.string(record_of(request), task)
     if string:  # otherwise `define` refuses it
         target.admit(task, string)
@@ -75,6 +79,17 @@ def _outgoing_kind(etl_type: object) -> EtlKind:
 
 def _site_of(request: Request) -> Site:
     return request.server.databases.find(request.database_name).etl.site
+
+
+def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -> None:
+    """A new task gets the newest format that all nodes can write. A replaced one keeps the format of its files."""
+    from pynori.etl.targets.parquet import FORMAT, NEWEST_FORMAT, choose_format
+
+    state = request.server.state
+    earlier = known_task(record_of(request), task_type(kind.name), task["TaskId"]) if task["TaskId"] else None
+    task[FORMAT] = choose_format(task, earlier, default=1 if state.nodes_below(PARQUET_2_LEVEL) else NEWEST_FORMAT)
+    if task[FORMAT] > 1:
+        state.require_upgraded("version 2 of the Parquet format", PARQUET_2_LEVEL)
 
 
 def _admit_channel(request: Request, task: dict[str, Any]) -> None:

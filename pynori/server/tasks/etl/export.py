@@ -75,7 +75,8 @@ class Export(Pipeline):
         while True:
             if progress != self.stored():
                 await self.save(progress)
-            target = self._make_target(replace(setting, url=site.state.url, tls=site.state.tls))
+            _, first_url = min(site.state.node_urls(site.state.url).items())
+            target = self._make_target(replace(setting, url=first_url, tls=site.state.tls))
             self._run = Run(self, self._source, target, progress)
             try:
                 progress = await self._run.work()

@@ -85,7 +85,7 @@ def test(kind: EtlKind, site: Site, task: Definition, string: Definition, option
                 f"document '{id}' is in the collection {document.collection}, but the script reads {read}"
             )
         if options.get("IsDelete") and not target.takes_deletions:
-            raise InvalidArgument("ETL to Parquet and to queues sends nothing for a deletion")
+            raise InvalidArgument("ETL to queues, and to Parquet in format version 1, sends nothing for a deletion")
         deletion = Departure(0, document.id, document.collection, document.change_vector)
         entries, failed = script.run(snapshot, [deletion if options.get("IsDelete") else document])
     errors, shown = [(TRANSFORMATION, each.reason) for each in failed], {}

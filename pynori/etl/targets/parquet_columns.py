@@ -1,0 +1,154 @@
+"""The types of the columns of Parquet tables, and the files that hold rows of those types. See FORMAT.md."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
+from decimal import Context, Decimal
+from typing import Any, BinaryIO, Final
+
+from pynori import limits
+from pynori.etl.script import TRANSFORMATION
+from pynori.etl.targets.base import Refused, encode
+
+Types = dict[str, str]  # by column, in RavenDB's words
+Row = dict[str, Any]
+STRING, BOOLEAN, TIMESTAMP, INTEGER, DECIMAL, DOUBLE = TYPES = (
+    "String",
+    "Boolean",
+    "DateTime",
+    "Int64",
+    "Decimal",
+    "Double",
+)
+_NUMBERS: Final = (INTEGER, DECIMAL, DOUBLE)  # each holds those before it
+_TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,7})?(?:Z|[-+]\d\d:\d\d)?")
+_DECIMAL_STEP, _DECIMAL_MIN, _DECIMALS = Decimal("1e-18"), Decimal("1e-9"), Context(prec=38)
+_NAME_SIZE_MAX: Final = 255
+
+
+def with_row(tables: dict[str, Types], table: str, row: Row, widens: bool) -> dict[str, Types]:
+    """Return the types of all tables once one of them has a row. Changes nothing in place. Raises: Refused.
+
+    widens: a numeric column has the narrowest type that holds its values so far. Otherwise no type ever changes.
+    """
+    types = tables.get(table, {})
+    for name, value in row.items():
+        known = types.get(name)
+        if value is None or known == STRING or (needed := _type_of(value)) == known:
+            continue
+        if known is None:
+            chosen = DECIMAL if needed == INTEGER and not widens else needed
+        elif known not in _NUMBERS or needed not in _NUMBERS:
+            raise Refused(f"the column '{name[:60]}' of '{table}' has the type {known}, got {needed}", TRANSFORMATION)
+        elif widens:
+            chosen = max(known, needed, key=_NUMBERS.index)
+        elif _holds(known, value):
+            continue
+        else:
+            reason = f"the column '{name[:60]}' of '{table}' has the type {known}, which cannot hold {str(value)[:40]}"
+            raise Refused(reason, TRANSFORMATION)
+        if chosen != known:
+            types = types | {name: chosen}
+            tables = tables | {table: types}
+            if sum(map(len, tables.values())) > limits.ETL_COLUMNS_MAX or len(name) > _NAME_SIZE_MAX:
+                raise Refused(
+                    f"a script can load at most ETL_COLUMNS_MAX ({limits.ETL_COLUMNS_MAX}) columns, with names of "
+                    f"at most {_NAME_SIZE_MAX} characters"
+                )
+    return tables
+
+
+def shown(value: Any, type: str) -> Any:
+    """Objects and arrays are stored as JSON."""
+    return encode(value).decode() if type == STRING and not isinstance(value, str | None) else value
+
+
+def file_of(types: Types, rows: list[Row]) -> memoryview:
+    import pyarrow
+
+    converters: dict[str, Callable[[Any], Any]] = {
+        STRING: lambda value: shown(value, STRING),
+        BOOLEAN: bool,
+        TIMESTAMP: _time_of,
+        INTEGER: int,
+        DECIMAL: lambda value: _DECIMALS.quantize(Decimal(value), _DECIMAL_STEP),
+        DOUBLE: lambda value: float(Decimal(value)),
+    }
+    forms = _arrow_types()
+    columns = {}
+    for name, type in types.items():
+        convert = converters[type]
+        values = [None if (value := row.get(name)) is None else convert(value) for row in rows]
+        columns[name] = pyarrow.array(values, forms[type])
+    return _encoded(columns)
+
+
+def types_in(file: BinaryIO) -> Types:
+    """Return the types of a file that a task has written."""
+    import pyarrow.parquet
+
+    names = {form: type for type, form in _arrow_types().items()}
+    return {field.name: names[field.type] for field in pyarrow.parquet.read_schema(file) if field.type in names}
+
+
+def extended(file: BinaryIO, types: Types) -> memoryview | None:
+    """Return a file with nulls in the columns that it lacks, or None if it lacks none."""
+    import pyarrow
+    import pyarrow.parquet
+
+    reader = pyarrow.parquet.ParquetFile(file)
+    if types.keys() <= set(reader.schema_arrow.names):
+        return None
+    table = reader.read(use_threads=False)
+    forms = _arrow_types()
+    empty = {name: pyarrow.nulls(table.num_rows, forms[type]) for name, type in types.items()}
+    return _encoded(empty | dict(zip(table.column_names, table.columns, strict=True)))
+
+
+def _encoded(columns: Mapping[str, Any]) -> memoryview:
+    import pyarrow
+    import pyarrow.parquet
+
+    sink = pyarrow.BufferOutputStream()
+    pyarrow.parquet.write_table(pyarrow.table(columns), sink, compression="snappy")
+    return memoryview(sink.getvalue())
+
+
+def _arrow_types() -> dict[str, Any]:
+    import pyarrow
+
+    return {
+        STRING: pyarrow.string(),
+        BOOLEAN: pyarrow.bool_(),
+        TIMESTAMP: pyarrow.timestamp("us", "UTC"),
+        INTEGER: pyarrow.int64(),
+        DECIMAL: pyarrow.decimal128(38, 18),
+        DOUBLE: pyarrow.float64(),
+    }
+
+
+def _type_of(value: Any) -> str:
+    if isinstance(value, bool):
+        return BOOLEAN
+    if isinstance(value, int) and -(2**63) <= value < 2**63:
+        return INTEGER
+    if isinstance(value, int | Decimal):
+        return DECIMAL if not value or _DECIMAL_MIN <= Decimal(value).copy_abs() < 2**64 else DOUBLE
+    return TIMESTAMP if isinstance(value, str) and _time_of(value) else STRING
+
+
+def _holds(type: str, number: int | Decimal) -> bool:
+    if type == INTEGER:
+        return -(2**63) <= number < 2**63 and number == int(number)
+    return type == DOUBLE or -(2**64) < number < 2**64
+
+
+def _time_of(text: str) -> datetime | None:
+    """Without an offset it is in UTC."""
+    try:
+        time = datetime.fromisoformat(text) if _TIMESTAMP.fullmatch(text) else None
+        return time and (time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC))
+    except (ValueError, OverflowError):
+        return None
