@@ -192,7 +192,7 @@ def test_a_full_target_fails_no_document(db, target):
     wait_until(is_full)
     db.put("orders/1")
     feed(db, target, "")
-    assert "quota" in db.error() and not db.failures()
+    assert "has reached Limits.MaxSizeInMb" in db.error() and not db.failures()
     target.call("PUT", "/admin/configuration/settings", {"Limits.MaxSizeInMb": 1_000})
     wait_until(lambda: "orders/1" in target.documents())
 

@@ -238,6 +238,21 @@ def test_a_target_that_is_full_or_refuses_all_rows_fails_no_document(db, request
     assert error in db.error() and not db.failures() and db.stats()["LagDocuments"] == 2
 
 
+def test_a_row_that_a_cascade_deletes_during_its_update_is_inserted_again(db, postgresql):
+    create_shop(postgresql, "ON DELETE CASCADE")
+    postgresql.execute("INSERT INTO customers VALUES ('c/1'), ('c/2')")
+    db.put("o/1", Customer="c/1")
+    db.define_sql(postgresql.url, ORDERS, "orders")
+    db.settle()
+    waiting = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+    with postgresql.connect() as other, other.transaction():
+        other.execute("DELETE FROM customers WHERE id = 'c/1'")
+        db.put("o/1", Customer="c/2")
+        wait_until(lambda: postgresql.execute(waiting))
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 2)
+    assert rows(postgresql, "orders") == [("o/1", "c/2")]
+
+
 def test_a_locked_table_is_a_problem_until_it_is_free(db, postgresql, monkeypatch):
     monkeypatch.setattr(limits, "ETL_STALL_MS", 100)
     postgresql.execute("CREATE TABLE t (id text, n int)")

@@ -139,7 +139,7 @@ class Dialect(ABC):
         for condition, parameters in self._matching(relation, ids):
             rows = f"SELECT {referenced} FROM {self._escaped(relation.quoted)} WHERE {condition}"
             statement = f"SELECT 1 FROM {self._escaped(reference.table)} WHERE ({own}) IN ({rows}) LIMIT 1"
-            self._cursor.execute(statement + self.locking, parameters)
+            self._cursor.execute(statement, parameters)
             if self._cursor.fetchall():
                 return True
         return False
@@ -186,19 +186,23 @@ class Dialect(ABC):
         rows: Sequence[dict[str, Any]],
         absent: Sequence[Column],
         key: Sequence[Column] = (),
-    ) -> None:
-        """Give the stored rows with these ids and keys the values of `rows`, and `absent` columns their defaults."""
+    ) -> int:
+        """Give the stored rows with these ids and keys the values of `rows`, and `absent` columns their defaults.
+
+        Returns how many rows were updated. Those that had the values already may not count.
+        """
         fields = self.columns_of(relation, rows[0])
         columns = [column for column in fields if column not in key]
         assignments = [*map(self._equation, columns), *self._resets(layout, absent)]
         if not assignments:
-            return
+            return 0
         parameters: list[Row] = []
         for id, row in zip(ids, rows, strict=True):
             condition, identifying = self._row_matching(relation, id, key, [row[fields[column]] for column in key])
             parameters.append([*self._values(columns, [row[fields[column]] for column in columns]), *identifying])
         statement = f"UPDATE {self._escaped(relation.quoted)} SET {', '.join(assignments)} WHERE {condition}"
         self._cursor.executemany(statement, self._checked(parameters))
+        return int(self._cursor.rowcount)
 
     def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:
         head = f"INSERT INTO {self._escaped(relation.quoted)} ({', '.join(map(self._name, columns))})"
@@ -299,16 +303,15 @@ class PostgreSql(Dialect):
         rows: Sequence[dict[str, Any]],
         absent: Sequence[Column],
         key: Sequence[Column] = (),
-    ) -> None:
+    ) -> int:
         """Update all rows with one statement, which gets an array for each column."""
         fields = self.columns_of(relation, rows[0])
         casts = [self._escaped(layout.attributes[column.name].cast) for column in (relation.id_column, *fields)]
         if key or not fields or not all(casts):
-            super().update(relation, layout, ids, rows, absent, key)
-            return
+            return super().update(relation, layout, ids, rows, absent, key)
         arrays = [_strings(ids)]
         for column, name in fields.items():
-            arrays.append(_strings([self._value(_unwrapped(row[name]), column) for row in rows]))
+            arrays.append(_strings(self._literals(column, list(map(itemgetter(name), rows)))))
         names = [f"c{index}" for index in range(len(arrays))]
         id, *values = (f"loaded.{name}::{cast}" for name, cast in zip(names, casts, strict=True))
         assignments = [f"{self._name(column)} = {value}" for column, value in zip(fields, values, strict=True)]
@@ -319,6 +322,7 @@ class PostgreSql(Dialect):
             f" WHERE stored.{self._name(relation.id_column)} = {id}",
             arrays,
         )
+        return int(self._cursor.rowcount)
 
     def _begin(self) -> None:
         """Without the lock, a transaction could miss the rows of an earlier one that is still committing.
@@ -350,6 +354,14 @@ class PostgreSql(Dialect):
         names = ", ".join(quote_name("postgresql", each.name) for each in columns)
         with self._cursor.copy(f"COPY {relation.quoted} ({names}) FROM STDIN") as copy:
             copy.write(data.encode())
+
+    def _literals(self, column: Column, values: Row) -> Sequence[str | None]:
+        types = set(map(type, values))
+        if types == {str} and not column.type.startswith(_WITHOUT_ZONE):
+            return values
+        if types == {int}:
+            return list(map(str, values))
+        return [self._value(_unwrapped(value), column) for value in values]
 
     def _copy_texts(self, column: Column, values: Row) -> Sequence[str]:
         types = set(map(type, values))
@@ -385,7 +397,7 @@ class PostgreSql(Dialect):
 
 class MySql(Dialect):
     skipping = " ON DUPLICATE KEY UPDATE {id} = {id}"
-    locking = " LOCK IN SHARE MODE"
+    locking = " FOR UPDATE"
     as_string = "CONVERT({} USING utf8mb4)"
     catalog_class = MySqlCatalog
     _packet_size_bytes = 0

@@ -230,7 +230,7 @@ class SqlTarget(HalvingTarget):
         self._has_met_rows = any(change.has_stored_rows for change in changes.values())
         for table in tables:
             if table in changes:
-                changes[table].write(may_have_lost_rows=len(changes) > 1)
+                changes[table].write()
             else:
                 self._append(table, ids, rows[table], skips_repeats)
         for change in reversed(changes.values()):

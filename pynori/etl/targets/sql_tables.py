@@ -91,24 +91,21 @@ class TableChange:
                 raise Refused(f"two rows for {self._relation.quoted} have the same unique key")
             self._dialect.delete_others(self._relation, id, self._key, keys)
 
-    def write(self, may_have_lost_rows: bool) -> None:
-        """Insert and update. may_have_lost_rows: a deletion in another table may have cascaded into this one."""
-        if may_have_lost_rows and self._updated:
-            self._updated = set(self._dialect.count_rows(self._relation, list(self._updated)))
+    def write(self) -> None:
+        """Insert the new rows, and update those that stay."""
+        dialect, relation = self._dialect, self._relation
         staying = self._updated | self._keyed.keys()
         for ids, rows in self._groups:
-            if staying:
-                is_new = [id not in staying for id in ids]
-                ids, rows = list(compress(ids, is_new)), list(compress(rows, is_new))
-            self._dialect.insert(self._relation, ids, rows)
+            dialect.insert(relation, *_without(staying, ids, rows))
         for ids, rows in self._groups_of(self._updated):
-            self._dialect.update(self._relation, self._table.layout, ids, rows, self._absent(rows[0]))
+            if dialect.update(relation, self._table.layout, ids, rows, self._absent(rows[0])) < len(ids):
+                # A deletion, also of another transaction, may have cascaded into the table since the rows were counted.
+                dialect.insert(relation, *_without(dialect.count_rows(relation, ids), ids, rows))
         for id, rows in self._keyed.items():
             for row in rows:
-                if self._dialect.has_row(self._relation, id, self._key, self._key_values(row)):
-                    self._dialect.update(self._relation, self._table.layout, [id], [row], self._absent(row), self._key)
-                else:
-                    self._dialect.insert(self._relation, [id], [row])
+                count = dialect.update(relation, self._table.layout, [id], [row], self._absent(row), self._key)
+                if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
+                    dialect.insert(relation, [id], [row])
 
     def finish(self) -> None:
         if self._leaving:
@@ -249,6 +246,13 @@ class TableChange:
         first = self._placeholder_count
         self._placeholder_count += count
         return [f"~{number}" for number in range(first, first + count)]
+
+
+def _without(excluded: Collection[str], ids: list[str], rows: list[Fields]) -> Group:
+    if not excluded:
+        return ids, rows
+    is_kept = [id not in excluded for id in ids]
+    return list(compress(ids, is_kept)), list(compress(rows, is_kept))
 
 
 def _is_string(column: Column) -> bool:
