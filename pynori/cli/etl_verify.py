@@ -69,7 +69,7 @@ def command(
         paths = database_path(remote.name, "/operations/state"), database_path(remote.name, "/operations/kill")
         report = result_of(client, client.call("POST", path, options), *paths)
     if as_json:
-        print_json(task=task["TaskName"], **report)
+        print_json(TaskName=task["TaskName"], **report)
     else:
         show(*_lines(report))
         for note in report["Notes"]:

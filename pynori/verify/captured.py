@@ -13,7 +13,7 @@ from contextlib import closing
 from itertools import islice
 from typing import Final, Protocol
 
-from pynori_core.documents import DocumentSnapshot, key_of
+from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
 from pynori.cdc.assembly import attachment_prefix, normal_key
@@ -28,7 +28,8 @@ from pynori.documents.database import Database
 from pynori.etl.source import etag_of, is_possible_id
 from pynori.runtime.scheduling import jobs, threads
 from pynori.sql.postgresql import Session
-from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options, combined
+from pynori.text.filters import lower
+from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options, combined, unverified
 from pynori.verify.values import ABSENT, is_same_value
 from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
 
@@ -39,6 +40,8 @@ PAGE_SIZE_BYTES: Final = 4 * limits.MIB  # a page of several documents may have 
 BUCKETS: Final = 65_536  # of ids, by their hashes
 _FIRST_PAGE_ROWS: Final = 64
 _VERSION: Final = "xmin"  # PostgreSQL's column for the transaction that has written a row
+_DATES: Final = ("date", "timestamp", "timestamptz")
+_NO_LOOKUP: Final = "its row cannot be looked up by its id"
 _ASSIGNED: Final = re.compile(
     r"""(?:\.\s*([\w$]+)|\[\s*['"`]([^'"`]*)['"`]\s*\])\s*(?:[-+*/%|&?]{0,2}=(?![=>])|\+\+|--)"""
     r"""|(?:\bdelete\s|\+\+|--)[\w$.\s]*?(?:\.([\w$]+)|\[\s*['"`]([^'"`]*)['"`]\s*\])(?![\w$.\[])"""
@@ -138,12 +141,23 @@ class CapturedComparison(Comparison):
             with closing(self._database.snapshot()) as snapshot:
                 findings = dict(self._findings(snapshot, rows))
             self._add_to_balances(findings, 1)
-            suspects = [id for id, finding in findings.items() if finding]
-            yield Page(len(roots), [*failed, *suspects])
+            suspects = failed | {id: finding for id, finding in findings.items() if finding}
+            settled = {id: unverified(suspects.pop(id), _NO_LOOKUP) for id in self._without_lookup(roots, suspects)}
+            yield Page(len(roots), list(suspects), settled)
             if not ends:
                 return
             after = f"({self._key_names}) > ({end}) AND ({self._key_names}) IS NOT NULL"
             count = min(2 * count, count * PAGE_SIZE_BYTES // (self._size_bytes + 1) + 1, PAGE_ROWS)
+
+    def _without_lookup(self, roots: dict[Key, Values], suspects: Findings) -> list[str]:
+        """Return the suspects whose ids do not lead back to their rows, since their keys have another form in JSON."""
+        types = [self._root.types[column] for column in self._root.places[0]]
+        has_form = any(kind.name in ("interval", "money") or kind.title == "array" for kind in types)
+        dates = [column for column, kind in zip(self._root.places[0], types, strict=True) if kind.name in _DATES]
+        if not suspects or not (has_form or dates):
+            return []
+        keys = (key for key, row in roots.items() if has_form or any("infinity" in str(row[name]) for name in dates))
+        return [id for key in keys if (id := document_id(self.name, key)) in suspects]
 
     def _add_to_balances(self, ids: Iterable[str], sign: int) -> None:
         balances = self._balances
@@ -173,8 +187,8 @@ class CapturedComparison(Comparison):
             if keys := self._keys_of(ids):
                 rows = self._session.query(root.select(root.places[0], among(self._session, root, keys)), patient=True)
             known = (root.key(dict(zip(root.places[0], row, strict=True)), root.places[0]) for row in rows)
-            present = {key_of(document_id(self.name, key)) for key in known if key}
-            yield Page(0, [id for id in ids if key_of(id) not in present])
+            present = {lower(document_id(self.name, key)) for key in known if key}
+            yield Page(0, [id for id in ids if lower(id) not in present])
 
     def _keys_of(self, ids: Sequence[str]) -> list[Key]:
         """Return the keys in the ids that a row can have."""
@@ -237,11 +251,11 @@ class CapturedComparison(Comparison):
         findings: Findings = {}
         with closing(self._database.snapshot()) as snapshot:
             of_rows = dict(self._findings(snapshot, rows)) | failed
-            spellings = {key_of(id) for id in of_rows}
+            spellings = {lower(id) for id in of_rows}
             possible = set(keys)
             for id in ids:
                 finding = of_rows.get(id)
-                if key_of(id) not in spellings and key_in_id(root, id) in possible:
+                if lower(id) not in spellings and key_in_id(root, id) in possible:
                     finding = self._extra(snapshot, id)
                 if finding is not None:
                     findings[id] = finding._replace(version=(etags[id], versions.get(id), etag_of(snapshot, id)))
@@ -264,7 +278,7 @@ class CapturedComparison(Comparison):
             item = snapshot.newest(id)
             is_conflict = item is not None and item.kind == "CONFLICT"
             return IN_CONFLICT if is_conflict else Finding(Kind.MISSING, "the document")
-        if document.collection != root.collection and key_of(document.collection) != key_of(root.collection):
+        if document.collection != root.collection and lower(document.collection) != lower(root.collection):
             raise RowFailed(f"a document of the collection '{document.collection}' has its id")
         if document.id != id and normal_key(root, key_in_id(root, document.id)) != normal_key(root, key):
             raise RowFailed(f"the document '{document.id}' has its id, since ids are case-insensitive")
@@ -321,7 +335,7 @@ class CapturedComparison(Comparison):
         """Return the finding for an id without a row. A document whose properties give another id is not the task's."""
         root = self._root
         document = snapshot.get(id) if is_possible_id(id) else None
-        if document is None or key_of(document.collection) != key_of(self.name):
+        if document is None or lower(document.collection) != lower(self.name):
             return None
         if root.definition.on_delete.ignore_deletes or key_of_document(root, id, decode(document.json)) is None:
             return None
@@ -351,7 +365,7 @@ def _add_rows(
 
 
 def _hash_of(id: str) -> int:
-    return hash(id.lower())
+    return hash(lower(id))
 
 
 def _place(table: MappedTable, keys: Keys) -> Keys:

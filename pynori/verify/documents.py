@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
-from pynori_core.documents import DocumentSnapshot, key_of
+from pynori_core.documents import DocumentSnapshot
 
 from pynori.client.http import RequestFailed, ServerNotReachable, database_path
 from pynori.documents.stream.readers import Departure
@@ -23,6 +23,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
 from pynori.etl.targets.commands import Command
 from pynori.etl.targets.documents import DocumentTarget
+from pynori.text.filters import lower
 from pynori.verify.outgoing import OutgoingComparison, Sides
 from pynori.verify.report import Finding, Kind, combined
 from pynori.verify.values import ABSENT, is_same_value
@@ -102,7 +103,7 @@ class DocumentComparison(OutgoingComparison):
     def __init__(self, sides: Sides) -> None:
         self._target = _ReadTarget(sides.setting)
         super().__init__(sides, self._target)
-        self._loaded = {key_of(name) for name in self.transform.loaded()}
+        self._loaded = {lower(name) for name in self.transform.loaded()}
         self._has_extensions = False
         names = "|".join(re.escape(name) for name in self.transform.loaded())
         postfix = re.escape(self.transform.id_postfix.rstrip("/") + "/") if self.transform.id_postfix else ""
@@ -132,7 +133,7 @@ class DocumentComparison(OutgoingComparison):
             elif not _is_plainly_same(copy, stored) and (names := self._differing_names(copy, stored)):
                 parts[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} ({', '.join(names)})"))
         for id, collection in self._collections_of([id for id in filtered if id not in copies]).items():
-            if key_of(collection) == key_of(filtered[id]):
+            if lower(collection) == lower(filtered[id]):
                 parts[id].append(Finding(Kind.EXTRA, f"document {id}"))
         return {id: combined(findings) for id, findings in parts.items()}
 
@@ -148,10 +149,10 @@ class DocumentComparison(OutgoingComparison):
             owners = {id: self.owner_of(snapshot, id) for id in ids}
             documents = filter(None, (snapshot.get(owner) for owner in set(owners.values())))
             entries, _ = self.expected(snapshot, [each for each in documents if self.source.has(each.collection)])
-            commands = {key_of(entry[0].id): self._deletions_and_puts(snapshot, entry) for entry in entries}
-        written = {key_of(each["Id"]) for listed in commands.values() for each in listed if each["Type"] == "PUT"}
+            commands = {lower(entry[0].id): self._deletions_and_puts(snapshot, entry) for entry in entries}
+        written = {lower(each["Id"]) for listed in commands.values() for each in listed if each["Type"] == "PUT"}
         findings: Findings = {}
-        collections = self._collections_of([id for id in ids if key_of(id) not in written])
+        collections = self._collections_of([id for id in ids if lower(id) not in written])
         with closing(self.database.snapshot()) as snapshot:
             for id, collection in collections.items():
                 item = snapshot.newest(owners[id])
@@ -159,7 +160,7 @@ class DocumentComparison(OutgoingComparison):
                 if item is not None and (item.kind == "CONFLICT" or self.is_neighbours(item.collection)):
                     continue
                 if item is not None and is_own and item.kind == "DOCUMENT":
-                    planned = commands.get(key_of(item.id), [])
+                    planned = commands.get(lower(item.id), [])
                 elif departure := self._departure(snapshot, id, collection):
                     planned = self._deletions_and_puts(snapshot, (departure, ()))
                 else:
@@ -187,18 +188,18 @@ class DocumentComparison(OutgoingComparison):
         return super().notes() + ([note] if self._has_extensions else [])
 
     def _is_written(self, collection: str) -> bool:
-        return key_of(collection) in self._loaded if self._loaded else self.source.has(collection)
+        return lower(collection) in self._loaded if self._loaded else self.source.has(collection)
 
     def _departure(self, snapshot: DocumentSnapshot, id: str, collection: str) -> Departure | None:
         """Return the deletion that would remove a document of the target; None: the script cannot have made it."""
         owner = self.owner_of(snapshot, id)
         item = snapshot.newest(owner)
         if item is not None and self.source.has(item.collection):
-            is_fitting = (owner == id) == (key_of(item.collection) == key_of(collection))
+            is_fitting = (owner == id) == (lower(item.collection) == lower(collection))
             return Departure(0, owner, item.collection, "") if is_fitting else None
         if owner == id:
             return Departure(0, id, collection, "") if self.source.has(collection) else None
-        others = (name for name in self.transform.collections or ("@empty",) if key_of(name) != key_of(collection))
+        others = (name for name in self.transform.collections or ("@empty",) if lower(name) != lower(collection))
         return next((Departure(0, owner, name, "") for name in others), None)
 
     def _deletions_and_puts(self, snapshot: DocumentSnapshot, entry: Entry) -> list[Command]:
@@ -262,8 +263,8 @@ def _is_plainly_same(copy: _Copy, stored: Fields) -> bool:
 def _deletes(command: Command, id: str) -> bool:
     if command["Type"] != "DELETE":
         return False
-    key = key_of(command["Id"])
-    return key_of(id).startswith(key) if command.get("IdPrefixed") else key_of(id) == key
+    key = lower(command["Id"])
+    return lower(id).startswith(key) if command.get("IdPrefixed") else lower(id) == key
 
 
 def _value_of(value: Any) -> Any:

@@ -128,7 +128,11 @@ class OutgoingComparison(Comparison):
                 position = Position(etag, "")
                 yield Page(len(documents), [*findings, *self._compare_in_halves(entries)])
         for strays in self.stray_pages():
-            yield Page(0, list(self.compare_strays(strays)) if strays else ())
+            while strays:
+                with closing(self.database.snapshot()) as snapshot:
+                    part, _, _ = self._read(snapshot, strays)
+                yield Page(0, list(self.compare_strays(part)))
+                strays = strays[len(part) :]
         yield from self._conflicts()
         self.has_skipped = self._has_changes(self.source, position, self.database.last_etag)
 
@@ -189,12 +193,16 @@ class OutgoingComparison(Comparison):
     def _read(
         self, snapshot: DocumentSnapshot, ids: Sequence[str]
     ) -> tuple[Sequence[str], list[StoredDocument], list[str]]:
-        """Return as many of the ids as fit into a page, the documents among them, and the strays."""
+        """Return as many of the ids as fit into a page with their owners, the documents among them, and the strays."""
         documents: list[StoredDocument] = []
         strays: list[str] = []
+        owners: set[str] = set()
         size_bytes = 0
         for id in ids:
-            document = snapshot.get(self.owner_of(snapshot, id)) if is_possible_id(id) else None
+            owner = self.owner_of(snapshot, id)
+            is_needed = is_possible_id(id) and (owner == id or owner not in owners)
+            document = snapshot.get(owner) if is_needed else None
+            owners.add(owner)
             size_bytes += document.size_bytes if document else 0
             if document is not None and self._is_document(snapshot, id):
                 documents.append(document)

@@ -42,6 +42,11 @@ class Finding(NamedTuple):
 IN_CONFLICT = Finding(Kind.UNVERIFIED, "not compared", "the document is in conflict")
 
 
+def unverified(finding: Finding, reason: str) -> Finding:
+    """Return the finding for a difference that cannot be confirmed."""
+    return Finding(Kind.UNVERIFIED, f"seems {finding.kind.lower()}: {finding.detail}", reason)
+
+
 def combined(findings: Sequence[Finding]) -> Finding:
     """Join the findings for the parts of a document."""
     kinds = {finding.kind for finding in findings}

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Final, NamedTuple
 
-from pynori_core.documents import DocumentSnapshot, key_of
+from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.stream.readers import Departure
 from pynori.etl.script import Entry
@@ -18,6 +18,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import Refused
 from pynori.etl.targets.dialects import Column, Relation
 from pynori.etl.targets.sql import Rows, SqlTarget, Table
+from pynori.text.filters import lower
 from pynori.verify.outgoing import PAGE_ITEMS, OutgoingComparison, Sides
 from pynori.verify.readers import READERS, Group, Reader, Row
 from pynori.verify.report import Finding, Kind, combined
@@ -161,15 +162,15 @@ class TableComparison(OutgoingComparison):
         differing = _differing_keys(converted, stored)
         if not differing:
             return {}, set()
-        expected_by_key: dict[bytes, list[_Expected]] = defaultdict(list)
+        expected_by_key: dict[str, list[_Expected]] = defaultdict(list)
         for group, given in zip(converted, loaded, strict=True):
             positions = tuple(columns.index(column) + 1 for column in given)
             for row in group:
-                expected_by_key[key_of(row[0])].append(_Expected(row, positions))
-        stored_by_key: dict[bytes, list[Row]] = defaultdict(list)
+                expected_by_key[lower(row[0])].append(_Expected(row, positions))
+        stored_by_key: dict[str, list[Row]] = defaultdict(list)
         for row in stored:
-            stored_by_key[key_of(row[0])].append(row)
-        ids_by_key = {key_of(id): id for id in ids}
+            stored_by_key[lower(row[0])].append(row)
+        ids_by_key = {lower(id): id for id in ids}
         findings: Findings = {}
         absent: set[str] = set()
         for key in differing:
@@ -190,12 +191,12 @@ class TableComparison(OutgoingComparison):
         return group if len(kept) == len(rows[0]) else (ids, [{name: row[name] for name in kept} for row in rows])
 
 
-def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[bytes]:
+def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[str]:
     """Return the keys of the ids whose rows are not plainly the same on both sides."""
     if len(converted) > 1:
-        return {key_of(row[0]) for rows in (*converted, stored) for row in rows}
+        return {lower(row[0]) for rows in (*converted, stored) for row in rows}
     expected = Counter(converted[0] if converted else ())
-    return {key_of(row[0]) for row, _ in expected.items() ^ Counter(stored).items()}
+    return {lower(row[0]) for row, _ in expected.items() ^ Counter(stored).items()}
 
 
 def _unmatched(expected: Sequence[_Expected], stored: Sequence[Row]) -> tuple[list[_Expected], list[Row]]:

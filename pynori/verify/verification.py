@@ -11,13 +11,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
-from pynori_core.documents import key_of
-
 from pynori import limits
 from pynori.errors import Unavailable
 from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import jobs, threads
-from pynori.verify.report import Difference, Finding, Kind, Options, Report
+from pynori.text.filters import lower
+from pynori.verify.report import Difference, Finding, Kind, Options, Report, unverified
 
 Findings = dict[str, Finding]  # by id
 
@@ -143,10 +142,10 @@ class Verification:
                 self._await_retries(comparison.task, earlier)
             later = self._compare(comparison, list(earlier))
             if reason:
-                return confirmed | {id: _unverified(finding, reason) for id, finding in later.items()}, {}
-            failures = {key_of(id): error for id, error in comparison.task.failures().items()}
+                return confirmed | {id: unverified(finding, reason) for id, finding in later.items()}, {}
+            failures = {lower(id): error for id, error in comparison.task.failures().items()}
             for id, finding in list(later.items()):
-                error = failures.get(key_of(id))
+                error = failures.get(lower(id))
                 if error and finding.kind is not Kind.FAILED:
                     finding = finding._replace(detail=f"{finding.detail}; the task lists it as failed: {error}")
                 if error or finding.version == earlier[id].version:
@@ -182,9 +181,9 @@ class Verification:
 
     def _await_retries(self, task: WatchedTask, findings: Findings) -> None:
         """Give the task a moment for documents that wait for others, which may be in flight themselves."""
-        keys = {key_of(id) for id in findings}
+        keys = {lower(id) for id in findings}
         deadline_ms = self._clock.monotonic_ms() + min(RETRY_WAIT_MS, self._options.wait_seconds * 1_000)
-        while not keys.isdisjoint(map(key_of, task.waiting_ids())):
+        while not keys.isdisjoint(map(lower, task.waiting_ids())):
             if task.why_stopped() or self._clock.monotonic_ms() >= deadline_ms:
                 return
             threads.sleep(_POLL_MS)
@@ -207,7 +206,3 @@ class Verification:
         if len(self.report.differences) < self._options.limit:
             difference.detail = difference.detail[: 2 * limits.ETL_ERROR_SIZE_MAX].encode(errors="replace").decode()
             self.report.differences.append(difference)
-
-
-def _unverified(finding: Finding, reason: str) -> Finding:
-    return Finding(Kind.UNVERIFIED, f"seems {finding.kind.lower()}: {finding.detail}", reason)

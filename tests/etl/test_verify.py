@@ -157,6 +157,7 @@ def test_an_id_that_the_collation_takes_for_another_is_extra(db, sql):
 
 def test_a_repair_spares_other_tasks_and_repeats_no_inserted_rows(db, sqlite):
     sqlite.execute("CREATE TABLE t (id text, n integer)")
+    sqlite.execute("INSERT INTO t VALUES ('', 0), (?, 0)", ["x" * 600])
     sqlite.execute("CREATE TABLE log (id text, n integer)")
     db.put_all({"orders/1": {"n": 1}, "orders/2": {"n": 2}})
     db.put("quotes/1", "Quotes", n=3)
@@ -165,7 +166,9 @@ def test_a_repair_spares_other_tasks_and_repeats_no_inserted_rows(db, sqlite):
     db.define_sql(sqlite.url, "loadTolog({ n: this.n }); loadTolog({ n: 0 })", "log", name="log", is_insert_only=True)
     for name in ("task", "quotes", "log"):
         db.settle(name)
-    assert verify(db, "--repair", "--unknown=delete")["Differences"] == []
+    assert verify(db, "--repair", "--unknown=ignore")["Differences"] == []
+    assert list(verify(db, "--repair", "--unknown=delete")["ById"]) == ["", "x" * 600]
+    assert sqlite.execute("SELECT sum(n), count(*) FROM t") == [(6, 3)]
     sqlite.execute("DELETE FROM log WHERE id = 'orders/1' OR n = 2")
     sqlite.execute("INSERT INTO log VALUES ('orders/7', 7)")
     report = verify(db, "--repair", "--unknown=delete", name="log")
@@ -466,6 +469,19 @@ def test_a_cdc_sink_with_scripts_and_keys_that_differ_in_case(db, sink):
     assert report["Notes"] == [
         "What the scripts of Orders write is not compared, including the mapped properties price."
     ]
+
+
+def test_keys_that_make_no_usual_id(db, sink):
+    sink.sql("create table t (name text, until date, primary key (name, until))")
+    sink.sql("insert into t values ('a', 'infinity'), ('a/b', '2024-03-01'), (repeat('x', 600), '2024-03-01')")
+    sink.define(root("t", "name until", "name until"))
+    wait_until(lambda: len(sink.documents("T/")) == 2)
+    for id in sink.documents("T/"):
+        db.delete(f"T/{id}")
+    db.put("T/a/never")
+    report = verify(db, "--repair", name="legacy")
+    outcomes = {id[:4]: (each["Kind"], each["IsRepaired"]) for id, each in report["ById"].items()}
+    assert outcomes == {"T/a/": ("Unverified", False), "T/a\\": ("Missing", True), "T/xx": ("Failed", False)}
 
 
 # ---- clusters
