@@ -68,7 +68,7 @@ def customer_statement(rand):
     return rand.choice(
         [
             f"insert into customers values ({id}, {n} / 7.0) on conflict (id) do update set credit = excluded.credit",
-            f"insert into addresses select {other}, id, {n} from customers where id = {id} on conflict do nothing",
+            f"insert into addresses select {other}, {n}, id from customers where id = {id} on conflict do nothing",
             f"update customers set id = {other} where id = {id} and {other} not in (select id from customers)",
             f"delete from customers where id = {id} and {n} % 3 = 0",
         ]

@@ -161,7 +161,11 @@ class Soak:
     def fill_queue(self) -> None:
         self.stage.step("nobody reads the queue")
         self.is_consuming = False
-        self.write(self.rand.uniform(4, 9))
+        for _ in range(20):  # each in a batch of its own
+            self.number += 1
+            with contextlib.suppress(Refused, OSError):
+                self.post(self.rand.choice(NODES))
+            self.write(0.2)
         self.is_consuming = True
 
     def restore_source(self) -> None:
@@ -233,8 +237,7 @@ class Soak:
                     self.customers += [customer] * is_new
                     self.put(node, id, "Orders", lines=lines, customer=customer)
                 elif dice < 0.2:
-                    self.put(node, f"events/{self.number}", "Events")
-                    self.posted.add(self.number)
+                    self.post(node)
                 elif dice < 0.3:
                     self.stage.delete(node, DB, id)
                 else:
@@ -242,6 +245,10 @@ class Soak:
             if self.is_consuming and self.number % 10 == 0:
                 self.consume()
             time.sleep(0.02)
+
+    def post(self, node: int) -> None:
+        self.put(node, f"events/{self.number}", "Events")
+        self.posted.add(self.number)
 
     def put(self, node: int, id: str, collection: str, **fields: object) -> None:
         self.stage.put(node, DB, id, {"n": self.number, **fields, "@metadata": {"@collection": collection}})
