@@ -73,6 +73,14 @@ class Applied(Computed):
         self._function = function
         self._operands = first, second
 
+    def __bool__(self) -> NoReturn:
+        raise TypeError(f"{self!r} has no truth value. To choose between values, pass a function to update().")
+
+    def __eq__(self, other: object) -> NoReturn:
+        raise TypeError(f"{self!r} cannot be compared. Compare a field, or pass a function to update().")
+
+    __hash__ = object.__hash__
+
     def __repr__(self) -> str:
         return f"({self._operands[0]!r} {self._sign} {self._operands[1]!r})"
 

@@ -82,6 +82,10 @@ class Model(Generic[T]):
         """The names in `@class` that stand for its own classes."""
         return set()
 
+    def library_tags(self) -> list[tuple[str, Any]]:
+        """The properties and values that its classes store in the place of `@class`, as msgspec's tagged structs do."""
+        return []
+
     @property
     def is_tagged(self) -> bool:
         """Whether its classes have a property by which their library tells the members of a union apart."""
@@ -257,7 +261,8 @@ class ClassModel(Model[T]):
         mark = self._other_mark(stored)
         if mark is not None and mark in self.relatives():
             return True
-        if not self._tags or (mark is None and not self.relatives()):
+        is_marked = mark is not None or bool(self.library_tags())
+        if not self._tags or not (is_marked or self.relatives()):
             return False
         members = members_of(stored.json)
         return all(name in members and decode(bytes(members[name])) != tag for name, tag in self._tags)
@@ -280,6 +285,10 @@ class ClassModel(Model[T]):
 
     def own_names(self) -> set[str]:
         return {shape.of.__name__ for shape in self._family()}
+
+    def library_tags(self) -> list[tuple[str, Any]]:
+        are_structs = all(shape.library == "msgspec" and shape.of.__struct_config__.tag_field for shape in self.shapes)
+        return self._tags if are_structs else []
 
     @property
     def is_tagged(self) -> bool:

@@ -190,7 +190,7 @@ class Results(Generic[T]):
 
     @cached_property
     def included(self) -> dict[str, Document]:
-        """The documents loaded by the query's `include` clause, by id."""
+        """The documents loaded by the query's `include` clause, by id. They are copies, which no session tracks."""
         found = {id: received(text) for id, text in self._answer.includes.items()}
         return {id: Document.of(each) for id, each in found.items() if each is not None}
 
@@ -223,6 +223,7 @@ class Results(Generic[T]):
         known = model_of(model)
         results = Results(self._answer, known.convert, known.kind)
         results._rows.read_part = known.convert
+        results.read_related = self.read_related
         results._count = partial(getattr, self, "total")
         return results
 

@@ -397,3 +397,10 @@ def test_the_offset_of_a_write_in_a_session_skips_only_what_is_left(memory: pyno
         assert session.where("Scores", P.n >= 3).delete() == 2
         assert session.where("Scores").order_by(-P.n).offset(2).delete() == 1
     assert sorted(score["n"] for score in scores) == [1, 2]
+
+
+def test_a_computed_value_is_not_taken_for_a_plain_one(memory: pynori.Database) -> None:
+    rest = memory.collection("Scores").fields.n - 7
+    for use in (lambda: rest or 3, lambda: rest == 0, lambda: rest != 0):
+        with pytest.raises(TypeError, match="pass a function"):
+            use()

@@ -4,6 +4,7 @@ import copy
 from dataclasses import dataclass
 from typing import Literal
 
+import msgspec
 import pydantic
 import pytest
 
@@ -133,3 +134,53 @@ def test_an_update_cannot_replace_a_nested_field_that_it_has_set(memory: pynori.
     people = memory.collection("People")
     with pytest.raises(errors.InvalidArgument, match="replace all of 'home'"):
         people.where().update({people.fields.home.city: "Ulm"}, home={})
+
+
+class Versioned(pydantic.BaseModel):
+    version: int = 2
+    status: str = "new"
+    cents: int = 0
+    voucher: Voucher | None = None
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def upgrade(cls, values):
+        if values.get("version") == 1:
+            return values | {"version": 2, "status": values["state"], "cents": values["euros"] * 100}
+        return values
+
+
+@dataclass
+class Moved:
+    status: str = "new"
+    state: str | None = None
+
+    def __post_init__(self) -> None:
+        if self.state is not None:
+            self.status, self.state = self.state, None
+
+
+@pytest.mark.parametrize("kind", [Versioned, Moved])
+def test_an_upgrade_by_the_class_does_not_undo_an_update(memory: pynori.Database, kind: type) -> None:
+    stored, jobs = memory.collection("Jobs"), memory.collection(kind, "Jobs")
+    old = {"version": 1, "state": "new", "euros": 3, "voucher": {"amount": 1, "note": "kept"}}
+    keys = [stored.put(old) for _ in range(3)]
+    expected = jobs[keys[0]]
+    expected.status = "done"
+    jobs.update(keys[0], status="done")
+    jobs.update(keys[1], lambda job: setattr(job, "status", "done"))
+    assert jobs.where(jobs.fields.status == "new").claim(status="done") == expected
+    assert list(jobs) == [expected] * 3
+    assert all(job["voucher"]["note"] == "kept" for job in stored)
+
+
+def test_a_struct_with_another_tag_never_matches(memory: pynori.Database) -> None:
+    class Click(msgspec.Struct, tag=True):
+        at: int
+
+    events = memory.collection("Clicks")
+    events.put_many([{"type": "Click", "at": 1}, {"type": "Buy", "at": 2}, {"at": 3}])
+    clicks = memory.collection(Click)
+    early = clicks.where(clicks.fields.at < 10)
+    assert (early.count(), early.sum(clicks.fields.at), clicks.where().delete()) == (2, 4, 2)
+    assert [event["type"] for event in events] == ["Buy"]

@@ -20,11 +20,12 @@ from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Load, Question
 from pynori.api.documents import Documents
+from pynori.api.mapping.codec import CLASS
 from pynori.api.names import NAMES_CACHED, folded, quoted
 from pynori.api.options import Options
 from pynori.api.querying.bounds import bounds_of
 from pynori.api.querying.conditions import AllOf, Condition, Rql
-from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, negated
+from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escaped, name_in_rql, negated
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.errors import DocumentDoesNotFit
@@ -214,8 +215,12 @@ class Matching(Generic[T]):
             count = next_count(count, rows)
 
     def marked_as_others(self) -> Clause:
-        """The documents whose `@class` names none of the collection's classes."""
-        return Clause("(exists('@class') and not exact('@class' in ({})))", (sorted(self.documents.model.own_names()),))
+        """The documents whose `@class`, or whose tag of msgspec, may name another class."""
+        model = self.documents.model
+        own_marks: dict[str, list[Any]] = {CLASS: sorted(model.own_names())}
+        for name, tag in model.library_tags():
+            own_marks.setdefault(name, []).append(tag)
+        return any_of(*(_has_other_value(name, marks) for name, marks in own_marks.items()))
 
     def certain(self) -> Clause:
         """The documents that match without a look at their objects."""
@@ -246,6 +251,11 @@ def _query_text(collection: str, condition: str, value_count: int, rest: str) ->
     names = tuple(f"p{number}" for number in range(value_count))
     where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
     return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
+
+
+def _has_other_value(name: str, values: list[Any]) -> Clause:
+    field = escaped(name_in_rql(name))
+    return Clause(f"(exists({field}) and not exact({field} in ({{}})))", (values,))
 
 
 def _is_valid_or_reported(row: Row[Any]) -> bool:
