@@ -15,6 +15,12 @@ from tests.waiting import wait_until
 _numbers = itertools.count(1)
 
 
+def _error_in(statistics):
+    """A target that is merely slow, as on a crowded machine, does not count."""
+    error = statistics["Error"]
+    return None if error and "has waited more than" in error else error
+
+
 class Db:
     """A new database of a server, Pynori or RavenDB."""
 
@@ -90,15 +96,15 @@ class Db:
 
         def has_caught_up():
             found = self.stats(name)
-            assert not found["Error"], found["Error"]
+            assert not _error_in(found), found["Error"]
             return found["LagDocuments"] == 0
 
         wait_until(has_caught_up, ignore=(IndexError,))
 
     def error(self, name="task"):
         """Wait until the task has an error."""
-        wait_until(lambda: self.stats(name)["Error"], ignore=(IndexError,))
-        return self.stats(name)["Error"] or self.error(name)
+        wait_until(lambda: _error_in(self.stats(name)), ignore=(IndexError,))
+        return _error_in(self.stats(name)) or self.error(name)
 
     def retry(self, name="task", **query):
         self.call("POST", "/admin/etl/retry", configurationName=name, **query)

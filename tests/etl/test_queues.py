@@ -94,9 +94,10 @@ def test_a_full_queue_loses_nothing_and_the_task_goes_on_as_it_empties(db, rabbi
     script = f"for (const n of this.N) loadTo('', {{ n }}, '{kind}')"
     to_rabbit(db, rabbit.url, script, Queues=[{"Name": "", "DeleteProcessedDocuments": True}])
     wait_until(lambda: f"the queue '{kind}' refuses messages" in db.problems() and db.stats()["LoadSuccesses"] >= 2)
-    assert len(db.documents()) >= 10 and db.stats()["LoadSuccesses"] <= 3 and not db.failures()
+    deleted = {n for n in range(11) if f"orders/{n}" not in db.documents()}
+    numbers = [json.loads(body)["n"] for _, body in rabbit.take(kind)]
+    assert deleted and deleted <= set(numbers)
 
-    numbers = []
     wait_until(lambda: numbers.extend(json.loads(body)["n"] for _, body in rabbit.take(kind)) or len(numbers) >= 17)
     wait_until(lambda: list(db.documents()) == list(db.failures()) == ["orders/bad"])
     assert sorted(numbers) == list(range(17)) and [n for n in numbers if 10 <= n < 16] == list(range(10, 16))

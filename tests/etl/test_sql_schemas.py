@@ -95,6 +95,18 @@ def test_rows_without_a_unique_id_are_matched_by_a_key_or_left_alone(db, sql):
     assert list(db.failures()) == ["b"] and "would delete or change rows of" in db.failures()["b"]
 
 
+def test_the_only_row_of_a_document_stays_when_its_unique_key_changes(db, sqlite):
+    sqlite.execute("CREATE TABLE customers (number integer PRIMARY KEY, id text, name text UNIQUE)")
+    sqlite.execute("CREATE TABLE orders (customer integer REFERENCES customers ON DELETE CASCADE)")
+    db.put("c/1", Name="Ann")
+    db.define_sql(f"{sqlite.url}?foreign_keys=on", CUSTOMERS, "customers")
+    db.settle()
+    sqlite.execute("INSERT INTO orders VALUES (1)")
+    db.put("c/1", Name="Anna")
+    db.settle()
+    assert rows(sqlite, "customers, orders") == [(1, "c/1", "Anna", 1)]
+
+
 def test_tables_are_written_in_the_order_of_their_foreign_keys(db, sql):
     create_shop(sql)
     db.put("c/1", Name="Ann", Customer="c/1")

@@ -1,7 +1,7 @@
 """Brings the rows that some documents have in one SQL table up to date, without touching what refers to them.
 
 A row that stays is updated in place. It is recognised by the id if that is unique. In a table that others refer to, it
-is otherwise recognised by a unique key that the script loads, or as the only row of its document. The remaining rows
+is otherwise recognised as the only row of its document, or by a unique key that the script loads. The remaining rows
 are deleted and inserted again, but never if a foreign key would pass that deletion on.
 
 A transaction calls `prepare` for its tables from children to parents, `write` from parents to children, and `finish`
@@ -87,7 +87,7 @@ class TableChange:
         self._delete_replaced(self._plan())
         for id, rows in self._keyed.items():
             keys = [self._key_values(row) for row in rows]
-            if len(set(map(_comparable, keys))) < len(keys):
+            if len(set(map(encode, keys))) < len(keys):
                 raise Refused(f"two rows for {self._relation.quoted} have the same unique key")
             self._dialect.delete_others(self._relation, id, self._key, keys)
 
@@ -125,8 +125,11 @@ class TableChange:
         if may_delete and self._is_rebuilt_whole() and not self._referrer(staying, self._table.references):
             self._dialect.delete(self._relation, staying)
             return
-        for ids, rows in self._groups_of(staying):
-            key = self._key if ids[0] in self._keyed else ()
+        self._write_placeholders(self._updated, ())
+        self._write_placeholders(self._keyed, self._key)
+
+    def _write_placeholders(self, owners: Collection[str], key: Key) -> None:
+        for ids, rows in self._groups_of(owners):
             fields = self._dialect.columns_of(self._relation, rows[0])
             for column in self._columns_to_vacate([column for column in fields if column not in key]):
                 parked = [
@@ -149,15 +152,17 @@ class TableChange:
         if not staying or not self._updates_in_place():
             return staying
         self._key = self._find_key()
-        if self._key:
-            keyed = defaultdict(list)
-            for ids, rows in self._groups_of(staying):
-                for id, row in zip(ids, rows, strict=True):
-                    keyed[id].append(row)
-            self._keyed = dict(keyed)
-            return []
-        self._updated = {id for id in staying if stored[id] == loaded[id] == 1}
-        return [id for id in staying if id not in self._updated]
+        if not any(self._table.layout.attributes[column.name].is_identity for column in self._key):
+            self._updated = {id for id in staying if stored[id] == loaded[id] == 1}
+        others = [id for id in staying if id not in self._updated]
+        if not self._key:
+            return others
+        keyed = defaultdict(list)
+        for ids, rows in self._groups_of(others):
+            for id, row in zip(ids, rows, strict=True):
+                keyed[id].append(row)
+        self._keyed = {id: rows for id, rows in keyed.items() if all(None not in self._key_values(row) for row in rows)}
+        return [id for id in others if id not in self._keyed]
 
     def _updates_in_place(self) -> bool:
         table = self._table
@@ -262,8 +267,3 @@ def _is_string(column: Column) -> bool:
 def _is_number(column: Column) -> bool:
     name = column.type.partition("(")[0].partition(" ")[0]
     return name in ("tinyint", "smallint", "mediumint", "int", "integer", "bigint", "numeric", "decimal")
-
-
-def _comparable(key: list[Any]) -> object:
-    """Nulls are different from each other in a unique key."""
-    return object() if None in key else encode(key)
