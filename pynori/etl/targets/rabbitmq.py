@@ -50,6 +50,8 @@ class RabbitMq(Broker):
 
     @classmethod
     def paths(cls, settings: Definition) -> list[str]:
+        if not URL.fullmatch(_url_of(settings)):
+            return []  # a placeholder, which a task reports when it runs
         _, tls = parse_url(_url_of(settings))
         return [tls[name] for name in TLS_FILES if name in tls]
 
