@@ -21,10 +21,10 @@ from pynori.api.document import METADATA, Document, Members, body_of, decode, me
 from pynori.api.mapping import codec, relatives, shapes
 from pynori.api.mapping.converters import converted, converted_field
 from pynori.api.mapping.merging import Baseline, with_renewed
-from pynori.api.mapping.overrides import without_overrides
 from pynori.api.mapping.reading_back import Reading, read_back
 from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
 from pynori.api.mapping.survival import loss_of
+from pynori.api.mapping.upgrades import with_upgraded_fields
 from pynori.api.names import NAMES_CACHED, folded, plural
 from pynori.api.records import ReceivedDocument
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
@@ -414,8 +414,9 @@ class ClassModel(Model[T]):
             for field in shape.fields
             if before.get(field.name) != after.get(field.name) or stored.get(field.name) != merged.get(field.name)
         ]
-        _drop_other_names(merged, changed)
-        merged = without_overrides(shape, merged, changed, partial(self.reread, id=id))
+        _drop_other_names(merged, changed, shape)
+        if changed:
+            merged = with_upgraded_fields(shape, stored, merged, changed, partial(self.reread, id=id))
         written = (field for field in changed if field.name in after and field != self._id)
         if mixed := [field for field in written if merged.get(field.name) != after[field.name]]:
             merged, made = read_back(shape, mixed, merged, Reading(value, after), partial(self._reading, id))
@@ -466,14 +467,14 @@ class ClassModel(Model[T]):
                     "an update cannot change the id. Put the object under a new id and delete the old."
                 )
         merged = stored | given
-        _drop_other_names(merged, named)
+        _drop_other_names(merged, named, owner or self.shapes[0])
         for field in named:
             merged.pop(field.name + codec.CLASS, None)
             merged |= members_of(to_json(codec.dtype_member(field, fields[field.attribute])))
+        if not all(member.is_passive for member in self._family()):
+            merged = self._upgraded(stored, merged, named, id)
         made = self._made_of(merged, id, _updated(id))
         shape = shape_of(type(made)) or self.shapes[0]
-        if (unhindered := without_overrides(shape, merged, named, partial(self.reread, id=id))) is not merged:
-            merged, made = unhindered, self._made_of(unhindered, id, _updated(id))
         if unknown := fields.keys() - shape.by_attribute.keys():
             raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")
         after = self.dump(made)
@@ -484,6 +485,13 @@ class ClassModel(Model[T]):
         for field in (each for each in named if again.get(each.name) != after.get(each.name)):
             raise self._lossy(f"`{field.attribute}` changes each time that it is read")
         return merged | self._derived(stored, after, again, id)
+
+    def _upgraded(self, stored: Members, updated: Members, changed: Sequence[FieldShape], id: str) -> Members:
+        try:
+            shape = shape_of(type(self._made_of(stored, id))) or self.shapes[0]
+        except (DocumentDoesNotFit, LookupError):  # the update repairs it
+            return updated
+        return with_upgraded_fields(shape, stored, updated, changed, partial(self.reread, id=id))
 
     def _own_shape(self, stored: Members, attributes: Iterable[str], id: str) -> Shape | None:
         """The class of a document, if that decides how one of some fields is stored."""
@@ -685,10 +693,12 @@ def _culprit(value: Any, error: Exception) -> str:
     return ""
 
 
-def _drop_other_names(members: Members, fields: Iterable[FieldShape]) -> None:
-    """The old value of a field under another alias might win over the new one."""
+def _drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Shape) -> None:
+    """The old value of a field under another alias might win over the new one. An alias may also be a field itself."""
+    own_names = {field.name for field in shape.fields}
     for name in (name for each in fields for name in each.other_names):
-        members.pop(name, None)
+        if name not in own_names:
+            members.pop(name, None)
 
 
 def _check_aliases(kind: Any) -> None:

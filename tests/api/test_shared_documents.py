@@ -109,25 +109,65 @@ def test_a_session_with_an_older_copy_does_not_skip_a_match(memory: pynori.Datab
             session.where(Order, orders.fields.state == "paid").claim(state="shipped")
 
 
-def test_a_former_name_does_not_override_an_update(memory: pynori.Database) -> None:
+def test_an_update_that_an_undeclared_property_would_override_is_refused(memory: pynori.Database) -> None:
     stored, jobs = memory.collection("Jobs"), memory.collection(Job)
-    P = jobs.fields
-    keys = [stored.put({"state": "new", "note": "kept"}) for _ in range(5)]
-    jobs.update(keys[0], status="done")
-    jobs.update(keys[1], lambda job: setattr(job, "status", "done"))
-    with memory.session() as session:
-        session.get(Job, keys[2]).status = "done"
-    assert jobs.where(P.status == "new").claim(status=P.status + "er").status == "newer"
-    assert jobs.where(P.status == "new").update(status="done") == 1
-    assert sorted(job.status for job in jobs) == ["done"] * 4 + ["newer"]
-    assert all(job["note"] == "kept" for job in stored)
+    P, key = jobs.fields, stored.put({"state": "new", "items": [1, 2]})
+    for update in (
+        lambda: jobs.update(key, status="done"),
+        lambda: jobs.update(key, size=0),
+        lambda: jobs.update(key, lambda job: setattr(job, "status", "")),
+        lambda: memory.transaction(lambda session: setattr(session.get(Job, key), "status", "done")),
+        lambda: jobs.where(P.status == "new").claim(status=P.status + "er"),
+        lambda: jobs.where(P.status == "new").update(status="done"),
+    ):
+        with pytest.raises(errors.DocumentDoesNotFit, match="former name"):
+            update()
+    assert stored[key] == {"state": "new", "items": [1, 2]}
+    jobs.put(jobs[key], id=key)
+    assert jobs.update(key, status="done") == Job(status="done", size=2)
 
 
-def test_an_update_is_refused_if_the_class_computes_the_field_from_other_data(memory: pynori.Database) -> None:
-    key = memory.collection("Jobs").put({"items": [1, 2]})
-    with pytest.raises(errors.DocumentDoesNotFit, match="'items'"):
-        memory.collection(Job).update(key, size=5)
-    assert memory.collection(Job).update(key, status="done") == Job(status="done", size=2)
+@pytest.mark.parametrize("old_name", ["Ada L", None])
+def test_an_update_keeps_what_a_field_falls_back_on(memory: pynori.Database, old_name: str | None) -> None:
+    class Profile(pydantic.BaseModel):
+        name: str | None = None
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def fall_back(cls, values):
+            return values | {"name": values.get("name") or values.get("login")}
+
+    key = memory.collection("Profiles").put({"login": "ada", "name": old_name})
+    assert memory.collection(Profile).update(key, name="").name == "ada"
+    assert memory.get(key)["login"] == "ada"
+
+
+def test_an_update_keeps_a_field_that_is_also_an_alias(memory: pynori.Database) -> None:
+    class Contact(pydantic.BaseModel):
+        email: str = ""
+        billing: str = pydantic.Field("", validation_alias=pydantic.AliasChoices("billing", "email"))
+
+    contacts = memory.collection(Contact)
+    assert contacts.update(contacts.put(Contact(email="a")), billing="b") == Contact(email="a", billing="b")
+
+
+def test_an_update_that_ends_an_upgrade_stores_the_other_fields(memory: pynori.Database) -> None:
+    class Item(pydantic.BaseModel):
+        price: int
+        currency: str = "EUR"
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def upgrade(cls, values):
+            return values | values["price"] if isinstance(values["price"], dict) else values
+
+    items = memory.collection(Item)
+    keys = [memory.collection("Items").put({"price": {"price": 5, "currency": "USD"}}) for _ in range(4)]
+    items.update(keys[0], price=7)
+    items.increment(keys[1], price=2)
+    memory.transaction(lambda session: setattr(session.get(Item, keys[2]), "price", 7))
+    assert items.where(items.fields.price != 7).update(price=items.fields.price + 2) == 1
+    assert list(items) == [Item(price=7, currency="USD")] * 4
 
 
 def test_an_update_cannot_replace_a_nested_field_that_it_has_set(memory: pynori.Database) -> None:
@@ -172,6 +212,11 @@ def test_an_upgrade_by_the_class_does_not_undo_an_update(memory: pynori.Database
     assert jobs.where(jobs.fields.status == "new").claim(status="done") == expected
     assert list(jobs) == [expected] * 3
     assert all(job["voucher"]["note"] == "kept" for job in stored)
+
+
+def test_an_update_of_the_version_stores_what_the_upgrade_has_converted(memory: pynori.Database) -> None:
+    key = memory.collection("Jobs").put({"version": 1, "state": "done", "euros": 3, "cents": 0})
+    assert memory.collection(Versioned, "Jobs").update(key, version=3) == Versioned(version=3, status="done", cents=300)
 
 
 def test_a_struct_with_another_tag_never_matches(memory: pynori.Database) -> None:

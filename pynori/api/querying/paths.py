@@ -144,6 +144,8 @@ class FieldPath:
     @cached_property
     def has_one_spelling(self) -> bool:
         """Whether equal values of a type that the index does not know are stored alike."""
+        if self.is_lax and self.writer is None:  # a value in a dict of a pydantic model
+            return False
         if self.writer is not None and any(field.is_custom for field in self.writer.fields):
             return False
         if "Serializer" in repr(self.kind) or getattr(self.writer and self.writer.of, "model_config", {}).get(

@@ -1,0 +1,88 @@
+"""Updates of documents that a validator of the class upgrades whenever it reads them.
+
+An update keeps all other properties as they are stored. Where a validator converts an old form, that is not enough: it
+may put the old value back, or stop supplying the other fields. Then the upgraded fields are stored too. No property is
+ever dropped for this, since another class may need it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable
+
+import msgspec
+
+from pynori.api.document import Members
+from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.errors import DocumentDoesNotFit
+
+Reread = Callable[[Members], Members]  # from stored properties to those that the class writes for their object
+_PROBE = msgspec.Raw(b'"a value that no document has"')
+
+
+def with_upgraded_fields(
+    shape: Shape, stored: Members, updated: Members, changed: Iterable[FieldShape], reread: Reread
+) -> Members:
+    """The properties to store so that an update has the effect of `get`, assignments and `put`. Usually `updated`.
+
+    Raises: DocumentDoesNotFit if the class takes a changed field from a property that it does not write.
+    """
+    before = None if shape.is_passive else _reading(stored, reread)
+    if before is None:
+        return updated
+    names = {field.name for field in changed}
+    supplied = {
+        name: text
+        for name, text in before.items()
+        if name in shape.by_name and name not in names and stored.get(name) != text
+    }
+    if supplied:
+        again = _reading(stored | before, reread) or {}  # a validator may also change a value at every read
+        stable = {name: text for name, text in supplied.items() if again.get(name) == text}
+        updated = _with_needed(updated, stable, names, reread)
+    if stored.keys() - (before.keys() & shape.by_name.keys()):
+        _refuse_overridden(shape, before, updated, names, reread)
+    return updated
+
+
+def _with_needed(updated: Members, supplied: Members, changed: Collection[str], reread: Reread) -> Members:
+    """Adds only the supplied texts that make a difference, since a stored one may hold unknown properties."""
+
+    def values_of(members: Members) -> list[msgspec.Raw | None] | None:
+        reading = _reading(members, reread)
+        return None if reading is None else [reading.get(name) for name in (*changed, *supplied)]
+
+    upgraded = updated | supplied
+    intended = values_of(upgraded)
+    if intended is None or values_of(updated) == intended:
+        return updated
+    for name in supplied:
+        if name in updated and values_of(upgraded | {name: updated[name]}) == intended:
+            upgraded[name] = updated[name]
+    return upgraded
+
+
+def _refuse_overridden(shape: Shape, before: Members, updated: Members, changed: Iterable[str], reread: Reread) -> None:
+    actual = _reading(updated, reread) or {}
+    for name in changed:
+        old_text = before.get(name)
+        if name not in updated or updated[name] == old_text or actual.get(name) != old_text:
+            continue
+        declared = {other: text for other, text in before.items() if other in shape.by_name}
+        as_put = _reading(declared | {name: updated[name]}, reread)
+        if as_put is None or as_put.get(name) == old_text:
+            continue
+        # A fallback for empty values is no override.
+        with_probe = _reading(updated | {name: _PROBE}, reread)
+        if with_probe is not None and with_probe.get(name) == old_text:
+            raise DocumentDoesNotFit(
+                f"`{name}` cannot be updated, because {shape.of.__name__} reads it from another stored property, such "
+                "as its former name. Put the whole object, which drops that property, or migrate the collection."
+            )
+
+
+def _reading(members: Members, reread: Reread) -> Members | None:
+    """None if the class refuses them. These are trials, for which its validators may raise anything."""
+    try:
+        return reread(members)
+    except Exception:
+        return None
