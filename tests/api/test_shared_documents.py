@@ -79,6 +79,8 @@ def test_a_delete_is_refused_at_another_class_of_the_program(memory: pynori.Data
     cash = memory.collection(Cash, "Payments")
     with pytest.raises(errors.InvalidArgument, match="its own class"):
         cash.where().delete()
+    with pytest.raises(errors.InvalidArgument, match="its own class"):
+        memory.transaction(lambda session: session.where(cash).delete())
     assert cash.where(cash.fields.amount == 1).delete() == 1  # it may be a subclass that this program lacks
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
@@ -366,21 +366,22 @@ class Selection(Generic[T]):
         if self._query.is_paged:
             refuse_doubtful_order(matching, self._query.order, self._query.offset, self._query.limit)
         if self._scope is not None:
-            records = self._tracked(matching, self._query.limit)
+            records = self._tracked(matching, self._query.limit, self._refuse_sibling)
             for record in records:
                 self._scope.delete(record)
             return len(records)
         database.refuse_in_transaction()
-        if not self._query.is_paged and not database.options.has_strong_writes and matching.certain() is ALWAYS:
+        model = self._documents.model
+        may_be_shared = bool(model.shapes) and self._documents.name != model.collection
+        is_everything = not self._query.is_paged and not may_be_shared and matching.certain() is ALWAYS
+        if is_everything and not database.options.has_strong_writes:
             request = queries.request(f"from {quoted(self._documents.name)}", {}, database.options)
             return database.backend.operations.change_matching(request.body, False)
         return self._count_of(self._write(matching, self._refuse_sibling, self._query.limit))
 
     def _check_classes(self, matching: Matching[T]) -> None:
-        """Refuse a delete before it begins, if it would reach the object of another class."""
-        model = self._documents.model
-        may_be_shared = model.shapes and (self._documents.name != model.collection or model.relatives())
-        if not may_be_shared:
+        """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
+        if not self._documents.model.relatives():
             return
         rows = self._page(matching) if self._query.is_paged else matching.stream(matching.marked_as_others(), wanted=1)
         for row in rows:
@@ -457,8 +458,11 @@ class Selection(Generic[T]):
     def _write(self, matching: Matching[T], new_body: writing.NewBody, limit: int | None) -> Iterator[writing.Change]:
         return writing.write_matches(matching, new_body, self._query.order, self._query.offset, limit)
 
-    def _tracked(self, matching: Matching[T], limit: int | None) -> list[Any]:
-        """The objects of a session whose stored versions match, and which still do with their unsaved changes."""
+    def _tracked(self, matching: Matching[T], limit: int | None, check: Callable[[Row[T]], object] = bool) -> list[Any]:
+        """The objects of a session whose stored versions match, and which still do with their unsaved changes.
+
+        check: is called with the row of each, and may refuse it.
+        """
         scope, query = self._scope, self._query
         assert scope is not None
         expression = without_rql(matching.condition)
@@ -469,10 +473,14 @@ class Selection(Generic[T]):
             records = []
             for row in (row for row in rows if not scope.is_deleted(row.stored.id)):
                 record = scope.track(self._documents, row.stored)
-                if expression._holds(record, ()):
-                    records.append(record)
-                elif end is None or len(records) < end:
+                if not expression._holds(record, ()):
                     scope.check_current(row.stored)
+                    continue
+                if len(records) >= query.offset:
+                    check(row)
+                records.append(record)
+                if len(records) == end:
+                    break
             if count is None or end is None or len(records) >= end or len(rows) < count:
                 has_rql = any(condition._rql_parts() for condition in query.conditions)
                 if has_rql and any(map(scope.has_changed, records[:end])):
