@@ -50,12 +50,14 @@ class Plan:
     generation: int
     is_reset: bool  # it has run in another generation
     has_run: bool  # in this generation, on any member
+    discards: int = 0  # how often a user has discarded its failures
 
 
 class Capture:
     def __init__(self, plan: Plan, writer: Writer) -> None:
         self.activity = Activity()
         self._plan, self._writer = plan, writer
+        self._sparing = validity.Sparing(plan.sink.skip_initial_load, plan.discards)
 
     async def run(self) -> None:
         """Until it is cancelled. Raises: TooManyFailures, PynoriError."""
@@ -126,7 +128,8 @@ class Capture:
     def _stream(self, session: Session, replication: Session, roots: Sequence[MappedTable]) -> None:
         loader = Loader(session, self._writer, roots)
         try:
-            Stream(session, replication, self._plan.names, roots, self._writer, loader, self.activity).run()
+            names, writer = self._plan.names, self._writer
+            Stream(session, replication, names, roots, writer, loader, self.activity, self._sparing).run()
         except StatementFailed as error:
             if error.sqlstate == _NO_PUBLICATION and self._plan.names.publication in str(error):
                 self._replace_slot()
@@ -267,16 +270,19 @@ class Capture:
                 continue
             has_tables = all(loader.names[table] in state.tables for table in root.walk())
             if collection.digest != root.digest() or not has_tables:
-                reason = "its mapping or its tables have changed"
-            elif any(root in step.roots for step in setup.steps):
+                validity.invalidate(writer, root, "its mapping or its tables have changed")
+                continue
+            if any(root in step.roots for step in setup.steps):
                 reason = "a table was not published, or lacked its replica identity"
             else:
                 reason = validity.why_stale(session, writer, root, observations)
-            if reason:
+            if reason and not self._sparing.applies_to(root):
                 validity.invalidate(writer, root, reason)
-            else:
-                validity.take_fingerprints(writer, root, observations)
-                current.append(root)
+                continue
+            if reason:
+                self._sparing.note(writer, root, reason)
+            validity.take_fingerprints(writer, root, observations)
+            current.append(root)
         return current
 
     def _set_up(self, session: Session, setup: Setup) -> None:

@@ -31,6 +31,7 @@ class CollectionState(msgspec.Struct, rename="pascal"):
     is_reload: bool = False  # documents of rows that are gone have yet to be deleted
     sweep: tuple[str, int] | None = None  # a database id, and its etag before the reload
     fingerprints: list[Fingerprint] | msgspec.UnsetType = msgspec.UNSET  # of its tables, parents first
+    staleness: tuple[int, str] | msgspec.UnsetType = msgspec.UNSET  # the task's count of discards then, and the reason
 
 
 class State(msgspec.Struct, rename="pascal"):

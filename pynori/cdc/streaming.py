@@ -45,6 +45,7 @@ class Activity:
     slot: Slot | None = None
     lag_seconds: float = 0.0
     restricted_tables: tuple[str, ...] = ()  # those that row-level security keeps the task from reading
+    staleness_warnings: tuple[str, ...] = ()
     # Others add to this: the collections and keys of documents to repair, and a future for the end of that.
     repairs: SimpleQueue[tuple[list[tuple[str, Key]], Future[None]]] = field(default_factory=SimpleQueue)
 
@@ -52,10 +53,12 @@ class Activity:
 class Stream:
     def __init__(
         self, session: Session, replication: Session, names: Names, roots: Sequence[MappedTable], writer: Writer,
-        loader: Loader, activity: Activity,
+        loader: Loader, activity: Activity, sparing: validity.Sparing,
     ) -> None:  # fmt: skip
         self._session, self._replication, self._names, self._roots = session, replication, names, roots
         self._writer, self._loader, self._activity = writer, loader, activity
+        self._sparing = sparing
+        activity.staleness_warnings = sparing.warnings(writer.state)
         self._now_ms, self._visibility = writer.clock.monotonic_ms, Visibility(session, writer.interrupt)
         self._tables: dict[int, list[MappedTable]] = {}  # by the oid under which their changes are sent
         for table in (table for root in roots for table in root.walk()):
@@ -330,11 +333,19 @@ class Stream:
             self._flush(self._whole_count)
             self._visibility.is_complete()  # waits until queries see the transaction, which may have created it
             self._check_source()
-            self._reload(table, "rows were written to a partition that is gone")
+            reason = "rows were written to a partition that is gone"
+            if not self._sparing.applies_to(table.root):
+                self._reload(table, reason)
+            self._sparing.note(self._writer, table.root, f"table '{table.source.title}': {reason}")
+            self._activity.staleness_warnings = self._sparing.warnings(self._writer.state)
+            self._writer.commit()
         self._check_identity(table, relation)
 
     def _reload(self, table: MappedTable, reason: str) -> NoReturn:
         self._flush(self._whole_count)
-        validity.invalidate(self._writer, table.root, f"table '{table.source.title}': {reason}")
+        reason = f"table '{table.source.title}': {reason}"
+        if self._sparing.applies_to(table.root):
+            raise OperationFailed(f"{reason}. Reset the task, which removes what is not in the source.")
+        validity.invalidate(self._writer, table.root, reason)
         self._writer.commit()
         raise SourceChanged

@@ -3,18 +3,47 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 import msgspec
 
 from pynori.cdc.assembly import orphans_prefix
 from pynori.cdc.fingerprints import Observation
 from pynori.cdc.mapping import MappedTable
+from pynori.cdc.state import State
 from pynori.cdc.stored import count_documents
 from pynori.cdc.writer import Writer
 from pynori.runtime import log
 from pynori.sql.postgresql import Session
 
 Observations = Mapping[MappedTable, Observation]
+
+
+@dataclass(frozen=True, slots=True)
+class Sparing:
+    """Keeps a migration from causing a reload that would remove what the source cannot give back.
+
+    The task goes on instead, and warns until it is reset or the warning is discarded.
+    """
+
+    skips_initial_load: bool  # so there may be documents without a row
+    discards: int  # how often a user has discarded the task's failures
+
+    def applies_to(self, root: MappedTable) -> bool:
+        """With a patch of an embedded table, a load removes the properties that are not mapped."""
+        return self.skips_initial_load or any(table.definition.patch for table in root.walk() if table is not root)
+
+    def note(self, writer: Writer, root: MappedTable, reason: str) -> None:
+        log.warn("cdc", f"the collection '{root.collection}' may be stale: {reason}", db=writer.database.name)
+        writer.state.collections[root.collection].staleness = self.discards, reason
+
+    def warnings(self, state: State) -> tuple[str, ...]:
+        """Return one for each collection that may be stale."""
+        return tuple(
+            f"the collection '{name}' may be stale ({collection.staleness[1]})"
+            for name, collection in state.collections.items()
+            if collection.staleness is not msgspec.UNSET and collection.staleness[0] == self.discards
+        )
 
 
 def why_stale(session: Session, writer: Writer, root: MappedTable, observations: Observations) -> str:

@@ -274,3 +274,22 @@ def test_keys_that_print_differently(target):
     target.becomes(lambda: (target.failures(), target.statistics()["Orphans"]), ({}, 0))
     verification = CliRunner().invoke(command, ["verify", f"{target.url}/{target.name}", "legacy"])
     assert verification.exit_code == 0, verification.output
+
+
+@pytest.mark.parametrize("skips_load", [False, True])
+def test_a_reload_that_would_remove_the_applications_data_becomes_a_warning(target, skips_load):
+    target.sql(PARTITIONS + "; create table l (id int primary key, t int)")
+    patch = {} if skips_load else {"Patch": "this.Touched = true"}
+    target.define(root("t", "id a", EmbeddedTables=[child("l", "id", "t", **patch)]), SkipInitialLoad=skips_load)
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    for key in (1, 7):
+        target.ask("PUT", f"~/docs?id=T/{key}", {"id": key, "Note": "mine", "@metadata": {"@collection": "T"}})
+    with target.disabled():
+        target.sql("drop table t2")
+    target.becomes(lambda: "'T' may be stale" in target.problems(), True)
+    target.sql("update t set a = 2 where id = 1")
+    target.becomes(lambda: target.documents("T/")["1"].get("a"), 2)
+    assert [target.documents("T/")[key]["Note"] for key in "17"] == ["mine", "mine"]
+    target.ask("POST", "~/admin/etl/retry?configurationName=legacy&discard=true")
+    target.sql("update t set a = 3 where id = 1")
+    target.becomes(lambda: (target.documents("T/")["1"]["a"], "may be stale" in target.problems()), (3, False))

@@ -39,6 +39,10 @@ from pynori.sql.postgresql import Session
 
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
+_STALE_ADVICE = (
+    "A reload would remove what is not in the source. Compare with `pynori etl verify`. Then either run "
+    "`pynori etl reset`, or dismiss this warning with `pynori etl retry --discard`."
+)
 
 
 def checked(kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
@@ -104,6 +108,7 @@ class CdcSink(Pipeline):
         plan = Plan(
             self._state_name, parse_sink(self.task), address, self._names(), self.generation,
             is_reset=entry is not None and entry["Generation"] != self.generation, has_run=bool(progress.position),
+            discards=self.discards,
         )  # fmt: skip
         writer = Writer(self.site.database, self.site.clock, self, failures)
         if len(kept) != len(progress.failures):
@@ -229,6 +234,8 @@ class CdcSink(Pipeline):
         if titles := self._activity.restricted_tables:
             text = f"{self.title} cannot load {', '.join(titles)} or repair documents, because of row-level security"
             found.append(Problem(f"cdc-row-security/{self.id}", text, ROW_SECURITY_ADVICE, severity=Severity.HINT))
+        if warnings := self._activity.staleness_warnings:
+            found.append(Problem(f"cdc-stale/{self.id}", f"{self.title}: {'; '.join(warnings)}", _STALE_ADVICE))
         return found
 
     async def tend(self) -> None:
