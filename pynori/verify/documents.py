@@ -23,6 +23,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
 from pynori.etl.targets.commands import Command
 from pynori.etl.targets.documents import DocumentTarget
+from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 from pynori.verify.outgoing import OutgoingComparison, Sides
 from pynori.verify.report import Finding, Kind, combined
@@ -138,9 +139,7 @@ class DocumentComparison(OutgoingComparison):
         return {id: combined(findings) for id, findings in parts.items()}
 
     def stray_pages(self) -> Iterator[list[str]]:
-        query: dict[str, object] = {"startsWith": "", "metadataOnly": "true", "pageSize": _REQUEST_IDS}
-        while heads := msgspec.json.decode(self._target.read(query), type=_Listed).results:
-            query["startAfter"] = heads[-1].metadata.id
+        for heads in self._head_pages(""):
             yield self.strays_among([head.metadata.id for head in heads if self._is_written(head.metadata.collection)])
 
     def compare_strays(self, ids: Sequence[str]) -> Findings:
@@ -157,7 +156,7 @@ class DocumentComparison(OutgoingComparison):
             for id, collection in collections.items():
                 item = snapshot.newest(owners[id])
                 is_own = item is not None and self.source.has(item.collection)
-                if item is not None and (item.kind == "CONFLICT" or self.is_neighbours(item.collection)):
+                if self.is_exempt(item):
                     continue
                 if item is not None and is_own and item.kind == "DOCUMENT":
                     planned = commands.get(lower(item.id), [])
@@ -166,8 +165,20 @@ class DocumentComparison(OutgoingComparison):
                 else:
                     continue
                 if self._is_written(collection) and any(_deletes(command, id) for command in planned):
-                    findings[id] = Finding(Kind.EXTRA, f"document {id}", is_unknown=not is_own)
+                    obstacle = "" if is_own else self.other_claim(snapshot, _possible_owners(id))
+                    findings[id] = Finding(Kind.EXTRA, f"document {id}", obstacle, is_unknown=not is_own)
         return findings
+
+    def unlisted_deletions(self, entries: Sequence[Entry]) -> dict[str, str]:
+        """The task deletes by id and by prefix, whatever collection a document is in."""
+        reasons: dict[str, str] = {}
+        for entry in entries:
+            jobs.check()
+            with closing(self.database.snapshot()) as snapshot:
+                commands = self._deletions_and_puts(snapshot, entry)
+            if (id := next(self._unlisted_ids(entry[0], commands), None)) is not None:
+                reasons[entry[0].id] = f"the task would also delete the document {id}"
+        return reasons
 
     def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
         document = snapshot.get(self.owner_of(snapshot, id))
@@ -186,6 +197,27 @@ class DocumentComparison(OutgoingComparison):
     def notes(self) -> list[str]:
         note = "Counters and time series are compared by name, not by their values."
         return super().notes() + ([note] if self._has_extensions else [])
+
+    def _head_pages(self, prefix: str) -> Iterator[list[_Head]]:
+        query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": _REQUEST_IDS}
+        while heads := msgspec.json.decode(self._target.read(query), type=_Listed).results:
+            query["startAfter"] = heads[-1].metadata.id
+            yield heads
+
+    def _unlisted_ids(self, change: Change, commands: Sequence[Command]) -> Iterator[str]:
+        """Return the documents of the target that the commands would remove, and that are not removable findings."""
+        written = {lower(command["Id"]) for command in commands if command["Type"] == "PUT"}
+        for command in commands:
+            if command["Type"] != "DELETE":
+                continue
+            if not command.get("IdPrefixed"):
+                collections = self._collections_of([] if lower(change.id) in written else [change.id]).values()
+                yield from (change.id for collection in collections if lower(collection) != lower(change.collection))
+                continue
+            for heads in self._head_pages(command["Id"]):
+                ids = [head.metadata.id for head in heads if lower(head.metadata.id) not in written]
+                findings = self.compare_strays(self.strays_among(ids)) if ids else {}
+                yield from (id for id in ids if id not in findings or findings[id].obstacle)
 
     def _is_written(self, collection: str) -> bool:
         return lower(collection) in self._loaded if self._loaded else self.source.has(collection)
@@ -234,7 +266,7 @@ class DocumentComparison(OutgoingComparison):
                 names.append(METADATA)
         if copy.attachments or copy.extensions:
             names += _lacking_extensions(copy, present)
-        return [name for name in dict.fromkeys(names) if not self.is_ignored(str(collection), name)]
+        return [name for name in dict.fromkeys(names) if not self.is_ignored(copy.owner, str(collection), name)]
 
     def _load(self, ids: Sequence[str], metadata_only: bool) -> Iterator[tuple[str, Fields | None]]:
         for start in range(0, len(ids), _REQUEST_IDS):
@@ -258,6 +290,11 @@ def _is_plainly_same(copy: _Copy, stored: Fields) -> bool:
     is_bare = len(metadata) == 1 and not copy.attachments and not copy.extensions
     is_same_collection = is_bare and encode(metadata.get("@collection")) == bytes(collection)
     return is_same_collection and copy.fields == stored | {METADATA: metadata}
+
+
+def _possible_owners(id: str) -> list[str]:
+    """Return the ids from which some script could make an id: itself, and its beginnings up to a slash."""
+    return [id, *(id[:index] for index, character in enumerate(id) if character == "/")]
 
 
 def _deletes(command: Command, id: str) -> bool:

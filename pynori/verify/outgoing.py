@@ -11,13 +11,14 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final, NamedTuple, Protocol
 
-from pynori_core.documents import DocumentSnapshot, StoredDocument
+from pynori_core.documents import DocumentSnapshot, StoredDocument, StreamItem
 
 from pynori import limits
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Change, Position, Source, etag_of, is_possible_id
 from pynori.etl.targets.base import Refused, Setting, Target
 from pynori.runtime.scheduling import jobs
+from pynori.text.filters import lower
 from pynori.verify.report import IN_CONFLICT, Finding, Kind, Options
 from pynori.verify.verification import Comparison, Findings, Page, WatchedTask
 from pynori.verify.volatile import variants_of
@@ -41,6 +42,7 @@ class Sides(NamedTuple):
     setting: Setting
     task: SendingTask
     neighbours: Sequence[Source]  # of the other scripts that load to the same tables or collections
+    others: Sequence[Source]  # of all other scripts with this kind of target, since addresses have many spellings
     options: Options
 
 
@@ -58,6 +60,8 @@ class OutgoingComparison(Comparison):
         self._variants = [type(target)(replace(setting, transform=variant)).script() for variant in variants]
         self._ignored = {name.lower() for name in sides.options.ignore}
         self._volatile: dict[str, set[str]] = {}  # the names of fields, by the lower-case name of their loadTo
+        # The same for each document of the last `expected` that has some, by its id.
+        self.volatile_by_id: dict[str, dict[str, set[str]]] = {}
         self._count = _FIRST_PAGE_ITEMS
 
     # ---- for the kinds of targets
@@ -82,19 +86,39 @@ class OutgoingComparison(Comparison):
         """Return the id of the document from which the target's id would be made."""
         return id
 
+    def unlisted_deletions(self, entries: Sequence[Entry]) -> dict[str, str]:
+        """Return a reason, by id, for each entry that would delete something that is not a finding."""
+        return {}
+
     def strays_among(self, ids: Sequence[str]) -> list[str]:
         with closing(self.database.snapshot()) as snapshot:
             return [id for id in ids if not self._is_document(snapshot, id)]
 
-    def is_ignored(self, load_name: str, field: str) -> bool:
-        return field.lower() in self._ignored or field in self._volatile.get(load_name.lower(), ())
+    def is_ignored(self, id: str, load_name: str, field: str) -> bool:
+        return field.lower() in self._ignored or field in self.volatile_by_id.get(id, {}).get(load_name.lower(), ())
 
     def is_neighbours(self, collection: str) -> bool:
         return any(neighbour.has(collection) for neighbour in self._sides.neighbours)
 
+    def is_exempt(self, item: StreamItem | None) -> bool:
+        """Return whether the target may have anything for an id with this newest item in the source."""
+        if item is None:
+            return False
+        is_own_deletion = item.kind != "DOCUMENT" and self.source.has(item.collection)
+        return item.kind == "CONFLICT" or (self.is_neighbours(item.collection) and not is_own_deletion)
+
+    def other_claim(self, snapshot: DocumentSnapshot, ids: Sequence[str]) -> str:
+        """Return why another script may have written what is made from one of these ids, or ""."""
+        for id in ids if self._sides.others else ():
+            item = snapshot.newest(id) if is_possible_id(id) else None
+            if item is not None and any(other.has(item.collection) for other in self._sides.others):
+                return f"another script may have written it, since it reads {item.id} in {item.collection}"
+        return ""
+
     def expected(self, snapshot: DocumentSnapshot, changes: Sequence[Change]) -> tuple[list[Entry], Findings]:
         """Return what the script loads, and the findings for the documents of which that is not known."""
         script = self._variants[0]
+        self.volatile_by_id = {}
         entries, failed = script.run(snapshot, changes)
         fitting = len(changes) * limits.ETL_BATCH_SIZE_BYTES // (script.size_bytes + 1) + 1
         self._count = min(2 * self._count, fitting, PAGE_ITEMS) if changes else self._count
@@ -112,6 +136,7 @@ class OutgoingComparison(Comparison):
                 names = load.fields.keys() | other.fields.keys()
                 if volatile := {name for name in names if load.fields.get(name) != other.fields.get(name)}:
                     self._volatile.setdefault(load.name.lower(), set()).update(volatile)
+                    self.volatile_by_id.setdefault(change.id, {}).setdefault(load.name.lower(), set()).update(volatile)
         return [entry for entry in entries if entry[0].id not in findings], findings
 
     # ---- the comparison
@@ -175,6 +200,10 @@ class OutgoingComparison(Comparison):
                         changes |= {change.id: change for change in self._changes_for(snapshot, id)}
                 etags = {id: etag_of(snapshot, id) for id in changes}
                 entries, _ = self._script.run(snapshot, list(changes.values()))
+                owners = {id: lower(self.owner_of(snapshot, id)) for id in part}
+            withheld = {lower(id): reason for id, reason in self.unlisted_deletions(entries).items()}
+            refusals |= {id: withheld[owner] for id, owner in owners.items() if owner in withheld}
+            entries = [entry for entry in entries if lower(entry[0].id) not in withheld]
             refusals |= {change.id: reason for change, _, reason, _ in self._sides.task.resend(entries, etags)}
             start += len(part)
         return refusals

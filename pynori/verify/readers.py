@@ -134,6 +134,9 @@ class MySqlReader(Reader, MySql):
         hashed = (relation.id_column, *columns)
         if any(column.type.startswith(_MYSQL_GEOMETRY) for column in hashed):
             return False
+        is_text = "char" in relation.id_column.type or "text" in relation.id_column.type
+        if not is_text or any(id.endswith(" ") for id in ids):  # only the rows show whether the column changes an id
+            return False
         values = ", ".join(f"QUOTE(CAST({self._exact(column)} AS BINARY))" for column in hashed)
         row_hash = f"SHA2(IFNULL(CONCAT({values}), RAND()), 224)"  # a row beyond max_allowed_packet equals none
         select = f"SELECT IFNULL(SUM(CAST(CONV(LEFT({row_hash}, 16), 16, 10) AS UNSIGNED)), 0) FROM"

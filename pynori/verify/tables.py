@@ -21,7 +21,7 @@ from pynori.etl.targets.sql import Rows, SqlTarget, Table
 from pynori.text.filters import lower
 from pynori.verify.outgoing import PAGE_ITEMS, OutgoingComparison, Sides
 from pynori.verify.readers import READERS, Group, Reader, Row
-from pynori.verify.report import Finding, Kind, combined
+from pynori.verify.report import Finding, Kind, combined, unverified
 from pynori.verify.verification import Findings
 
 SURPLUS_ROWS_MAX: Final = 100_000  # that are read for a page, beyond the expected ones
@@ -67,6 +67,7 @@ class TableComparison(OutgoingComparison):
         self._target = _ReadTarget(sides.setting)
         super().__init__(sides, self._target)
         self._replaced = [table for table in self._target.tables if not table.is_insert_only]
+        self._respelling = ""  # says which column stores some id in another form; then no row is known to be a stray
 
     def close(self) -> None:
         self._target.close()
@@ -94,11 +95,12 @@ class TableComparison(OutgoingComparison):
             for id in ids:
                 item = snapshot.newest(id) if is_possible_id(id) else None
                 is_own = item is not None and self.source.has(item.collection)
-                if item is not None and (item.kind == "CONFLICT" or self.is_neighbours(item.collection)):
+                if self.is_exempt(item):
                     continue
                 if item is not None and is_own and item.kind == "DOCUMENT":
                     spellings[id] = item.id
-                findings[id] = Finding(Kind.EXTRA, "", is_unknown=not is_own)
+                obstacle = "" if is_own else self.other_claim(snapshot, [id])
+                findings[id] = Finding(Kind.EXTRA, "", obstacle, is_unknown=not is_own)
         tables = self._tables_with(list(findings), self._replaced)
         covered = self._tables_with(list(spellings.values()), self._replaced)
         for id, finding in list(findings.items()):
@@ -107,8 +109,10 @@ class TableComparison(OutgoingComparison):
                 del findings[id]
                 continue
             is_repeated = id in spellings and self._replaced != self._target.tables
-            obstacle = "the rows of an insert-only table would be repeated" if is_repeated else ""
+            obstacle = "the rows of an insert-only table would be repeated" if is_repeated else finding.obstacle
             findings[id] = finding._replace(detail=f"rows in {', '.join(names)}", obstacle=obstacle)
+            if self._respelling:
+                findings[id] = unverified(findings[id], self._respelling)._replace(is_unknown=finding.is_unknown)
         return findings
 
     def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
@@ -149,12 +153,15 @@ class TableComparison(OutgoingComparison):
     def _compare_table(self, table: Table, ids: Sequence[str], rows: Rows) -> tuple[Findings, set[str]]:
         """Return the findings, and the ids of which no expected row is there."""
         reader, relation = self._target.reader, self._target.relation(table)
-        groups = [self._without_ignored(table, group) for group in rows.values()]
+        groups = [part for group in rows.values() for part in self._without_ignored(table, group)]
         loaded = [list(reader.columns_of(relation, fields[0])) for _, fields in groups]
         columns = list(dict.fromkeys(column for group in loaded for column in group))
         if len(groups) == 1 and reader.has_exactly(relation, columns, ids, groups[0]):
             return {}, set()
         converted = reader.converted(relation, columns, groups) if groups else []
+        if not table.is_insert_only and _is_respelled(converted, ids):
+            column = f"the column {relation.id_column.name} of {table.name}"
+            self._respelling = f"{column} changes ids, so the rows may belong to a document with another id"
         count_max = sum(map(len, converted)) + SURPLUS_ROWS_MAX if len(ids) > 1 else _ALL_ROWS
         stored = reader.stored(relation, columns, ids, count_max)
         if len(stored) > count_max:
@@ -185,10 +192,25 @@ class TableComparison(OutgoingComparison):
                 raise Refused(f"the column {relation.id_column.name} of {table.name} changes the id")
         return {id: findings[id] for id in ids if id in findings}, absent
 
-    def _without_ignored(self, table: Table, group: Group) -> Group:
+    def _without_ignored(self, table: Table, group: Group) -> list[Group]:
+        """Return the rows without the fields that are not compared, grouped by the fields that are left."""
         ids, rows = group
-        kept = [name for name in rows[0] if not self.is_ignored(table.name, name)]
-        return group if len(kept) == len(rows[0]) else (ids, [{name: row[name] for name in kept} for row in rows])
+        is_stable = self.volatile_by_id.keys().isdisjoint(ids)
+        if is_stable and not any(self.is_ignored(ids[0], table.name, name) for name in rows[0]):
+            return [group]
+        groups: dict[tuple[str, ...], Group] = defaultdict(lambda: ([], []))
+        for id, row in zip(ids, rows, strict=True):
+            kept = {name: value for name, value in row.items() if not self.is_ignored(id, table.name, name)}
+            kept_ids, kept_rows = groups[tuple(kept)]
+            kept_ids.append(id)
+            kept_rows.append(kept)
+        return list(groups.values())
+
+
+def _is_respelled(converted: Sequence[list[Row]], ids: Sequence[str]) -> bool:
+    """Return whether the table would store one of the ids in a form that differs in more than case."""
+    spellings = {row[0] for rows in converted for row in rows}.difference(ids)
+    return bool(spellings) and not set(map(lower, spellings)) <= set(map(lower, ids))
 
 
 def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[str]:

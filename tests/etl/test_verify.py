@@ -6,6 +6,7 @@ import itertools
 import json
 import sqlite3
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from click.testing import CliRunner
@@ -71,22 +72,37 @@ def switch(db, task, on):
 
 @contextlib.contextmanager
 def repeating(step):
-    """Call a function with 0, 1, 2 and so on, in a thread."""
+    """Call a function with 0, 1, 2 and so on, in a thread. Yields a list of the numbers that are done."""
     ended = threading.Event()
+    done = []
 
     def repeat():
         for number in itertools.count():
             step(number)
+            done.append(number)
             if ended.wait(0.005):
                 return
 
-    thread = threading.Thread(target=repeat)
-    thread.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        thread.join()
+    with ThreadPoolExecutor(1) as pool:
+        repeated = pool.submit(repeat)
+        try:
+            yield done
+        finally:
+            ended.set()
+            repeated.result()
+
+
+def verify_during(steps, db, name="task"):
+    """Return the reports of verifications, up to the first one during which a whole step of `repeating` has run."""
+    reports = []
+
+    def overlaps():
+        count = len(steps)
+        reports.append(verify(db, name=name))
+        return len(steps) > count + 1
+
+    wait_until(overlaps)
+    return reports
 
 
 # ---- SQL targets
@@ -175,6 +191,48 @@ def test_a_repair_spares_other_tasks_and_repeats_no_inserted_rows(db, sqlite):
     assert report["Repaired"] == 1 and "would be repeated" in unrepaired(report)["orders/2"]
     rows = [("orders/1", 0), ("orders/1", 1), ("orders/2", 0), ("orders/7", 7)]
     assert sqlite.execute("SELECT * FROM log ORDER BY 1, 2") == rows
+
+
+def test_a_repair_keeps_the_rows_of_ids_that_their_column_changes(db, sql):
+    sql.execute("CREATE TABLE t (id integer, n integer)")
+    db.put_all({"007": {"n": 1}, "008": {"n": 2}})
+    db.define_sql(sql.url, COPY, "t")
+    db.settle()
+    report = verify(db, "--repair", "--unknown=delete")
+    assert report["Outcome"] == "Incomplete" and "changes ids" in unrepaired(report)["7"]
+    assert sorted(sql.execute("SELECT * FROM t")) == [(7, 1), (8, 2)]
+
+
+def test_a_repair_spares_a_task_that_spells_the_address_otherwise(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    db.put("quotes/1", "Quotes", n=2)
+    db.put("people/1", "People")
+    db.define_sql(sqlite.url, COPY, "t")
+    db.define_sql("/./".join(sqlite.url.rsplit("/", 1)), COPY, "t", name="quotes", collections=["Quotes"])
+    db.settle("quotes")
+    sqlite.execute("INSERT INTO t VALUES ('people/1', 1)")
+    assert "another script" in unrepaired(verify(db, "--repair", "--unknown=delete"))["quotes/1"]
+    assert sqlite.execute("SELECT * FROM t") == [("quotes/1", 2)]
+
+
+def test_the_row_of_a_deleted_document_is_extra_beside_another_task(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    db.put("orders/1", n=1)
+    db.define_sql(sqlite.url, COPY, "t")
+    db.define_sql(sqlite.url, COPY, "t", name="old", Disabled=True)
+    db.delete("orders/1")
+    db.settle()
+    sqlite.execute("INSERT INTO t VALUES ('orders/1', 1)")
+    assert found(verify(db)) == {"orders/1": "Extra: rows in t"}
+
+
+def test_a_volatile_value_is_left_out_only_for_its_document(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, n integer)")
+    db.put_all({"orders/1": {"n": 1}, "orders/2": {}, "orders/3": {"n": 3}})
+    db.define_sql(sqlite.url, "loadTot({ n: this.n ?? Date.now() })", "t")
+    db.settle()
+    sqlite.execute("UPDATE t SET n = 99 WHERE id <> 'orders/3'")
+    assert found(verify(db)) == {"orders/1": "Different: t (n)"}
 
 
 def test_the_clock_and_random_numbers_make_no_difference_but_a_loaded_document_does(db, sqlite):
@@ -279,9 +337,9 @@ def test_changes_in_flight_are_no_differences(db, postgresql):
     def change(n):
         writer.put(f"a/{n % 3}", n=n % 2) if n % 5 else writer.delete(f"a/{n % 3}")
 
-    with writer.client, repeating(change):
+    with writer.client, repeating(change) as steps:
         for _ in range(3):
-            assert list(verify(db)["ById"]) == ["a/9"]
+            assert {tuple(report["ById"]) for report in verify_during(steps, db)} == {("a/9",)}
 
 
 def test_a_child_that_waits_for_its_parent_is_in_flight(db, postgresql, monkeypatch):
@@ -389,6 +447,28 @@ def test_the_documents_that_a_script_derives(db, new_db):
     ]
 
 
+def test_a_repair_deletes_no_document_that_is_not_reported(db, new_db):
+    copy = new_db()
+    db.put("orders/1", lines=[1])
+    db.put("quotes/1", "Quotes")
+    define_copy(db, copy, "loadToOrders({}); for (const n of this.lines) loadToLines({ n })")
+    define_copy(db, copy, "loadToOrders({})", name="quotes", collections=["Quotes"])
+    db.settle()
+    db.settle("quotes")
+    copy.put("invoices/8", "Invoices")
+    copy.put_all({"invoices/9/lines/summary": {}, "orders/1/lines/summary": {}}, "Notes")
+    strays = ["invoices/8/lines/1", "invoices/9/lines/1", "orders/1/lines/2"]
+    copy.put_all({id: {} for id in strays}, "Lines")
+    before = copy.documents()
+    reasons = unrepaired(verify(db, "--repair", "--unknown=delete"))
+    assert [reasons[id].removeprefix("the task would also delete the document ") for id in strays] == [
+        "invoices/8",
+        "invoices/9/lines/summary",
+        "orders/1/lines/summary",
+    ]
+    assert copy.documents() == before
+
+
 # ---- CDC sinks
 
 SHOP = """
@@ -439,8 +519,8 @@ def test_a_cdc_sink(db, sink):
         sink.sql(f"update orders set price = {n % 2} where id = 1")
         sink.sql("insert into orders values (60)" if n % 2 else "delete from orders where id = 60")
 
-    with repeating(change):
-        assert verify(db, name="legacy")["Outcome"] == "Equal"
+    with repeating(change) as steps:
+        assert {report["Outcome"] for report in verify_during(steps, db, "legacy")} == {"Equal"}
     assert verify(db, name="legacy")["InFlight"] == 0
     sink.switch(on=False)
     assert verify(db, name="legacy")["Outcome"] == "Equal"

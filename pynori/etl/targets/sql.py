@@ -101,6 +101,14 @@ class SqlTarget(HalvingTarget):
         return {"DestinationServer": None, "DestinationDatabase": None}
 
     @classmethod
+    def port(cls, string: Definition) -> str:
+        """Return the port of the server, or "" for the usual one."""
+        with suppress(InvalidArgument):
+            address = _address_of(string)
+            return "" if (address.kind, address.port) in (("postgresql", "5432"), ("mysql", "3306")) else address.port
+        return ""
+
+    @classmethod
     def is_encrypted(cls, string: Definition) -> bool:
         with suppress(InvalidArgument):
             return _address_of(string).options.get("sslmode") in ("require", "verify-ca", "verify-full")

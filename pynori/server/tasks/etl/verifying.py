@@ -114,7 +114,9 @@ class Verifying:
                 # Another identity, or its transactions would wait for the lock of the task's.
                 setting = replace(pipeline.setting, identity=f"verify/{pipeline.setting.identity}")
                 setting = replace(setting, tls=self._part.site.state.tls)
-                sides = Sides(setting, _Sending(self, pipeline), self._neighbours(pipeline), self._options)
+                others = self._others(pipeline)
+                neighbours = [_source_of(other) for other in others if _loads_together(pipeline, other)]
+                sides = Sides(setting, _Sending(self, pipeline), neighbours, [*map(_source_of, others)], self._options)
                 with closing(_COMPARISONS[pipeline.target_class](sides)) as comparison:
                     verification.run(comparison)
 
@@ -125,19 +127,22 @@ class Verifying:
                 task = _Capturing(self, sink)
                 verification.run(CapturedComparison(sink.site.database, session, root, task, self._options))
 
-    def _neighbours(self, export: Export) -> list[Source]:
-        """Return the sources of the other scripts that load to some of the same tables or collections."""
-        return [
-            Source(export.site.database, other.setting.transform.collections)
-            for other in self._exports
-            if other is not export and _loads_together(export, other)
-        ]
+    def _others(self, export: Export) -> list[Export]:
+        """Return the other scripts of the database that have the same kind of target."""
+        return [other for other in self._exports if other is not export and other.target_class is export.target_class]
+
+
+def _source_of(export: Export) -> Source:
+    return Source(export.site.database, export.setting.transform.collections)
 
 
 def _loads_together(first: Export, second: Export) -> bool:
+    """Return whether two scripts plainly load to some of the same tables or collections."""
+
     def place(export: Export) -> list[Any]:
         shape = export.target_class.shape(export.setting.string)
-        return [export.target_class, *(value for name, value in shape.items() if name.startswith("Destination"))]
+        port = SqlTarget.port(export.setting.string) if export.target_class is SqlTarget else None
+        return [port, *(value for name, value in shape.items() if name.startswith("Destination"))]
 
     def names(export: Export) -> set[str]:
         transform = export.setting.transform
