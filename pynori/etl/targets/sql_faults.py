@@ -23,6 +23,8 @@ class Duplicate(Blocked):
 _POSTGRESQL_OUTAGES: Final = ("08", "25", "40", "53", "55P03", "57", "58", "72", "F0", "HV", "XX001", "XX002")
 # These tell of missing privileges and objects, unless a value, a policy or a trigger's RAISE has caused them.
 _POSTGRESQL_SETUP: Final = ("28", "3D", "3F", "42501", "42703", "42704", "42883", "42P01", "55")
+# A value that names an object, such as a `regclass`, causes these too. PostgreSQL 13 gives such an error no context.
+_POSTGRESQL_UNKNOWN_NAMES: Final = ("3F000", "42704", "42883", "42P01")
 _POSTGRESQL_ROW_CHECKS: Final = ("ExecWithCheckOptions", "exec_stmt_raise")  # functions of the server
 _POSTGRESQL_VALUE: Final = re.compile(r"^(?:COPY .*?, line \d+, (column [^:]*):|unnamed portal parameter)", re.M)
 
@@ -54,6 +56,8 @@ def _postgresql_refusal(error: Any, address: SqlAddress) -> Refused | None:
     reason = address.hide(" ".join(filter(None, (error.diag.message_primary, error.diag.message_detail))))
     if value := _POSTGRESQL_VALUE.search(error.diag.context or ""):
         return Refused(f"{reason} ({value[1]})" if value[1] else reason)
+    if state in _POSTGRESQL_UNKNOWN_NAMES and not error.diag.context and not error.diag.statement_position:
+        return Doubtful(reason)
     if state.startswith(_POSTGRESQL_SETUP) and error.diag.source_function not in _POSTGRESQL_ROW_CHECKS:
         return None
     if state in ("23505", "23P01"):
