@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 
@@ -59,13 +60,14 @@ class Loader:
             writer.commit()
 
     def fetch(self, table: MappedTable, keys: Keys) -> Values | None:
-        parts: dict[str, tuple[str, str]] = {}  # by column: an expression of it, and its value
+        parts: dict[str, tuple[str, list[str]]] = {}  # by column: an expression of it, and its possible values
         for level, key in enumerate(keys):
             for column, expression, part in zip(table.places[level], table.compared(level), key, strict=True):
                 parts[column] = expression, table.printed(column, part)
-        comparisons = (f"{expression} = ${number}" for number, (expression, _) in enumerate(parts.values(), 1))
-        condition, printed = " AND ".join(comparisons), [value for _, value in parts.values()]
-        rows = self._session.query(table.select(table.read_columns, condition) + " LIMIT 1", *printed, patient=True)
+        literal = self._session.literal
+        comparisons = (f"{expression} IN ({', '.join(map(literal, values))})" for expression, values in parts.values())
+        statement = table.select(table.read_columns, " AND ".join(comparisons))
+        rows = self._session.query(statement + " LIMIT 1", patient=True)
         return dict(zip(table.read_columns, rows[0], strict=True)) if rows else None
 
     def refresh(self) -> None:
@@ -93,9 +95,23 @@ class Loader:
                 self._writer.write(changes)
             if table is root:
                 dropped = frozenset(root.walk())
-                gone = (key for key in keys if key not in found)
+                gone = self._without_rows(root, [key for key in keys if key not in found])
                 self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in gone])
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
+
+    def _without_rows(self, root: MappedTable, keys: list[Key]) -> list[Key]:
+        """Return those of the keys that were not found and have no row. A look-up can miss keys of some types."""
+        columns = root.places[0]
+        if not keys or not any(root.types[column].title in ("array", "money", "jsonb") for column in columns):
+            return keys
+        absent = set(keys)
+        statement = root.select(columns, "true")
+        for piece in self._session.copy(
+            statement, len(columns), limits.CDC_BATCH_ROWS_MAX, limits.CDC_BATCH_SIZE_BYTES
+        ):
+            rows = (dict(zip(columns, row, strict=True)) for row in zip(*piece, strict=True))
+            absent.difference_update(root.key(row, columns) for row in rows)
+        return [key for key in keys if key in absent]
 
     def _lock(self, table: MappedTable) -> None:
         """A table that was rewritten after the snapshot looks empty in it. The next run goes on in a newer one."""
@@ -169,7 +185,8 @@ class Loader:
 def among(session: Session, table: MappedTable, keys: list[Key]) -> str:
     """Return the condition for the rows of some documents."""
     columns = table.places[0]
-    rows = (", ".join(map(session.literal, map(table.printed, columns, key))) for key in keys)
+    candidates = (row for key in keys for row in itertools.product(*map(table.printed, columns, key)))
+    rows = (", ".join(map(session.literal, row)) for row in candidates)
     return f"({', '.join(table.compared(0))}) IN (({'), ('.join(rows)}))"
 
 

@@ -6,7 +6,6 @@ consists of strings, which are made from the JSON of its values. So a stored ite
 
 from __future__ import annotations
 
-import base64
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from pynori.cdc.keys import Cast, KeyType, cast_between
 from pynori.errors import OperationFailed
 from pynori.sql.connections import quote_name
 from pynori.sql.postgresql import Session
-from pynori.sql.postgresql_types import ColumnType, ToJson, column_types
+from pynori.sql.postgresql_types import ColumnType, ToJson, column_types, literals_of
 
 Key = tuple[str, ...]
 Keys = tuple[Key, ...]
@@ -204,9 +203,9 @@ class MappedTable:
         casts = self.casts.get(level) or [None] * len(columns)
         return [column if cast is None else cast.sql(column) for column, cast in zip(columns, casts, strict=True)]
 
-    def printed(self, column: str, key_part: str) -> str:
-        """The value that a part of a key was made from, for PostgreSQL."""
-        return "\\x" + base64.b64decode(key_part).hex() if self.types[column].name == "bytea" else key_part
+    def printed(self, column: str, key_part: str) -> list[str]:
+        """Return the values that a part of a key may be made from, for PostgreSQL. Raises: ValueError."""
+        return literals_of(self.types[column], key_part)
 
     def _casts_to(self, parent: MappedTable, columns: Sequence[str]) -> Casts:
         pairs = zip(columns, parent.definition.primary_key_columns, strict=True)

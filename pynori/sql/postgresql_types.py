@@ -11,7 +11,9 @@ import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from json.encoder import encode_basestring
-from typing import cast
+from typing import Any, cast
+
+import msgspec
 
 from pynori.sql.postgresql import Cells, Session
 
@@ -23,8 +25,10 @@ SELECT t.typname, format_type(t.oid, NULL), t.typnamespace = 'pg_catalog'::regna
 FROM pg_type t WHERE t.oid = $1
 """
 _INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?)(\d+)(?:\.(\d+))?S)?)?")
+_DURATION = re.compile(r"(-?)(?:(\d+)\.)?(\d\d)(:\d\d:\d\d(?:\.\d+)?)")  # of `duration_json`
 _TIME = re.compile(r"(\d\d:\d\d:\d\d)\.?(\d*)(.*)")
 _UNESCAPE = functools.partial(re.compile(r"\\(.)", re.DOTALL).sub, r"\1")
+_decode_with_digits = msgspec.json.Decoder(float_hook=str).decode
 # As Npgsql maps them. They sort where they belong, and typed clients can read them.
 _INFINITE = {"infinity": "9999-12-31T23:59:59.9999999", "-infinity": "0001-01-01T00:00:00.0000000"}
 
@@ -64,6 +68,36 @@ def duration_json(microseconds: int) -> str:
     days, seconds = divmod(seconds, 86_400)
     text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}" + f".{fraction:06}0" * bool(fraction)
     return '"' + "-" * (microseconds < 0) + f"{days}." * bool(days) + text + '"'
+
+
+def literals_of(column_type: ColumnType, text: str) -> list[str]:
+    """Return the values that may have become this JSON, as PostgreSQL reads them. text: without a string's quotes.
+
+    The bounds of an array, and the infinite dates in one, are lost. Raises: ValueError.
+    """
+    if column_type.title == "array":
+        return [_array_literal(column_type.name.removeprefix("_"), _decode_with_digits(text))]
+    if column_type.name in ("date", "timestamp", "timestamptz"):
+        return [text, *(name for name in _INFINITE if column_type.to_json(name) == f'"{text}"')]
+    return [_literal(column_type.name, text)]
+
+
+def _literal(type_name: str, text: str) -> str:
+    if type_name == "interval" and (duration := _DURATION.fullmatch(text)):
+        sign, days, hours, rest = duration.groups("")
+        return f"{sign}{int(days or 0) * 24 + int(hours)}{rest}"
+    return "\\x" + base64.b64decode(text).hex() if type_name == "bytea" else text
+
+
+def _array_literal(type_name: str, items: Any) -> str:
+    def element(item: Any) -> str:
+        if item is None or isinstance(item, list):
+            return "NULL" if item is None else _array_literal(type_name, item)
+        return '"' + _literal(type_name, str(item)).replace("\\", "\\\\").replace('"', '\\"') + '"'
+
+    if not isinstance(items, list):
+        raise ValueError("an array is expected")
+    return "{" + ",".join(map(element, items)) + "}"
 
 
 def _column_type(session: Session, oid: int) -> ColumnType:
