@@ -235,6 +235,7 @@ class ImportRun:
         self._options = ImportOptions(collection, id_field)
         self._report = Report()
         self._is_sql = False
+        self._may_lack_digits = False
 
     def go(self, source: BinaryIO, form: str, keep_text: bool) -> None:
         """Import the open file."""
@@ -245,6 +246,7 @@ class ImportRun:
         """Import the rows that are not done yet."""
         place = replace(self._place(reader), cover=cover)
         self._is_sql = isinstance(reader, SqlReader)
+        self._may_lack_digits = isinstance(reader, SqlReader) and reader.may_lack_digits
         with self._report.watching(reader, place.path(".rejected.jsonl")):
             run_import(reader, self._target, place, self._report, self._report.counts)
 
@@ -252,7 +254,7 @@ class ImportRun:
         """Say what was done, and exit."""
         self._report.summarize()
         is_partial = self._report.counts.rejected or (self._is_sql and self._report.counts.replaced)
-        sys.exit(exit_codes.PARTLY_DONE if is_partial else exit_codes.DONE)
+        sys.exit(exit_codes.PARTLY_DONE if is_partial or self._may_lack_digits else exit_codes.DONE)
 
     def _place(self, reader: Reader) -> Place:
         """Beside the file. For a pipe, and for a file beside which nothing can be written, in the user's own folder."""

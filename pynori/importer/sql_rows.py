@@ -64,6 +64,10 @@ class SqlReader(Reader):
         """Whether the ids come from the primary key."""
         return bool(self._key)
 
+    @property
+    def may_lack_digits(self) -> bool:
+        return bool(self._sql.rounded_columns)
+
     def close(self) -> None:
         self._sql.close()
 
@@ -72,7 +76,12 @@ class SqlReader(Reader):
 
     def notes(self) -> list[str]:
         names = ", ".join(list(self.columns)[index] for index in self._key)
-        return [f"The ids come from the primary key ({names}). For others, use --id-field or --new-ids."] * bool(names)
+        notes = [f"The ids come from the primary key ({names}). For others, use --id-field or --new-ids."] * bool(names)
+        return notes + [
+            f"Digits may be missing: for this query, the server sends only six of the FLOAT column {excerpt(name)}. "
+            "Cast it to DOUBLE."
+            for name in self._sql.rounded_columns
+        ]
 
     def rows(self, *, last: bool = False) -> Iterator[Row]:
         template = "{" + ",".join(encode_basestring(name).replace("%", "%%") + ":%s" for name in self.columns) + "}"

@@ -34,6 +34,7 @@ class SqlSource(ABC):
 
     def __init__(self, address: SqlAddress) -> None:
         self.address = address
+        self.rounded_columns: list[str] = []  # those of `columns` whose values may lack digits
 
     @abstractmethod
     def tables(self) -> list[Table]:
@@ -219,9 +220,7 @@ class _MySql(_Cursors):
         with sql_errors(self.address):
             self._cursor.execute(statement)
         found = _mysql_columns(self._cursor)
-        for name, kind in found:
-            if kind == "float":
-                raise SqlFailed(f"the server sends only six digits of the FLOAT column '{name}'. Cast it to DOUBLE.")
+        self.rounded_columns = [name for name, kind in found if kind == "float"]
         found = [(name, "float" if name in floats else kind) for name, kind in found]
         self._converters = [_MYSQL.get(kind, _dynamic) for _, kind in found]
         return [(name, _MYSQL_TITLES.get(kind, kind if kind in _MYSQL else "string")) for name, kind in found]

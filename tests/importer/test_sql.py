@@ -146,3 +146,11 @@ def test_mariadb_keeps_digits_and_invisible_columns(run, mariadb):
         query = f"select f, 1 as k from t where f > 0 {ending}"
         run(mariadb.url, "--query", query, "--collection", "Q", "--id-field", "k", code=8)
         assert run.stored("q/1")["f"] == last
+
+
+def test_a_query_of_mariadb_that_cannot_keep_digits_is_imported_and_says_so(run, mariadb):
+    mariadb.execute("create table t (id int, f float)")
+    mariadb.execute("insert into t values (1, 1234567)")
+    query = ["--query", "select id, f, id from t", "--columns", "id,f,again", "--collection", "Q", "--id-field", "id"]
+    assert "Digits may be missing" in run(mariadb.url, *query, code=8)
+    assert run.stored("q/1") == {"id": 1, "f": 1234570, "again": 1}
