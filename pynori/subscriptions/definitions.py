@@ -114,7 +114,9 @@ def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any
     etags = counts_of(seen)
     if etags.get(database.id, 0) > database.last_etag:
         raise InvalidArgument(f"'ChangeVector' must not be later than the database's last change, got '{start[:80]}'")
-    return settings | {"Seen": seen, "Etags": etags}
+    # `Etags` proves that an instance has come so far, and only that instance could confirm a later one.
+    known = counts_of(database.change_vector) | {database.id: database.last_etag}
+    return settings | {"Seen": seen, "Etags": {id: min(etag, known.get(id, 0)) for id, etag in etags.items()}}
 
 
 def imported(state: Mapping[str, Any]) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.runtime.problems import Severity
 from pynori.server import health
+from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.parts.replication import verify_members
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.core.carrying import append, attach, increment, values_of
@@ -145,6 +146,16 @@ def test_a_key_is_not_given_out_twice(tmp_path: Path) -> None:
         await start(cluster, a)
         await until(lambda: b.state.leader_tag and not c.state.copy_problems())
         assert not (await b.state.compare_exchange.put("db", "key", 0, b"2")).successful
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_a_starting_point_that_a_client_gives_makes_no_member_an_old_copy(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        a, b = await group(cluster, 2)
+        options = {"Name": "s", "Query": "from Users", "ChangeVector": f"B:999-{database(b).id}"}
+        await a.server.databases.find("db").subscriptions.create(options)
+        assert not reader_ahead_of(database(b), a.state)
 
     run(tmp_path, steps, **QUICK)
 

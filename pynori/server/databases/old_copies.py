@@ -284,7 +284,7 @@ def _require_space_for_copy(name: str, path: Path) -> None:
     if (free := disk_usage(path.parent).free) < needed:
         raise DiskFull(
             f"database '{name}' may be an old copy and needs a new id, which takes {needed:,} bytes of disk space, but "
-            f"{free:,} are free. It opens when there is space, or when its other nodes confirm its files."
+            f"{free:,} are free. It opens when there is space. Starting other nodes that have it may also help."
         )
 
 

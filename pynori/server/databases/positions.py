@@ -15,13 +15,18 @@ from pynori.server.tasks.subscriptions import ClusterSubscriptions
 
 def reader_ahead_of(database: Database, state: ClusterState) -> str:
     """Return a subscription or ETL task that has read more of an instance than the instance has; "": none has."""
-    vectors = _seen_vectors(state, database.name)
-    return next((title for title, seen in vectors if counts_of(seen).get(database.id, 0) > database.last_etag), "")
+    readers = _read_etags(state, database.name)
+    return next((title for title, etags in readers if etags.get(database.id, 0) > database.last_etag), "")
 
 
-def _seen_vectors(state: ClusterState, name: str) -> Iterator[tuple[str, str]]:
+def _read_etags(state: ClusterState, name: str) -> Iterator[tuple[str, dict[str, int]]]:
+    # A client may give a subscription any vector for another member. What members have of each other, they tell.
+    has_members = len(state.records.instances(name)) > 1
     for entry in ClusterSubscriptions(state, name).all():
-        yield f"the subscription '{entry['SubscriptionName']}'", entry["Seen"]
+        yield (
+            f"the subscription '{entry['SubscriptionName']}'",
+            entry["Etags"] if has_members else counts_of(entry["Seen"]),
+        )
     for _, task in etl_tasks(state.records.shared(name)):
         for progress in read_status(state, name, status_id(task)).values():
-            yield f"the ETL task '{task['Name']}'", progress.get("Position", {}).get("Seen", "")
+            yield f"the ETL task '{task['Name']}'", counts_of(progress.get("Position", {}).get("Seen", ""))
