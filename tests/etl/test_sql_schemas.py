@@ -306,3 +306,101 @@ def test_identity_columns_uuids_and_views_of_postgresql(db, postgresql):
     db.put(id, N=2)
     db.settle()
     assert postgresql.execute("SELECT t.n, u.n FROM t, u, uses") == [(2, 2)]
+
+
+def as_user(sql, *tables):
+    """Return the URL of a new user of PostgreSQL, who has all privileges on these tables only."""
+    sql.execute(f"CREATE USER {sql.name} PASSWORD 'p'; GRANT ALL ON {', '.join(tables)} TO {sql.name}")
+    return f"postgresql://{sql.name}:p@127.0.0.1:{sql.server.port}/{sql.name}"
+
+
+@pytest.mark.parametrize("updates", ["TO pg_monitor USING (true)", "USING (id = 'c/3')"])
+def test_a_write_that_a_policy_skips_does_not_count_as_sent(db, postgresql, updates):
+    create_shop(postgresql, "ON DELETE CASCADE")
+    postgresql.execute(
+        "ALTER TABLE customers ENABLE ROW LEVEL SECURITY; CREATE POLICY s ON customers FOR SELECT USING (true);"
+        "CREATE POLICY i ON customers FOR INSERT WITH CHECK (true);"
+        "CREATE POLICY d ON customers FOR DELETE USING (id <> 'c/4');"
+        f"CREATE POLICY u ON customers FOR UPDATE {updates}"
+    )
+    db.put_all({f"c/{n}": {"Name": "old"} for n in range(1, 5)})
+    db.define_sql(as_user(postgresql, "customers", "orders"), CUSTOMERS, "customers")
+    db.settle()
+    postgresql.execute("INSERT INTO orders VALUES ('o/1', 'c/2')")
+    db.put_all({f"c/{n}": {"Name": "new"} for n in range(1, 4)})
+    db.delete("c/4")
+    db.settle()
+    assert rows(postgresql, "customers", "id, name") == [("c/1", "new"), ("c/2", "old"), ("c/3", "new"), ("c/4", "old")]
+    failures = db.failures()
+    assert list(failures) == ["c/2", "c/4"] and len(rows(postgresql, "orders")) == 1
+    assert "policy for UPDATE" in failures["c/2"] and "policy for DELETE" in failures["c/4"]
+
+
+@pytest.mark.parametrize(
+    ("action", "hiding"),
+    [("SET NULL", ""), ("CASCADE", "ALTER TABLE uses ENABLE ROW LEVEL SECURITY; GRANT SELECT ON uses TO PUBLIC")],
+    ids=["privilege", "policy"],
+)
+def test_a_deletion_does_not_cascade_into_rows_that_the_user_cannot_see(db, postgresql, action, hiding):
+    postgresql.execute(
+        "CREATE TABLE lines (number int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, id text, n int);"
+        f"CREATE TABLE uses (line int REFERENCES lines ON DELETE {action}) PARTITION BY LIST (line);"
+        f"CREATE TABLE all_uses PARTITION OF uses DEFAULT; {hiding}"
+    )
+    db.put_all({"a": {"N": [1, 2]}, "b": {"N": [3, 4]}})
+    db.define_sql(as_user(postgresql, "lines"), "for (const n of this.N) loadTolines({ n })", "lines")
+    db.settle()
+    postgresql.execute("INSERT INTO uses VALUES (1)")
+    db.put_all({"a": {"N": [5, 6]}, "b": {"N": [7, 8]}})
+    db.settle()
+    assert rows(postgresql, "lines", "n") == [(1,), (2,), (7,), (8,)] and rows(postgresql, "uses") == [(1,)]
+    assert list(db.failures()) == ["a"] and "would delete or change rows of uses" in db.failures()["a"]
+
+
+def test_a_document_changes_the_key_by_which_its_rows_refer_to_each_other(db, sql):
+    sql.execute("CREATE TABLE users (id varchar(9) PRIMARY KEY, email varchar(9) UNIQUE, note text)")
+    sql.execute(
+        "CREATE TABLE profiles (id varchar(9) PRIMARY KEY, email varchar(9), "
+        "FOREIGN KEY (email) REFERENCES users (email) ON DELETE CASCADE)"
+    )
+    script = "loadTousers({ email: this.Email }); if (!this.Hidden) loadToprofiles({ email: this.Email })"
+    db.put_all({"a": {"Email": "a"}, "b": {"Email": "b"}})
+    db.define_sql(sql.url, script, "users", "profiles")
+    db.settle()
+    sql.execute("UPDATE users SET note = 'kept'")
+    db.put_all({"a": {"Email": "c"}, "b": {"Email": "d", "Hidden": True}})
+    db.settle()
+    assert rows(sql, "users") == [("a", "c", "kept"), ("b", "d", "kept")]
+    assert rows(sql, "profiles") == [("a", "c")] and not db.failures()
+
+
+@pytest.mark.parametrize("action", ["", "ON DELETE CASCADE"])
+def test_a_row_with_a_key_goes_when_its_document_has_ceased_to_refer_to_it(db, sql, action):
+    sql.execute("CREATE TABLE addresses (id varchar(9), code int PRIMARY KEY, position int UNIQUE)")
+    sql.execute(
+        "CREATE TABLE people (id varchar(9) PRIMARY KEY, main int, note text, "
+        f"FOREIGN KEY (main) REFERENCES addresses (code) {action})"
+    )
+    script = "for (const [code, position] of this.A) loadToaddresses({ code, position });"
+    db.put("a", A=[[1, 1], [2, 2]])
+    db.define_sql(sql.url, script + "loadTopeople({ main: this.A[0][0] })", "addresses", "people")
+    db.settle()
+    sql.execute("UPDATE people SET note = 'kept'")
+    for addresses in ([(3, 3), (2, 2)], [(3, 3), (4, 2)]):
+        db.put("a", A=addresses)
+        db.settle()
+        assert rows(sql, "addresses", "code, position") == sorted(addresses)
+        assert rows(sql, "people") == [("a", 3, "kept")] and not db.failures()
+
+
+def test_an_update_gives_sqlite_the_defaults_of_an_insertion(db, sqlite):
+    defaults = ["abc", '"id"', "[it's]", "'x'", "true", "NULL", "-1", "(1 + 1)", "x'00'"]
+    columns = ", ".join(f"c{index} DEFAULT {default}" for index, default in enumerate(defaults))
+    sqlite.execute(f"CREATE TABLE t (id text PRIMARY KEY, {columns})")
+    sqlite.execute("INSERT INTO t (id) VALUES ('a')")
+    inserted = rows(sqlite, "t")
+    sqlite.execute("UPDATE t SET c0 = 0, c1 = 0")
+    db.put("a")
+    db.define_sql(sqlite.url, "loadTot(this)", "t")
+    db.settle()
+    assert rows(sqlite, "t") == inserted and not db.failures()

@@ -109,15 +109,19 @@ class Dialect(ABC):
             found.update(str(id) for (id,) in self._cursor.fetchall())
         return found
 
-    def count_rows(self, relation: Relation, ids: Sequence[str]) -> dict[str, int]:
-        """Return how many rows each id has, for those that have some."""
-        stored = self._stored_ids(relation, ids)
+    def count_rows(self, relation: Relation, ids: Sequence[str], only_updatable: bool = False) -> dict[str, int]:
+        """Return how many rows each id has, for those that have some.
+
+        only_updatable: count the rows that the policies of PostgreSQL let the user update, and lock them.
+        """
+        locking = " FOR NO KEY UPDATE" if only_updatable else self.locking
+        stored = self._stored_ids(relation, ids, locking)
         if not stored or stored.keys() <= set(ids):
             return stored
         spellings = {id.lower(): id for id in ids}
         if len(spellings) == len(ids) and all(id.lower() in spellings for id in stored):
             return Counter(spellings[id.lower()] for id in stored.elements())
-        return {id: count for id in ids if (count := self._stored_ids(relation, [id]).total())}
+        return {id: count for id in ids if (count := self._stored_ids(relation, [id], locking).total())}
 
     def has_row(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> bool:
         """Return whether a document has a row with these values in the columns of a key."""
@@ -224,12 +228,12 @@ class Dialect(ABC):
             raise error
         return refusal
 
-    def _stored_ids(self, relation: Relation, ids: Sequence[str]) -> Counter[str]:
+    def _stored_ids(self, relation: Relation, ids: Sequence[str], locking: str) -> Counter[str]:
         """Count the rows of the ids, by the spelling that the table has."""
         stored = Counter[str]()
         select = f"SELECT {self.as_string.format(self._name(relation.id_column))} FROM {self._escaped(relation.quoted)}"
         for condition, parameters in self._matching(relation, ids):
-            self._cursor.execute(f"{select} WHERE {condition}{self.locking}", parameters)
+            self._cursor.execute(f"{select} WHERE {condition}{locking}", parameters)
             stored.update(str(id) for (id,) in self._cursor.fetchall())
         return stored
 

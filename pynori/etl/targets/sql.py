@@ -216,6 +216,29 @@ class SqlTarget(HalvingTarget):
         rows = self._rows(entries)
         ids = [change.id for change, _ in entries]
         try:
+            self._commit_in_place(ids, rows, keeps)
+        except Refused as refusal:
+            if len(ids) > 1 or not self._has_met_rows:
+                raise
+            with self._dialect.transaction(keeps):
+                tables = [self._target_table(table) for table in self._tables]
+                if not any(table.is_parent_of(tables) for table in tables):
+                    raise refusal
+                self._rebuild(ids, rows)
+
+    def _rebuild(self, ids: list[str], rows: dict[Table, Rows]) -> None:
+        """Write a document whose rows may be in each other's way, after deleting those that can be inserted again."""
+        for table in reversed(self._parents_first()):
+            if not table.is_insert_only:
+                TableChange(self._target_table(table), ids, [*rows[table].values()]).clear()
+        try:
+            self._apply(ids, rows, skips_repeats=True, deletes_first=True)
+        finally:
+            self._has_met_rows = True
+
+    def _commit_in_place(self, ids: list[str], rows: dict[Table, Rows], keeps: bool) -> None:
+        assert self._dialect is not None
+        try:
             with self._dialect.transaction(keeps):
                 self._apply(ids, rows, skips_repeats=False)
         except Duplicate:
@@ -224,8 +247,12 @@ class SqlTarget(HalvingTarget):
             with self._dialect.transaction(keeps):
                 self._apply(ids, rows, skips_repeats=True)
 
-    def _apply(self, ids: list[str], rows: dict[Table, Rows], skips_repeats: bool) -> None:
-        """skips_repeats: in an insert-only table, a document that has rows gets only those that fit its unique keys."""
+    def _apply(self, ids: list[str], rows: dict[Table, Rows], skips_repeats: bool, deletes_first: bool = False) -> None:
+        """Bring the rows of the documents up to date, within a transaction.
+
+        skips_repeats: in an insert-only table, a document that has rows gets only those that fit its unique keys.
+        deletes_first: rows with a key that has gone make room at once, even if the document's other rows refer to them.
+        """
         self._has_met_rows = False
         tables = self._parents_first()
         changes = {
@@ -233,9 +260,12 @@ class SqlTarget(HalvingTarget):
             for table in tables
             if not table.is_insert_only
         }
-        for change in reversed(changes.values()):
-            change.prepare()
-        self._has_met_rows = any(change.has_stored_rows for change in changes.values())
+        written_later = [] if deletes_first else [self._target_table(table) for table in changes]
+        try:
+            for change in reversed(changes.values()):
+                change.prepare(written_later)
+        finally:
+            self._has_met_rows = any(change.has_stored_rows for change in changes.values())
         for table in tables:
             if table in changes:
                 changes[table].write()
@@ -289,7 +319,7 @@ class SqlTarget(HalvingTarget):
         assert self._dialect is not None
         try:
             with self._dialect.savepoint():
-                self._apply([entry[0].id], self._rows([entry]), skips_repeats=True)
+                self._apply([entry[0].id], self._rows([entry]), skips_repeats=True, deletes_first=True)
         except Refused:
             return False
         return True

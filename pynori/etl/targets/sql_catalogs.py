@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from typing import Any, Final, NamedTuple
 
 from pynori.sql.connections import quote_name
+
+_SQLITE_WORD: Final = re.compile(r"(?i)(?!(?:null|true|false|current_(?:date|time|timestamp))$)[^\W\d][\w$]*")
+_SQLITE_QUOTED_WORD: Final = re.compile(r'"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^]]*]')
 
 
 class Attribute(NamedTuple):
@@ -29,6 +33,8 @@ class Layout(NamedTuple):
     can_update: bool
     is_view: bool
     can_roll_back: bool = True
+    has_policies: bool = False  # row-level security can make UPDATE and DELETE skip rows without an error
+    intercepts_deletions: bool = False  # a trigger or a rule may keep a deleted row on purpose
 
 
 class Reference(NamedTuple):
@@ -38,6 +44,7 @@ class Reference(NamedTuple):
     columns: tuple[str, ...]
     referenced: tuple[str, ...]
     follows_deletion: bool  # ON DELETE is CASCADE, SET NULL or SET DEFAULT
+    hidden_oid: int | None = None  # of the table, if the user cannot read the foreign key in all its rows
 
 
 class Catalog(ABC):
@@ -52,17 +59,22 @@ class Catalog(ABC):
     @abstractmethod
     def references(self, table: str) -> list[Reference]: ...
 
+    def count_changes(self, reference: Reference) -> int | None:
+        """Return a number that grows when this transaction changes rows of a hidden table, or None if there is none."""
+        return None
+
     def _rows(self, statement: str, *parameters: str) -> list[Any]:
         self._cursor.execute(statement, parameters)
         return list(self._cursor.fetchall())
 
 
 class PostgreSqlCatalog(Catalog):
+    # The bits 11 of a trigger's type are BEFORE, DELETE and FOR EACH ROW.
     _TABLE: Final = """
         SELECT c.oid::regclass::text, c.relkind = 'v',
-               has_any_column_privilege(c.oid, 'UPDATE') AND pg_relation_is_updatable(c.oid, true) & 4 = 4
-               AND (NOT row_security_active(c.oid)
-                    OR EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid AND polcmd IN ('w', '*')))
+               has_any_column_privilege(c.oid, 'UPDATE') AND pg_relation_is_updatable(c.oid, true) & 4 = 4,
+               row_security_active(c.oid),
+               c.relhasrules OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 11 = 11)
         FROM pg_class c WHERE c.oid = to_regclass(%s)
     """
     # A cast to a domain would cut a long string, and the errors of the types reg* look like missing objects.
@@ -91,21 +103,36 @@ class PostgreSqlCatalog(Catalog):
                      JOIN pg_attribute ON attrelid = c.conrelid AND attnum = number ORDER BY position),
                ARRAY(SELECT attname::text FROM unnest(c.confkey) WITH ORDINALITY k (number, position)
                      JOIN pg_attribute ON attrelid = c.confrelid AND attnum = number ORDER BY position),
-               c.confdeltype IN ('c', 'n', 'd')
+               c.confdeltype IN ('c', 'n', 'd'),
+               CASE WHEN row_security_active(c.conrelid) OR NOT has_schema_privilege(c.connamespace, 'USAGE')
+                         OR false IN (SELECT has_column_privilege(c.conrelid, number, 'SELECT')
+                                      FROM unnest(c.conkey) number)
+                    THEN c.conrelid END
         FROM pg_constraint c, to_regclass(%s) target
         WHERE c.contype = 'f' AND (c.confrelid = target OR c.confrelid IN (SELECT relid FROM pg_partition_tree(target)))
           AND NOT EXISTS (SELECT FROM pg_constraint p WHERE p.oid = c.conparentid AND p.conrelid <> c.conrelid)
     """
+    _CHANGES: Final = """
+        SELECT sum(pg_stat_get_xact_tuples_deleted(relid) + pg_stat_get_xact_tuples_updated(relid))::bigint
+        FROM (SELECT %s::oid UNION SELECT relid::oid FROM pg_partition_tree(%s::oid)) tables (relid)
+        WHERE current_setting('track_counts')::boolean
+    """
 
     def layout(self, table: str) -> Layout:
-        ((name, is_view, can_update),) = self._rows(self._TABLE, table)
+        ((name, is_view, can_update, has_policies, intercepts),) = self._rows(self._TABLE, table)
         attributes = {row[0]: Attribute(*row[1:]) for row in self._rows(self._COLUMNS, table)}
         keys = [tuple(columns) for (columns,) in self._rows(self._KEYS, table)]
-        return Layout(name, attributes, keys, can_update, is_view)
+        return Layout(
+            name, attributes, keys, can_update, is_view, has_policies=has_policies, intercepts_deletions=intercepts
+        )
 
     def references(self, table: str) -> list[Reference]:
         rows = self._rows(self._REFERENCES, table)
-        return [Reference(name, tuple(own), tuple(referenced), follows) for name, own, referenced, follows in rows]
+        return [Reference(name, tuple(own), tuple(referenced), *rest) for name, own, referenced, *rest in rows]
+
+    def count_changes(self, reference: Reference) -> int | None:
+        count: int | None = self._rows(self._CHANGES, str(reference.hidden_oid), str(reference.hidden_oid))[0][0]
+        return count
 
 
 class MySqlCatalog(Catalog):
@@ -177,7 +204,7 @@ class SqliteCatalog(Catalog):
         attributes = {}
         for _, column, type, is_required, default, _ in self._rows("SELECT * FROM pragma_table_info(?)", name):
             is_row_id = primary == (column,) and type.lower() == "integer"
-            expression = "NULL" if default is None else f"({default})"
+            expression = "NULL" if default is None else _sqlite_default(default)
             attributes[column] = Attribute(
                 not is_required and not is_row_id, default is not None, is_row_id, expression
             )
@@ -204,6 +231,16 @@ class SqliteCatalog(Catalog):
     def _primary_key(self, name: str) -> tuple[str, ...]:
         rows = self._rows("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", name)
         return tuple(column for (column,) in rows)
+
+
+def _sqlite_default(declared: str) -> str:
+    """Return a default as an expression. In a definition a name stands for a string, and elsewhere for a column."""
+    if _SQLITE_QUOTED_WORD.fullmatch(declared):
+        quote = declared[-1]
+        declared = declared[1:-1].replace(2 * quote, quote)
+    elif not _SQLITE_WORD.fullmatch(declared):
+        return f"({declared})"
+    return "'" + declared.replace("'", "''") + "'"
 
 
 def _unquoted(name: str) -> str:

@@ -6,6 +6,7 @@ are deleted and inserted again, but never if a foreign key would pass that delet
 
 A transaction calls `prepare` for its tables from children to parents, `write` from parents to children, and `finish`
 from children to parents. Rows that have gone are deleted last, when those that stay have ceased to refer to them.
+Only rows with a key go first, since others may take their unique values, unless a table of the script refers to them.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from functools import cached_property
 from itertools import compress
 from typing import Any
 
-from pynori.etl.targets.base import Refused, encode
+from pynori.etl.targets.base import Blocked, Refused, encode
 from pynori.etl.targets.dialects import Column, Dialect, Relation
 from pynori.etl.targets.sql_catalogs import Layout, Reference
 from pynori.etl.targets.sql_faults import Duplicate
@@ -44,6 +45,9 @@ class TargetTable:
     @cached_property
     def references(self) -> list[Reference]:
         return self.dialect.catalog.references(self.relation.quoted)
+
+    def is_parent_of(self, tables: Sequence[TargetTable]) -> bool:
+        return any(reference.table == table.layout.name for reference in self.references for table in tables)
 
     @cached_property
     def has_unique_id(self) -> bool:
@@ -76,20 +80,26 @@ class TableChange:
         self._leaving: list[str] = []  # these documents lose all their rows
         self._updated: set[str] = set()  # these have one row, which stays
         self._keyed: dict[str, list[Fields]] = {}  # these have rows that `_key` tells apart
+        self._withheld: set[str] = set()  # these have a row that a policy keeps from being updated
         self._key: Key = ()
+        self._trims_last = False
         self._placeholder_count = 0
 
-    def prepare(self) -> None:
-        """Delete the rows that are replaced, and those that a document with a key does not have any more."""
+    def prepare(self, written_later: Sequence[TargetTable]) -> None:
+        """Delete the rows that are replaced, and those that a document with a key does not have any more.
+
+        The latter are left to `finish` if one of the tables `written_later` can still refer to them.
+        """
         if self._relation.is_view and not self._table.layout.can_update:  # its triggers may write what it does not show
             self._dialect.delete(self._relation, self._ids)
             return
         self._delete_replaced(self._plan())
-        for id, rows in self._keyed.items():
-            keys = [self._key_values(row) for row in rows]
-            if len(set(map(encode, keys))) < len(keys):
+        for rows in self._keyed.values():
+            if len({encode(self._key_values(row)) for row in rows}) < len(rows):
                 raise Refused(f"two rows for {self._relation.quoted} have the same unique key")
-            self._dialect.delete_others(self._relation, id, self._key, keys)
+        self._trims_last = bool(self._keyed) and self._table.is_parent_of(written_later)
+        if not self._trims_last:
+            self._trim()
 
     def write(self) -> None:
         """Insert the new rows, and update those that stay."""
@@ -108,8 +118,22 @@ class TableChange:
                     dialect.insert(relation, [id], [row])
 
     def finish(self) -> None:
+        if self._trims_last:
+            self._trim()
+            stored = self._dialect.count_rows(self._relation, list(self._keyed))
+            if any(stored.get(id, 0) < len(rows) for id, rows in self._keyed.items()):
+                raise Blocked(f"{self._relation.quoted} does not store a key as it was loaded")  # it may round it
         if self._leaving:
             self._dialect.delete(self._relation, self._leaving)
+        if self.has_stored_rows and self._table.layout.has_policies and not self._table.layout.intercepts_deletions:
+            self._check_deletions()
+
+    def clear(self) -> None:
+        """Delete all stored rows if nothing is lost by that, so that they do not hold on to the rows of a parent."""
+        if self._table.layout.is_view or not self._table.layout.can_roll_back:
+            return
+        if self._is_rebuilt_whole() and not self._referrer(self._ids, self._table.references):
+            self._dialect.delete(self._relation, self._ids)
 
     def vacate(self, may_delete: bool) -> None:
         """Make the stored rows give up their unique values, so that a later change can hand them to each other.
@@ -127,6 +151,19 @@ class TableChange:
             return
         self._write_placeholders(self._updated, ())
         self._write_placeholders(self._keyed, self._key)
+
+    def _trim(self) -> None:
+        """Delete the rows whose keys their documents do not have any more."""
+        for id, rows in self._keyed.items():
+            self._dialect.delete_others(self._relation, id, self._key, [self._key_values(row) for row in rows])
+
+    def _check_deletions(self) -> None:
+        loaded = Counter(id for ids, _ in self._groups for id in ids)
+        if any(count > loaded[id] for id, count in self._dialect.count_rows(self._relation, self._ids).items()):
+            raise Refused(
+                f"row-level security keeps rows of {self._relation.quoted} from being deleted. "
+                "Create a policy for DELETE that covers them."
+            )
 
     def _write_placeholders(self, owners: Collection[str], key: Key) -> None:
         for ids, rows in self._groups_of(owners):
@@ -151,14 +188,17 @@ class TableChange:
         staying = [id for id in stored if id in loaded]
         if not staying or not self._updates_in_place():
             return staying
+        if self._table.layout.has_policies:
+            updatable = self._dialect.count_rows(self._relation, staying, only_updatable=True)
+            self._withheld = {id for id in staying if updatable.get(id, 0) < stored[id]}
         self._key = self._find_key()
         if not any(self._table.layout.attributes[column.name].is_identity for column in self._key):
-            self._updated = {id for id in staying if stored[id] == loaded[id] == 1}
+            self._updated = {id for id in staying if stored[id] == loaded[id] == 1} - self._withheld
         others = [id for id in staying if id not in self._updated]
         if not self._key:
             return others
         keyed = defaultdict(list)
-        for ids, rows in self._groups_of(others):
+        for ids, rows in self._groups_of(set(others) - self._withheld):
             for id, row in zip(ids, rows, strict=True):
                 keyed[id].append(row)
         self._keyed = {id: rows for id, rows in keyed.items() if all(None not in self._key_values(row) for row in rows)}
@@ -192,18 +232,32 @@ class TableChange:
         if not ids:
             return
         following = [reference for reference in self._table.references if reference.follows_deletion]
-        if referrer := self._referrer(ids, following):
-            advice = "Load a unique key of the table" if self._table.layout.can_update else "Grant the privilege UPDATE"
-            raise Refused(
-                f"replacing the rows in {self._relation.quoted} would delete or change rows of {referrer}. "
-                f"{advice}, so that they can be updated in place."
-            )
+        hidden = [reference for reference in following if reference.hidden_oid]
+        if referrer := self._referrer(ids, [reference for reference in following if reference not in hidden]):
+            raise self._cascade_refusal(referrer)
+        # A table that cannot be read is watched instead. The refusal rolls the deletion back.
+        counts = {reference: self._dialect.catalog.count_changes(reference) for reference in hidden}
         self._dialect.delete(self._relation, ids)
+        for reference, count in counts.items():
+            if count is None or count != self._dialect.catalog.count_changes(reference):
+                raise self._cascade_refusal(reference.table)
+
+    def _cascade_refusal(self, referrer: str) -> Refused:
+        if not self._table.layout.can_update:
+            advice = "Grant the privilege UPDATE"
+        elif self._withheld:
+            advice = "Create a policy for UPDATE that covers them"
+        else:
+            advice = "Load a unique key of the table"
+        return Refused(
+            f"replacing the rows in {self._relation.quoted} would delete or change rows of {referrer}. "
+            f"{advice}, so that they can be updated in place."
+        )
 
     def _referrer(self, ids: Sequence[str], references: Sequence[Reference]) -> str | None:
-        """Return a table that refers to the rows of these documents."""
+        """Return a table that refers to the rows of these documents, or that may do so unseen."""
         for reference in references:
-            if self._dialect.is_referred_to(self._relation, ids, reference):
+            if reference.hidden_oid or self._dialect.is_referred_to(self._relation, ids, reference):
                 return reference.table
         return None
 
