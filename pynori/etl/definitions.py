@@ -18,6 +18,7 @@ UNENCRYPTED: Final = "AllowEtlOnNonEncryptedChannel"
 _STRING = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
 _COMMENT = re.compile(rf"({_STRING}|`(?:[^`\\]|\\.)*`|\\.)|//[^\n]*|/\*.*?\*/", re.DOTALL)
 _LOAD_TO = re.compile(r"(?<![\w$])loadTo(\w+)")
+_LOAD_TO_ANY = re.compile(r"(?<![\w$])loadTo\s*\(")
 _LOAD_TO_NAMED = re.compile(r"""(?<![\w$])loadTo\s*\(\s*(?:'([^'\\\n]*)'|"([^"\\\n]*)"|`([^`\\$]*)`)\s*,""")
 _BRACKET = re.compile(rf"{_STRING}|`(?:[^`\\]|\\.)*`|\\.|([{{}}])")
 _LITERAL_BEGINNING = re.compile(r"\s*(?:\(\s*)?(?=\{)")
@@ -47,6 +48,10 @@ class Transform:
         """The collections, tables or queues that the script names in its `loadTo` calls."""
         named = ("".join(each) for each in _LOAD_TO_NAMED.findall(self.code))
         return list(dict.fromkeys((*_LOAD_TO.findall(self.code), *named)))
+
+    def computes_names(self) -> bool:
+        """Return whether the script may load to a name that `loaded` does not list."""
+        return any(not _LOAD_TO_NAMED.match(self.code, call.start()) for call in _LOAD_TO_ANY.finditer(self.code))
 
     def behaviors(self) -> list[str]:
         return list(dict.fromkeys(_BEHAVIOR.findall(self.code)))

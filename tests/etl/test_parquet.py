@@ -249,3 +249,26 @@ def test_a_bucket_that_refuses_fails_no_document_and_its_files_get_late_columns(
         with bucket.read(name) as file:
             frames.append(polars.read_parquet(io.BytesIO(file.read())))
     assert polars.concat(frames)["lines"].to_list() == [None, "[]"]
+
+
+def test_a_table_with_a_computed_name_gets_deletions_and_keeps_its_types(db, tmp_path):
+    script = "if (this.To) loadTo(this.To, noPartition(), { n: this.N }); else loadToOther(noPartition(), {})"
+    db.put_all({id: {"To": "Orders", "N": 1} for id in "abc"})
+    to_folder(db, tmp_path, script)
+    db.settle()
+    db.delete("a")
+    db.put("b")
+    db.settle()
+    assert current(tmp_path, "_id") == [("c",)]
+    db.put("c", To="Orders", N="one")
+    db.settle()
+    db.call("RESET", "/admin/etl", configurationName="task")
+    db.settle()
+    assert "has the type Decimal" in db.failures()["c"]
+
+
+def test_a_small_number_that_a_decimal_would_round_fails_its_document(db, tmp_path):
+    db.put_all({"a": {"Total": 1}, "b": {"Total": 1e-20}, "c": {"Total": 1.25e-17}, "d": {"Total": 1e-18}})
+    to_folder(db, tmp_path, BY_CITY)
+    db.settle()
+    assert current(tmp_path, "_id, total") == [("a", 1), ("d", Decimal("1e-18"))] and list(db.failures()) == ["b", "c"]

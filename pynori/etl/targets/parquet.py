@@ -121,7 +121,7 @@ class ParquetTarget(Target):
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
-        earlier = self._known_types()
+        earlier = self._known_types(entries)
         tables = self._with_declared(earlier)
         version = self._next_version() if self._format > 1 else 0
         failed: list[Failed] = []
@@ -228,12 +228,13 @@ class ParquetTarget(Target):
         last: int = self.memory.get("Version", 0)
         return max((now_ticks() - _TICKS_1970) // 10, last + 1)
 
-    def _known_types(self) -> dict[str, Types]:
+    def _known_types(self, entries: Sequence[Entry]) -> dict[str, Types]:
         """Return the types that the files have. After a reset they are read from the files themselves."""
         if self._format == 1:
             return self.memory
         tables = dict(self.memory.get("Tables", {}))
-        for table in self.setting.transform.loaded():
+        names = {load.name for _, loads in entries for load in loads}.union(self.setting.transform.loaded())
+        for table in names:
             if table not in tables and (stored := next(self._files_of(table), None)):
                 destination, name = stored
                 with destination.read(name) as file:
@@ -283,7 +284,8 @@ class ParquetTarget(Target):
 
     def _write_deletions(self, entries: Sequence[Entry], tables: dict[str, Types], version: int) -> None:
         """Record the documents that have no rows in a table, whether they were deleted or the script loads none."""
-        for table in self.setting.transform.loaded():
+        transform = self.setting.transform
+        for table in tables if transform.computes_names() else transform.loaded():
             if table not in tables:
                 continue
             loaded = {change.id for change, loads in entries if any(load.name == table for load in loads)}

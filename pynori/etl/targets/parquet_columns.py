@@ -142,7 +142,9 @@ def _type_of(value: Any) -> str:
 def _holds(type: str, number: int | Decimal) -> bool:
     if type == INTEGER:
         return -(2**63) <= number < 2**63 and number == int(number)
-    return type == DOUBLE or -(2**64) < number < 2**64
+    if type == DOUBLE:
+        return True
+    return -(2**64) < number < 2**64 and _DECIMALS.quantize(Decimal(number), _DECIMAL_STEP) == number
 
 
 def _time_of(text: str) -> datetime | None:
