@@ -264,7 +264,7 @@ def test_a_table_with_a_computed_name_gets_deletions_and_keeps_its_types(db, tmp
     db.settle()
     db.call("RESET", "/admin/etl", configurationName="task")
     db.settle()
-    assert "has the type Decimal" in db.failures()["c"]
+    wait_until(lambda: "has the type Decimal" in db.failures().get("c", ""))
 
 
 def test_a_small_number_that_a_decimal_would_round_fails_its_document(db, tmp_path):

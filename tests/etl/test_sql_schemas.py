@@ -118,7 +118,8 @@ def test_tables_are_written_in_the_order_of_their_foreign_keys(db, sql):
     assert rows(sql, "customers") == [] and not db.failures()
 
 
-def test_a_child_waits_for_its_parent_and_a_parent_for_the_deletion_of_its_child(db, sql):
+def test_a_child_waits_for_its_parent_and_a_parent_for_the_deletion_of_its_child(db, sql, monkeypatch):
+    monkeypatch.setattr(limits, "ETL_FAILURES_MAX", 2)
     create_shop(sql)
     db.put_all({f"o/{n}": {"Customer": "c/1"} for n in range(4)})
     db.define_sql(sql.url, ORDERS, "orders", MaxFailedDocuments=2)
@@ -134,6 +135,16 @@ def test_a_child_waits_for_its_parent_and_a_parent_for_the_deletion_of_its_child
     wait_until(lambda: db.failures("parents"))
     db.delete("o/0")
     wait_until(lambda: rows(sql, "customers", "id") == [("c/1",)] and not db.failures("parents"))
+
+
+def test_waiting_children_do_not_stop_the_script_that_brings_their_parent(db, sqlite):
+    sqlite.execute("CREATE TABLE staff (id text PRIMARY KEY, boss text REFERENCES staff)")
+    db.put_all({f"e/{n}": {"Boss": "chief"} for n in range(7)})
+    db.define_sql(f"{sqlite.url}?foreign_keys=on", "loadTostaff({ boss: this.Boss })", "staff", MaxFailedDocuments=2)
+    db.settle()
+    assert len(db.failures()) == 7
+    db.put("chief")
+    wait_until(lambda: len(rows(sqlite, "staff")) == 8 and not db.failures())
 
 
 @pytest.mark.parametrize("name", ["varchar(9) UNIQUE", "varchar(9) NOT NULL UNIQUE"])

@@ -113,7 +113,15 @@ class Pipeline(Task):
 
     def is_stopped(self, progress: Progress) -> bool:
         """Whether so many documents have failed that it has to wait for a retry."""
-        return len(progress.failures) > self.failures_max
+        return self.failures_left(progress) < 0
+
+    def failures_left(self, progress: Progress) -> int:
+        """Return how many more documents can fail without stopping it.
+
+        Those that wait count only towards the size of the list, since what they wait for may come later in the stream.
+        """
+        lasting_count = sum(not failure.is_waiting for failure in progress.failures)
+        return min(self.failures_max - lasting_count, limits.ETL_FAILURES_MAX - len(progress.failures))
 
     def status(self) -> tuple[str, str | None]:
         return ("NotActive", self._why_stopped()) if self.is_stopped(self.stored()) else ("Active", None)
@@ -151,4 +159,8 @@ class Pipeline(Task):
         return read_status(self.site.state, self.site.database.name, self.first_id)
 
     def _why_stopped(self) -> str:
+        if len(self.stored().failures) > limits.ETL_FAILURES_MAX > self.failures_max:
+            return (
+                f"stopped, because more than ETL_FAILURES_MAX ({limits.ETL_FAILURES_MAX}) documents wait or have failed"
+            )
         return f"stopped, because more than {self.failures_max} documents have failed ('{FAILURES_MAX}')"

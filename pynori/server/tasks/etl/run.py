@@ -242,10 +242,10 @@ class Run:
             await asyncio.sleep(pause_ms / 1_000)
 
     async def _write(self, batch: Batch) -> Batch | None:
-        """Write a batch, and return what the target has postponed. It ends with the failure that stops the script."""
+        """Write a batch, and return what the target has postponed. It ends with a failure that may stop the script."""
         before, target, entries, failed = self.progress, self._target, batch.entries, batch.failed
         is_retry = batch.span is None
-        room = len(entries) + len(failed) + 1 if is_retry else self._export.failures_max + 1 - len(before.failures)
+        room = len(entries) + len(failed) + 1 if is_retry else self._export.failures_left(before) + 1
         if len(failed) >= room:
             entries = [each for each in entries if each[0].etag <= failed[room - 1].change.etag]
         target.memory, target.sequence = before.position.get(MEMORY, {}), before.loaded
