@@ -216,9 +216,25 @@ def test_an_upgrade_by_the_class_does_not_undo_an_update(memory: pynori.Database
     assert all(job["voucher"]["note"] == "kept" for job in stored)
 
 
-def test_an_update_of_the_version_stores_what_the_upgrade_has_converted(memory: pynori.Database) -> None:
-    key = memory.collection("Jobs").put({"version": 1, "state": "done", "euros": 3, "cents": 0})
-    assert memory.collection(Versioned, "Jobs").update(key, version=3) == Versioned(version=3, status="done", cents=300)
+def test_an_update_does_not_store_what_a_validator_has_shown_before(memory: pynori.Database) -> None:
+    @dataclass
+    class Comment:
+        body: str
+        hidden: bool
+        email: str
+        notify: str = ""
+
+        def __post_init__(self) -> None:
+            self.body = "[removed]" if self.hidden else self.body
+            self.notify = self.notify or self.email
+
+    comments = memory.collection(Comment)
+    keys = [memory.collection("Comments").put({"body": "text", "hidden": True, "email": "old"}) for _ in range(2)]
+    comments.update(keys[0], hidden=False, email="new")
+    with memory.session() as session:
+        comment = session.get(Comment, keys[1])
+        comment.hidden, comment.email = False, "new"
+    assert list(comments) == [Comment("text", False, "new", "new")] * 2
 
 
 def test_a_struct_with_another_tag_never_matches(memory: pynori.Database) -> None:

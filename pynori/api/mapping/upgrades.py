@@ -1,8 +1,11 @@
 """Updates of documents that a validator of the class upgrades whenever it reads them.
 
 An update keeps all other properties as they are stored. Where a validator converts an old form, that is not enough: it
-may put the old value back, or stop supplying the other fields. Then the upgraded fields are stored too. No property is
-ever dropped for this, since another class may need it.
+may put the old value back, or stop supplying the other fields. Then the upgraded fields are stored too.
+
+A validator may also mask a stored value, or derive one field from another. What it shows must not be stored then, so a
+stored value is replaced only where the update would otherwise have no effect. No property is ever dropped, since
+another class may need it.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import msgspec
 
 from pynori.api.document import Members
 from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.api.values import to_json
 from pynori.errors import DocumentDoesNotFit
 
 Reread = Callable[[Members], Members]  # from stored properties to those that the class writes for their object
@@ -22,7 +26,7 @@ _PROBE = msgspec.Raw(b'"a value that no document has"')
 def with_upgraded_fields(
     shape: Shape, stored: Members, updated: Members, changed: Iterable[FieldShape], reread: Reread
 ) -> Members:
-    """The properties to store so that an update has the effect of `get`, assignments and `put`. Usually `updated`.
+    """The properties to store for an update. Usually `updated`.
 
     Raises: DocumentDoesNotFit if the class takes a changed field from a property that it does not write.
     """
@@ -38,14 +42,51 @@ def with_upgraded_fields(
     if supplied:
         again = _reading(stored | before, reread) or {}  # a validator may also change a value at every read
         stable = {name: text for name, text in supplied.items() if again.get(name) == text}
-        updated = _with_needed(updated, stable, names, reread)
+        updated = _with_upgrade(shape, stored, before, updated, stable, names, reread)
     if stored.keys() - (before.keys() & shape.by_name.keys()):
         _refuse_overridden(shape, before, updated, names, reread)
     return updated
 
 
+def _with_upgrade(
+    shape: Shape,
+    stored: Members,
+    before: Members,
+    updated: Members,
+    supplied: Members,
+    changed: Collection[str],
+    reread: Reread,
+) -> Members:
+    """supplied: the other fields, where the class has read them differently from how they are stored."""
+    actual = _reading(updated, reread)
+    intended = _reading(updated | supplied, reread)
+    if intended is None:
+        return updated
+    if actual is not None and any(actual.get(name) != intended.get(name) == updated.get(name) for name in changed):
+        return _with_needed(updated, supplied, changed, reread)
+    replaces_old_form = any(stored.get(name) != before.get(name) for name in changed)
+    if not replaces_old_form:
+        return updated
+    absent = {name: text for name, text in supplied.items() if name not in stored}
+    if actual is None:
+        return updated | absent
+    return updated | {
+        name: text
+        for name, text in absent.items()
+        if actual.get(name) != text and _is_default(shape.by_name[name], actual.get(name))
+    }
+
+
+def _is_default(field: FieldShape, text: msgspec.Raw | None) -> bool:
+    """A missing text is a default that the class omits."""
+    try:
+        return text is None or (field.default is not None and to_json(field.default()) == bytes(text))
+    except TypeError:
+        return False
+
+
 def _with_needed(updated: Members, supplied: Members, changed: Collection[str], reread: Reread) -> Members:
-    """Adds only the supplied texts that make a difference, since a stored one may hold unknown properties."""
+    """Adds only the supplied texts that make a difference, since a stored one may hold more than the class shows."""
 
     def values_of(members: Members) -> list[msgspec.Raw | None] | None:
         reading = _reading(members, reread)
@@ -53,8 +94,6 @@ def _with_needed(updated: Members, supplied: Members, changed: Collection[str], 
 
     upgraded = updated | supplied
     intended = values_of(upgraded)
-    if intended is None or values_of(updated) == intended:
-        return updated
     for name in supplied:
         if name in updated and values_of(upgraded | {name: updated[name]}) == intended:
             upgraded[name] = updated[name]
