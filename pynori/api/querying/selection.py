@@ -470,7 +470,7 @@ class Selection(Generic[T]):
         count = end
         while True:
             rows = ordering.page(matching, query.order, 0, count)
-            records = []
+            records: list[Any] = []
             for row in (row for row in rows if not scope.is_deleted(row.stored.id)):
                 record = scope.track(self._documents, row.stored)
                 if not expression._holds(record, ()):
