@@ -415,3 +415,41 @@ def test_an_update_gives_sqlite_the_defaults_of_an_insertion(db, sqlite):
     db.define_sql(sqlite.url, "loadTot(this)", "t")
     db.settle()
     assert rows(sqlite, "t") == inserted and not db.failures()
+
+
+def test_a_deletion_does_not_overtake_the_script_that_moves_its_children_away(db, sql):
+    create_shop(sql, "ON DELETE CASCADE")
+    sql.execute("CREATE TABLE invoices (o varchar(20), FOREIGN KEY (o) REFERENCES orders (id) ON DELETE CASCADE)")
+    task = db.define_sql(sql.url, ORDERS, "orders", "customers")
+    task["Transforms"].append({"Name": "parents", "Collections": ["Customers"], "Script": CUSTOMERS})
+
+    def update(is_disabled):
+        task["TaskId"] = db.call("PUT", "/admin/etl", task | {"Disabled": is_disabled}, id=task["TaskId"])["TaskId"]
+
+    def failed_ids():
+        scripts = db.call("GET", "/etl/stats", name="task")["Results"][0]["Stats"]
+        return sorted(
+            failure["DocumentId"] for script in scripts for failure in script["Statistics"]["FailedDocuments"]
+        )
+
+    update(is_disabled=False)
+    db.put_all({"c/1": {}, "c/2": {}, "c/3": {}}, "Customers")
+    db.put_all({"o/1": {"Customer": "c/1"}, "o/2": {"Customer": "c/3"}})
+    wait_until(lambda: len(rows(sql, "orders")) == 2)
+    sql.execute("INSERT INTO invoices VALUES ('o/1')")
+    update(is_disabled=True)
+    db.put("o/1", Customer="c/2")
+    db.delete("c/1")
+    db.delete("c/3")
+    db.put_all({f"later/{n}": {} for n in range(300)})
+    db.put("o/1", Customer="c/2", Note="after the deletion")
+    update(is_disabled=False)
+    wait_until(lambda: rows(sql, "customers", "id") == [("c/2",)] and not failed_ids())
+    assert rows(sql, "invoices") == [("o/1",)] and ("o/2",) not in rows(sql, "orders", "id")
+
+    db.put("o/1", Customer="c/4")
+    db.delete("c/2")
+    wait_until(lambda: failed_ids() == ["c/2", "o/1"])
+    db.put("c/4", "Customers")
+    wait_until(lambda: rows(sql, "customers", "id") == [("c/4",)] and not failed_ids())
+    assert rows(sql, "invoices") == [("o/1",)]

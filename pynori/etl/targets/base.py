@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
 
@@ -21,6 +21,7 @@ from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling import jobs
 
 METADATA: Final = "@metadata"
+HELD_DELETION: Final = "the deletion would cascade to rows that another script of the task has yet to bring up to date"
 # These describe a document where it is stored, and mean nothing at a target.
 _STORED = frozenset(("@id", "@change-vector", "@last-modified", "@flags"))
 encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -42,6 +43,13 @@ class Doubtful(Refused):
     """The error does not tell whether a document or the target has caused it."""
 
 
+class Unsent(NamedTuple):
+    """What the other scripts of a task have not sent yet."""
+
+    early_ids: frozenset[str] = frozenset()  # of the entries that are ahead of one of them
+    failed_ids: tuple[str, ...] = ()  # of their failed documents
+
+
 @dataclass(frozen=True, slots=True)
 class Setting:
     """What a target is made of. identity: differs for each script and each of its resets. url: of the first node."""
@@ -61,6 +69,7 @@ class Target(ABC):
 
     needs_script: ClassVar[bool] = True
     is_raw: ClassVar[bool] = True  # it takes the fields of loaded objects as JSON
+    has_cascades: ClassVar[bool] = False  # a deletion can reach what another script has loaded
     takes_deletions = True
     batch_items: ClassVar[tuple[int, int]] = limits.ETL_FIRST_BATCH_ITEMS, limits.ETL_BATCH_ITEMS  # at first, at most
     batch_size_bytes: ClassVar[int] = limits.ETL_BATCH_SIZE_BYTES
@@ -71,6 +80,7 @@ class Target(ABC):
         self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
+        self.unsent = Unsent()  # as of the next batch, if it has cascades
         self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions

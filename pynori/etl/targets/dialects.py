@@ -136,16 +136,27 @@ class Dialect(ABC):
         statement = f"DELETE FROM {self._escaped(relation.quoted)} WHERE {condition} AND CASE {cases}ELSE 1 END = 1"
         self._cursor.execute(statement, [*parameters, *(value for row in kept for value in self._values(key, row))])
 
-    def is_referred_to(self, relation: Relation, ids: Sequence[str], reference: Reference) -> bool:
-        """Return whether a foreign key points to some row of these documents."""
+    def is_referred_to(
+        self,
+        relation: Relation,
+        ids: Sequence[str],
+        reference: Reference,
+        among: tuple[Relation, Sequence[str]] | None = None,
+    ) -> bool:
+        """Return whether a foreign key points to some row of these documents.
+
+        among: the table that has the foreign key, and the only documents whose rows count there.
+        """
+        filters = list(self._matching(*among)) if among else [("1 = 1", [])]
         own = ", ".join(self._escaped(quote_name(self.address.kind, name)) for name in reference.columns)
         referenced = ", ".join(self._escaped(quote_name(self.address.kind, name)) for name in reference.referenced)
         for condition, parameters in self._matching(relation, ids):
             rows = f"SELECT {referenced} FROM {self._escaped(relation.quoted)} WHERE {condition}"
-            statement = f"SELECT 1 FROM {self._escaped(reference.table)} WHERE ({own}) IN ({rows}) LIMIT 1"
-            self._cursor.execute(statement, parameters)
-            if self._cursor.fetchall():
-                return True
+            select = f"SELECT 1 FROM {self._escaped(reference.table)} WHERE ({own}) IN ({rows})"
+            for filter, filter_parameters in filters:
+                self._cursor.execute(f"{select} AND {filter} LIMIT 1", [*parameters, *filter_parameters])
+                if self._cursor.fetchall():
+                    return True
         return False
 
     def greatest(self, relation: Relation, column: Column) -> Any:

@@ -48,13 +48,15 @@ class Table(NamedTuple):
 
 class SqlTarget(HalvingTarget):
     is_raw = False
+    has_cascades = True
     dialects: ClassVar[Mapping[Kind, Callable[[SqlAddress, str], Dialect]]] = DIALECTS
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
-        listed = (Table(e["TableName"], e["DocumentIdColumn"], e["InsertOnlyMode"]) for e in setting.task["SqlTables"])
+        listed = [Table(e["TableName"], e["DocumentIdColumn"], e["InsertOnlyMode"]) for e in setting.task["SqlTables"]]
         loaded = {name.lower() for name in setting.transform.loaded()}
         self._tables = [each for each in listed if each.name.lower() in loaded]
+        self._other_tables = [table for table in listed if table not in self._tables]
         self._has_attachments = setting.transform.mentions("loadAttachment")
         self._dialect: Dialect | None = None
         self._relations: dict[Table, TargetTable] = {}  # as they were found during this batch
@@ -272,6 +274,7 @@ class SqlTarget(HalvingTarget):
             else:
                 self._append(table, ids, rows[table], skips_repeats)
         for change in reversed(changes.values()):
+            change.hold_deletions(self.unsent, self._tables_of_other_scripts())
             change.finish()
         jobs.check()  # another run may have begun
 
@@ -348,6 +351,11 @@ class SqlTarget(HalvingTarget):
             free = (table for table in left if all(names[table] not in children[other] for other in {*left} - {table}))
             ordered.append(next(free, left[0]))
         return ordered
+
+    def _tables_of_other_scripts(self) -> Iterator[TargetTable]:
+        for table in self._other_tables:
+            with suppress(SqlFailed):  # a missing table is the outage of its own script
+                yield self._target_table(table)
 
     def _relation(self, table: Table) -> Relation:
         return self._target_table(table).relation

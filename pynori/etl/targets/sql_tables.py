@@ -12,12 +12,12 @@ Only rows with a key go first, since others may take their unique values, unless
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
-from functools import cached_property
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cached_property, partial
 from itertools import compress
 from typing import Any
 
-from pynori.etl.targets.base import Blocked, Refused, encode
+from pynori.etl.targets.base import HELD_DELETION, Blocked, Refused, Unsent, encode
 from pynori.etl.targets.dialects import Column, Dialect, Relation
 from pynori.etl.targets.sql_catalogs import Layout, Reference
 from pynori.etl.targets.sql_faults import Duplicate
@@ -116,6 +116,22 @@ class TableChange:
                 count = dialect.update(relation, self._table.layout, [id], [row], self._absent(row), self._key)
                 if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
                     dialect.insert(relation, [id], [row])
+
+    def hold_deletions(self, unsent: Unsent, other_tables: Iterable[TargetTable]) -> None:
+        """Raise Blocked if `finish` would cascade to rows in the tables of other scripts that may be out of date."""
+        early = [id for id in self._leaving if id in unsent.early_ids]
+        if not early and not (self._leaving and unsent.failed_ids):
+            return
+        following = [reference for reference in self._table.references if reference.follows_deletion]
+        children = {table.layout.name: table.relation for table in other_tables} if following else {}
+        is_referred_to = partial(self._dialect.is_referred_to, self._relation)
+        for reference in following:
+            if (child := children.get(reference.table)) is None:
+                continue
+            if early and is_referred_to(early, reference):
+                raise Blocked(HELD_DELETION)
+            if unsent.failed_ids and is_referred_to(self._leaving, reference, (child, unsent.failed_ids)):
+                raise Blocked(HELD_DELETION)
 
     def finish(self) -> None:
         if self._trims_last:

@@ -67,6 +67,8 @@ class Site:
     folders: Folders
     replicated: Callable[[], dict[str, int]] = dict  # by node tag, the etag up to which its instance has these writes
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)  # the pipelines of a task share one status
+    # By the first id of a task and the name of a script, the last etag whose state it has sent. See siblings.py.
+    caught_up: dict[tuple[int, str], int] = field(default_factory=dict)
 
 
 class Pipeline(Task):
@@ -89,9 +91,14 @@ class Pipeline(Task):
 
     def stored(self) -> Progress:
         """The progress that the cluster has."""
-        found = msgspec.convert(self._status().get(self.name, {}), Progress)
-        is_void = found.generation != self.generation
-        return Progress(self.generation, self.retries, self.discards) if is_void else found
+        return self.stored_of(self.name)
+
+    def stored_of(self, name: str) -> Progress:
+        """Return the progress that the cluster has of some pipeline of the task."""
+        generation = (self.task.get(GENERATIONS) or {}).get(name, 0)
+        progress = msgspec.convert(self._status().get(name, {}), Progress)
+        is_void = progress.generation != generation
+        return Progress(generation, self.retries, self.discards) if is_void else progress
 
     async def save(self, progress: Progress) -> None:
         """Raises: Unavailable."""

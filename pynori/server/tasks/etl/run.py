@@ -30,6 +30,7 @@ from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
 from pynori.server.tasks.etl.resends import Resends
+from pynori.server.tasks.etl.siblings import Siblings
 from pynori.server.tasks.etl.waiting import RetrySchedule, Stall
 
 T = TypeVar("T")
@@ -79,6 +80,7 @@ class Run:
         self._stored_ms, self._used_ms = self._clock.monotonic_ms(), -math.inf  # when the target was last written
         self._retries = RetrySchedule(self._clock)
         self._stall = Stall(self._clock)
+        self._siblings = Siblings(export)
         self._is_connected = False
         self._is_cut = False  # a batch has ended early, so what is read ahead does not follow it
         self._has_caught_up = False
@@ -105,6 +107,8 @@ class Run:
             await self._store()
         await self._follow_orders()
         export.is_working = export.is_stopped(self.progress) or self._read_to.etag >= self._database.last_etag
+        if self._read_to.etag >= self._database.last_etag:
+            self._siblings.announce(self._read_to.etag)
         while not self._foreign.done():
             await self._retry_waiting()
             if export.is_stopped(self.progress):
@@ -252,6 +256,8 @@ class Run:
         refused: list[Failed] = []
         rest = None
         if any(target.takes_deletions or loads for _, loads in entries):
+            if target.has_cascades and batch.is_last:
+                await self._siblings.wait_briefly(entries)
             refused = await self._load(entries, room)
             if target.postponed:
                 batch, rest = batch.split(len(entries) - target.postponed, self._database)
@@ -273,6 +279,8 @@ class Run:
             self.progress = before
         elif entries or failed:
             await self._store()
+        if end and batch.is_last and not self._is_cut:
+            self._siblings.announce(end.etag)
         if entries or batch.is_last:
             self._export.is_working = True
         return rest
@@ -298,6 +306,8 @@ class Run:
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:  # it may have been frozen or cut off
             await self._export.confirm()
         target, self._is_connected = self._target, True
+        if target.has_cascades:
+            target.unsent = self._siblings.unsent(entries, self.progress.failures)
         self._stall.begin()
         refused = await self._call(partial(target.load, entries, room))
         if target.postponed < len(entries):

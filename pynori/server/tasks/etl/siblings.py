@@ -1,0 +1,68 @@
+"""Tells a script of an ETL task how far the other scripts have come, so that its deletions do not overtake them.
+
+A position does not show that, since a document that changes again moves past it. A script has sent the state of an etag
+once it has written a batch that left no change behind, from a snapshot that had the etag.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from pynori.documents.stream.readers import Departure
+from pynori.etl.script import Entry
+from pynori.etl.targets.base import HELD_DELETION, Unsent
+from pynori.server.tasks.etl.pipeline import Failure, Pipeline
+
+PATIENCE_MS: Final = 250  # scripts that keep up need less, and then no deletion is listed as waiting
+POLL_INTERVAL_MS: Final = 5
+
+
+class Siblings:
+    """The other enabled scripts of a pipeline's task. They run on the same node."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline = pipeline
+        scripts = pipeline.task["Transforms"]
+        self._names = [script["Name"] for script in scripts if not script["Disabled"]]
+        self._names.remove(pipeline.name)
+        self._marks: dict[str, int] = {}  # by id, an etag after a deletion that is tried again and has none
+
+    def announce(self, etag: int) -> None:
+        """Let the others know that this script has sent the state of an etag."""
+        self._pipeline.site.caught_up[self._pipeline.first_id, self._pipeline.name] = etag
+
+    async def wait_briefly(self, entries: Sequence[Entry]) -> None:
+        """Give the others some time to pass the deletions among the entries."""
+        if not self._names:
+            return
+        etag = max((change.etag for change, _ in entries if isinstance(change, Departure)), default=0)
+        for _ in range(PATIENCE_MS // POLL_INTERVAL_MS):
+            if self._caught_up_etag() >= etag:
+                return
+            await asyncio.sleep(POLL_INTERVAL_MS / 1_000)
+
+    def unsent(self, entries: Sequence[Entry], failures: Sequence[Failure]) -> Unsent:
+        """Return what the others still owe to these entries. failures: those of this script."""
+        if not self._names:
+            return Unsent()
+        last_etag, caught_up_etag = self._pipeline.site.database.last_etag, self._caught_up_etag()
+        listed = {failure.document_id for failure in failures} - {change.id for change, _ in entries if change.etag}
+        self._marks = {id: self._marks.get(id, last_etag) for id in listed}
+        early = (
+            change.id
+            for change, _ in entries
+            if (change.etag or self._marks.get(change.id, last_etag)) > caught_up_etag
+        )
+        # Deletions that are held do not count, or two scripts could wait for each other.
+        failed = (
+            failure.document_id
+            for name in self._names
+            for failure in self._pipeline.stored_of(name).failures
+            if failure.error != HELD_DELETION
+        )
+        return Unsent(frozenset(early), tuple(failed))
+
+    def _caught_up_etag(self) -> int:
+        return min(self._pipeline.site.caught_up.get((self._pipeline.first_id, name), 0) for name in self._names)
