@@ -453,3 +453,18 @@ def test_a_deletion_does_not_overtake_the_script_that_moves_its_children_away(db
     db.put("c/4", "Customers")
     wait_until(lambda: rows(sql, "customers", "id") == [("c/4",)] and not failed_ids())
     assert rows(sql, "invoices") == [("o/1",)]
+
+
+def test_a_key_within_a_document_decides_which_row_stays_and_keeps_its_spelling(db, mariadb):
+    mariadb.execute(
+        "CREATE TABLE items (number int AUTO_INCREMENT PRIMARY KEY, id varchar(9), name varchar(9), UNIQUE (id, name))"
+    )
+    mariadb.execute("CREATE TABLE uses (item int, FOREIGN KEY (item) REFERENCES items (number) ON DELETE CASCADE)")
+    db.put_all({"a": {"Names": ["tv"]}, "b": {"Names": ["muller", "x"]}})
+    db.define_sql(mariadb.url, "for (const name of this.Names) loadToitems({ name })", "items")
+    db.settle()
+    mariadb.execute("INSERT INTO uses SELECT number FROM items")
+    db.put_all({"a": {"Names": ["sofa"]}, "b": {"Names": ["Müller", "x"]}})
+    db.settle()
+    assert rows(mariadb, "items", "name") == [("Müller",), ("sofa",), ("x",)]
+    assert rows(mariadb, "items JOIN uses ON item = number", "name") == [("Müller",), ("x",)]

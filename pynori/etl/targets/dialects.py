@@ -207,7 +207,10 @@ class Dialect(ABC):
         Returns how many rows were updated. Those that had the values already may not count.
         """
         fields = self.columns_of(relation, rows[0])
-        columns = [column for column in fields if column not in key]
+        # A collation can take two spellings of a key for equal.
+        spelled = {column for column in key if "char" in column.type or "text" in column.type}
+        spelled = {column for column in spelled if not layout.attributes[column.name].is_automatic}
+        columns = [column for column in fields if column not in key or column in spelled]
         assignments = [*map(self._equation, columns), *self._resets(layout, absent)]
         if not assignments:
             return 0

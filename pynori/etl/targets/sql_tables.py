@@ -208,7 +208,7 @@ class TableChange:
             updatable = self._dialect.count_rows(self._relation, staying, only_updatable=True)
             self._withheld = {id for id in staying if updatable.get(id, 0) < stored[id]}
         self._key = self._find_key()
-        if not any(self._table.layout.attributes[column.name].is_identity for column in self._key):
+        if not self._key_decides():
             self._updated = {id for id in staying if stored[id] == loaded[id] == 1} - self._withheld
         others = [id for id in staying if id not in self._updated]
         if not self._key:
@@ -219,6 +219,13 @@ class TableChange:
                 keyed[id].append(row)
         self._keyed = {id: rows for id, rows in keyed.items() if all(None not in self._key_values(row) for row in rows)}
         return [id for id in others if id not in self._keyed]
+
+    def _key_decides(self) -> bool:
+        """Return whether a document's only row is another row once its key differs. Otherwise the key is updated."""
+        layout = self._table.layout
+        with_id = {column.name for column in (self._relation.id_column, *self._key)}
+        is_key_within_document = bool(self._key) and with_id in map(set, layout.keys)
+        return is_key_within_document or any(layout.attributes[column.name].is_identity for column in self._key)
 
     def _updates_in_place(self) -> bool:
         table = self._table
