@@ -22,6 +22,7 @@ _LOAD_TO_ANY = re.compile(r"(?<![\w$])loadTo\s*\(")
 _LOAD_TO_NAMED = re.compile(r"""(?<![\w$])loadTo\s*\(\s*(?:'([^'\\\n]*)'|"([^"\\\n]*)"|`([^`\\$]*)`)\s*,""")
 _BRACKET = re.compile(rf"{_STRING}|`(?:[^`\\]|\\.)*`|\\.|([{{}}])")
 _LITERAL_BEGINNING = re.compile(r"\s*(?:\(\s*)?(?=\{)")
+_VARIABLE_ARGUMENT = re.compile(r"\s*(?:\(\s*)?([A-Za-z_$][\w$]*)\s*\)")
 _OPEN_NAMES = re.compile(r"\.\.\.|\]\s*:")  # a spread, or a computed name
 _BEHAVIOR = re.compile(r"\bfunction\s+((?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior)\b")
 
@@ -62,14 +63,14 @@ class Transform:
     def may_load(self, table: str, field: str) -> bool:
         """Return whether an object that the script loads to a SQL table can have a field, in any case.
 
-        That is so unless all objects are literals that do not name it.
+        That is so unless all objects are literals that do not name it, or variables that plainly hold such literals.
         """
         calls = [call for call in _LOAD_TO.finditer(self.code) if call[1].lower() == table.lower()]
         calls += [
             call for call in _LOAD_TO_NAMED.finditer(self.code) if "".join(call.groups("")).lower() == table.lower()
         ]
         name = re.compile(rf"(?<![\w$.]){re.escape(field)}['\"]?\s*[:,}}]", re.IGNORECASE)
-        literals = (_literal_at(self.code, call.end()) for call in calls)
+        literals = (_literal_at(self.code, call.end()) or _variable_at(self.code, call.end()) for call in calls)
         return any(literal is None or _OPEN_NAMES.search(literal) or name.search(literal) for literal in literals)
 
     def program(self, flavour: str, realm: str) -> Program:
@@ -79,13 +80,40 @@ class Transform:
 
 def _literal_at(code: str, start: int) -> str | None:
     """Return the object literal that is the last argument of a call, or None if the argument is something else."""
-    if (beginning := _LITERAL_BEGINNING.match(code, start)) is None:
+    beginning = _LITERAL_BEGINNING.match(code, start)
+    return beginning and _literal_before(r"\s*\)", code, beginning.end())
+
+
+def _variable_at(code: str, start: int) -> str | None:
+    """Return the literals and properties that the variable in a call is given, as literals.
+
+    Returns None for any other argument, and for a variable that is used in any other way than these and being loaded.
+    """
+    if (argument := _VARIABLE_ARGUMENT.match(code, start)) is None:
         return None
+    calls = (*_LOAD_TO.finditer(code), *_LOAD_TO_NAMED.finditer(code))
+    loaded_at = {loaded.start(1) for call in calls if (loaded := _VARIABLE_ARGUMENT.match(code, call.end()))}
+    literals: list[str | None] = []
+    properties: list[str] = []
+    for use in re.finditer(rf"(?<![\w$.]){re.escape(argument[1])}(?![\w$])(?:\.([\w$]+)|\s*(=)\s*(?=\{{))?", code):
+        if use[1]:
+            properties.append(f"{{{use[1]}}}")
+        elif use[2]:
+            literals.append(_literal_before(r"[ \t]*[;\r\n]", code, use.end()))
+        elif use.start() not in loaded_at:
+            return None
+    if not literals or None in literals or argument[1] == "this":
+        return None
+    return "".join([*filter(None, literals), *properties])
+
+
+def _literal_before(ending: str, code: str, start: int) -> str | None:
+    """Return the object literal that begins at `start`, if the pattern `ending` follows it."""
     depth = 0
-    for bracket in _BRACKET.finditer(code, beginning.end()):
+    for bracket in _BRACKET.finditer(code, start):
         depth += {"{": 1, "}": -1}.get(bracket[1], 0)
         if depth == 0:
-            return code[beginning.end() : bracket.end()] if code[bracket.end() :].lstrip().startswith(")") else None
+            return code[start : bracket.end()] if re.match(ending, code[bracket.end() :]) else None
     return None
 
 
