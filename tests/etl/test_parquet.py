@@ -272,3 +272,13 @@ def test_a_small_number_that_a_decimal_would_round_fails_its_document(db, tmp_pa
     to_folder(db, tmp_path, BY_CITY)
     db.settle()
     assert current(tmp_path, "_id, total") == [("a", 1), ("d", Decimal("1e-18"))] and list(db.failures()) == ["b", "c"]
+
+
+def test_a_property_that_is_also_a_partition_is_read_by_all_readers(db, tmp_path):
+    db.put_all({"a": {"City": "x y", "Year": 2025}, "b": {"City": "z", "Year": 2026}})
+    partitions = "partitionBy(['city', this.City], ['year', this.Year])"
+    to_folder(db, tmp_path, f"loadToOrders({partitions}, {{ city: this.City, year: this.Year, n: 1 }})")
+    db.settle()
+    assert current(tmp_path, "city, year") == [("x y", 2025), ("z", 2026)]
+    for frame in (polars.read_parquet(tmp_path / "Orders"), pandas.read_parquet(tmp_path / "Orders")):
+        assert list(zip(frame["city"], frame["year"], strict=True)) == [("x y", 2025), ("z", 2026)]

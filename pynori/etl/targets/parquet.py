@@ -130,7 +130,14 @@ class ParquetTarget(Target):
         partitions: Partitions = defaultdict(list)
         for change, loads in jobs.checked(entries):
             try:
-                rows = [(load.name, self._folder_of(load), self._row(change, load, version)) for load in loads]
+                rows = [
+                    (
+                        load.name,
+                        self._folder_of(load),
+                        self._row(change, self._without_partitions(load, tables), version),
+                    )
+                    for load in loads
+                ]
                 grown = tables
                 for table, folder, row in rows:
                     if folder not in allowed:
@@ -227,6 +234,19 @@ class ParquetTarget(Target):
     def _next_version(self) -> int:
         last: int = self.memory.get("Version", 0)
         return max((now_ticks() - _TICKS_1970) // 10, last + 1)
+
+    def _without_partitions(self, load: Load[Any], tables: dict[str, Types]) -> Load[Any]:
+        """Leave out the fields that repeat a partition, since pandas refuses a column that a folder also gives."""
+        if self._format == 1 or not load.options:
+            return load
+        columns = tables.get(load.name) or self._declared.get(load.name.lower(), {})
+        repeated = {
+            name
+            for name, value in load.options
+            if name in load.fields and name not in columns and _is_partition_value(load.fields[name], value)
+        }
+        fields = {name: value for name, value in load.fields.items() if name not in repeated}
+        return Load(load.name, fields, load.options)
 
     def _known_types(self, entries: Sequence[Entry]) -> dict[str, Types]:
         """Return the types that the files have. After a reset they are read from the files themselves."""
@@ -341,6 +361,10 @@ def _check_columns(table: Definition) -> None:
             raise InvalidArgument(f"the type of a column must be one of {', '.join(TYPES)}, got '{str(type)[:40]}'")
         if name in (table.get("DocumentIdColumn") or ID_COLUMN, TIME_COLUMN, VERSION_COLUMN):
             raise InvalidArgument(f"the column '{name[:60]}' is filled by the task, and cannot be declared")
+
+
+def _is_partition_value(field: Any, value: str | None) -> bool:
+    return (parquet_columns.shown(field, STRING) or "") == (value or "")
 
 
 def _escaped(name: str) -> str:
