@@ -44,10 +44,11 @@ class Doubtful(Refused):
 
 
 class Unsent(NamedTuple):
-    """What the other scripts of a task have not sent yet."""
+    """What another script of the task has not sent yet."""
 
-    early_ids: frozenset[str] = frozenset()  # of the entries that are ahead of one of them
-    failed_ids: tuple[str, ...] = ()  # of their failed documents
+    tables: frozenset[str]  # to which it loads, in lower case
+    early_ids: frozenset[str]  # of the entries that are ahead of it
+    failed_ids: tuple[str, ...]  # of its failed documents
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +81,7 @@ class Target(ABC):
         self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
-        self.unsent = Unsent()  # as of the next batch, if it has cascades
+        self.unsent: Sequence[Unsent] = ()  # as of the next batch, if it has cascades
         self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions

@@ -153,8 +153,8 @@ class Dialect(ABC):
         for condition, parameters in self._matching(relation, ids):
             rows = f"SELECT {referenced} FROM {self._escaped(relation.quoted)} WHERE {condition}"
             select = f"SELECT 1 FROM {self._escaped(reference.table)} WHERE ({own}) IN ({rows})"
-            for filter, filter_parameters in filters:
-                self._cursor.execute(f"{select} AND {filter} LIMIT 1", [*parameters, *filter_parameters])
+            for owners, owner_parameters in filters:
+                self._cursor.execute(f"{select} AND {owners} LIMIT 1", [*parameters, *owner_parameters])
                 if self._cursor.fetchall():
                     return True
         return False

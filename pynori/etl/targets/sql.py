@@ -274,7 +274,7 @@ class SqlTarget(HalvingTarget):
             else:
                 self._append(table, ids, rows[table], skips_repeats)
         for change in reversed(changes.values()):
-            change.hold_deletions(self.unsent, self._tables_of_other_scripts())
+            change.hold_deletions(self.unsent, self._tables_of_other_scripts)
             change.finish()
         jobs.check()  # another run may have begun
 
@@ -352,10 +352,12 @@ class SqlTarget(HalvingTarget):
             ordered.append(next(free, left[0]))
         return ordered
 
-    def _tables_of_other_scripts(self) -> Iterator[TargetTable]:
+    def _tables_of_other_scripts(self) -> dict[str, TargetTable]:
+        tables = {}
         for table in self._other_tables:
             with suppress(SqlFailed):  # a missing table is the outage of its own script
-                yield self._target_table(table)
+                tables[table.name.lower()] = self._target_table(table)
+        return tables
 
     def _relation(self, table: Table) -> Relation:
         return self._target_table(table).relation

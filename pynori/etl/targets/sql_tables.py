@@ -12,9 +12,9 @@ Only rows with a key go first, since others may take their unique values, unless
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property, partial
-from itertools import compress
+from itertools import compress, product
 from typing import Any
 
 from pynori.etl.targets.base import HELD_DELETION, Blocked, Refused, Unsent, encode
@@ -117,20 +117,27 @@ class TableChange:
                 if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
                     dialect.insert(relation, [id], [row])
 
-    def hold_deletions(self, unsent: Unsent, other_tables: Iterable[TargetTable]) -> None:
-        """Raise Blocked if `finish` would cascade to rows in the tables of other scripts that may be out of date."""
-        early = [id for id in self._leaving if id in unsent.early_ids]
-        if not early and not (self._leaving and unsent.failed_ids):
+    def hold_deletions(self, unsent: Sequence[Unsent], other_tables: Callable[[], dict[str, TargetTable]]) -> None:
+        """Raise Blocked if `finish` would cascade to rows of other scripts that may be out of date.
+
+        other_tables: returns the tables of those scripts, by the names that the scripts use, in lower case.
+        """
+        if not self._leaving or not any(script.early_ids or script.failed_ids for script in unsent):
             return
         following = [reference for reference in self._table.references if reference.follows_deletion]
-        children = {table.layout.name: table.relation for table in other_tables} if following else {}
+        tables = other_tables() if following else {}
         is_referred_to = partial(self._dialect.is_referred_to, self._relation)
-        for reference in following:
-            if (child := children.get(reference.table)) is None:
+        for reference, (name, child) in product(following, tables.items()):
+            if child.layout.name != reference.table:
                 continue
+            # Scripts of other tables are not waited for, since they may be waiting for this one.
+            reached = _with_descendants(name, tables)
+            early_ids = {id for script in unsent if script.tables & reached for id in script.early_ids}
+            early = [id for id in self._leaving if id in early_ids]
             if early and is_referred_to(early, reference):
                 raise Blocked(HELD_DELETION)
-            if unsent.failed_ids and is_referred_to(self._leaving, reference, (child, unsent.failed_ids)):
+            failed_ids = [id for script in unsent if name in script.tables for id in script.failed_ids]
+            if failed_ids and is_referred_to(self._leaving, reference, (child.relation, failed_ids)):
                 raise Blocked(HELD_DELETION)
 
     def finish(self) -> None:
@@ -328,6 +335,14 @@ class TableChange:
         first = self._placeholder_count
         self._placeholder_count += count
         return [f"~{number}" for number in range(first, first + count)]
+
+
+def _with_descendants(name: str, tables: dict[str, TargetTable]) -> set[str]:
+    """Return the name of a table, and those of the tables that refer to it, directly or through each other."""
+    names = [name]
+    for parent in names:
+        names += [child for child in tables if child not in names and tables[parent].is_parent_of([tables[child]])]
+    return set(names)
 
 
 def _without(excluded: Collection[str], ids: list[str], rows: list[Fields]) -> Group:

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from pynori.documents.stream.readers import Departure
+from pynori.etl.definitions import Transform
 from pynori.etl.script import Entry
 from pynori.etl.targets.base import HELD_DELETION, Unsent
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline
@@ -24,9 +25,11 @@ class Siblings:
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
-        scripts = pipeline.task["Transforms"]
-        self._names = [script["Name"] for script in scripts if not script["Disabled"]]
-        self._names.remove(pipeline.name)
+        self._tables = {
+            script["Name"]: frozenset(map(str.lower, Transform.of(script).loaded()))
+            for script in pipeline.task["Transforms"]
+            if not script["Disabled"] and script["Name"] != pipeline.name
+        }
         self._marks: dict[str, int] = {}  # by id, an etag after a deletion that is tried again and has none
 
     def announce(self, etag: int) -> None:
@@ -35,34 +38,31 @@ class Siblings:
 
     async def wait_briefly(self, entries: Sequence[Entry]) -> None:
         """Give the others some time to pass the deletions among the entries."""
-        if not self._names:
+        if not self._tables:
             return
         etag = max((change.etag for change, _ in entries if isinstance(change, Departure)), default=0)
         for _ in range(PATIENCE_MS // POLL_INTERVAL_MS):
-            if self._caught_up_etag() >= etag:
+            if min(map(self._caught_up_etag, self._tables)) >= etag:
                 return
             await asyncio.sleep(POLL_INTERVAL_MS / 1_000)
 
-    def unsent(self, entries: Sequence[Entry], failures: Sequence[Failure]) -> Unsent:
-        """Return what the others still owe to these entries. failures: those of this script."""
-        if not self._names:
-            return Unsent()
-        last_etag, caught_up_etag = self._pipeline.site.database.last_etag, self._caught_up_etag()
+    def unsent(self, entries: Sequence[Entry], failures: Sequence[Failure]) -> list[Unsent]:
+        """Return what each of the others still owes to these entries. failures: those of this script."""
+        if not self._tables:
+            return []
+        last_etag = self._pipeline.site.database.last_etag
         listed = {failure.document_id for failure in failures} - {change.id for change, _ in entries if change.etag}
         self._marks = {id: self._marks.get(id, last_etag) for id in listed}
-        early = (
-            change.id
-            for change, _ in entries
-            if (change.etag or self._marks.get(change.id, last_etag)) > caught_up_etag
-        )
-        # Deletions that are held do not count, or two scripts could wait for each other.
-        failed = (
-            failure.document_id
-            for name in self._names
-            for failure in self._pipeline.stored_of(name).failures
-            if failure.error != HELD_DELETION
-        )
-        return Unsent(frozenset(early), tuple(failed))
+        etags = {change.id: change.etag or self._marks.get(change.id, last_etag) for change, _ in entries}
+        return [self._unsent_of(name, etags) for name in self._tables]
 
-    def _caught_up_etag(self) -> int:
-        return min(self._pipeline.site.caught_up.get((self._pipeline.first_id, name), 0) for name in self._names)
+    def _unsent_of(self, name: str, etags: dict[str, int]) -> Unsent:
+        caught_up_etag = self._caught_up_etag(name)
+        early_ids = frozenset(id for id, etag in etags.items() if etag > caught_up_etag)
+        # Deletions that are held do not count, or two scripts could wait for each other.
+        failures = self._pipeline.stored_of(name).failures
+        failed_ids = tuple(failure.document_id for failure in failures if failure.error != HELD_DELETION)
+        return Unsent(self._tables[name], early_ids, failed_ids)
+
+    def _caught_up_etag(self, name: str) -> int:
+        return self._pipeline.site.caught_up.get((self._pipeline.first_id, name), 0)
