@@ -31,6 +31,7 @@ class Assembly:
         """is_repeat: another instance may have applied these changes already."""
         self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
         self.doubtful: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
+        self.contested: set[tuple[MappedTable, Key]] = set()  # tables and documents where a new row has met another
         self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}  # by the id of an array or map: it, and its items
 
     def apply(self, change: Change) -> None:
@@ -83,6 +84,7 @@ class Assembly:
             draft.body = self._new_item(draft, table, keys, values)
             draft.body["@metadata"] = {"@collection": table.collection}
         else:
+            self._note_contest(change, keys)
             if change.is_load:
                 self._clear_embedded(draft, old, table)
             old.update(table.fields(values))
@@ -106,6 +108,8 @@ class Assembly:
             if self._is_repeat and not obstacle and not on_delete.ignore_deletes:
                 draft.deleted, draft.is_changed = {"@metadata": {"@collection": table.collection}}, True
             return
+        if _may_be_relocation(change) and _has_additions(table, draft.body):
+            return  # it is in doubt, so it goes when the source turns out to have no row for it
         if on_delete.patch and not change.is_move:
             self._space.patch(draft, on_delete.patch, _deleted_row(change, draft.body), encode(draft.body))
         if draft.body is not None and (change.is_move or not on_delete.ignore_deletes):
@@ -158,6 +162,7 @@ class Assembly:
             item = None
         values = self._completed(change, keys, is_new=item is None)
         if item is not None:
+            self._note_contest(change, keys)
             item.update(table.fields(values))
         elif table.definition.type == "Value":
             parent[table.name] = self._new_item(draft, table, keys, values)
@@ -216,6 +221,10 @@ class Assembly:
         return self._indexes[id(value)][1]
 
     # ---- both
+
+    def _note_contest(self, change: Change, keys: Keys) -> None:
+        if change.is_new and not change.table.is_unique:
+            self.contested.add((change.table, keys[0]))
 
     def _completed(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
         """The values of a change, with those that it lacks unless the document has them."""
@@ -312,6 +321,19 @@ def _stand_in(table: MappedTable, keys: Keys) -> Body:
 
 def attachment_prefix(table: MappedTable, keys: Keys) -> str:
     return "".join(f"{document_id(each.name, key)}/" for each, key in zip(table.chain[1:], keys[1:], strict=True))
+
+
+def _may_be_relocation(change: Change) -> bool:
+    """A row that goes to another partition or inheriting table with its key arrives as a delete and an insert."""
+    table = change.table
+    is_plain_delete = change.keys is None and not change.is_move and not table.definition.on_delete.patch
+    return is_plain_delete and not table.is_unique and len(table.source.members) > 1
+
+
+def _has_additions(root: MappedTable, body: Body) -> bool:
+    """Return whether a document may have something that its rows cannot give back."""
+    has_extensions = not {"@attachments", "@counters", "@timeseries"}.isdisjoint(body.get("@metadata") or ())
+    return has_extensions or bool(body.keys() - {"@metadata", *root.mapped_names()})
 
 
 def _deleted_row(change: Change, item: Body) -> bytes:

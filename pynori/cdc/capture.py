@@ -89,7 +89,7 @@ class Capture:
         session.query(READ_SETTINGS)
         undo_harmful(session, plan.names.publication, writer.surroundings.alterations())
         roots = self._bind(session)
-        loader = Loader(session, writer, roots)
+        loader = Loader(session, writer, roots, self._sparing)
         writer.fetch, writer.after_commit, writer.is_repeat = loader.fetch, lambda: None, False
         slot = self.activity.slot = self._free_slot(session)
         state, writer.expected = read_state(writer.database, plan.name)
@@ -126,7 +126,7 @@ class Capture:
             raise
 
     def _stream(self, session: Session, replication: Session, roots: Sequence[MappedTable]) -> None:
-        loader = Loader(session, self._writer, roots)
+        loader = Loader(session, self._writer, roots, self._sparing)
         try:
             names, writer = self._plan.names, self._writer
             Stream(session, replication, names, roots, writer, loader, self.activity, self._sparing).run()
@@ -180,6 +180,8 @@ class Capture:
             slots.begin_snapshot(session)
         is_reload = before is not None or plan.has_run or plan.is_reset
         writer.state = State(plan.name, slot_name=plan.names.slot, generation=plan.generation, last_lsn=format_lsn(lsn))
+        if slot is None:
+            writer.state.slot_lsn = format_lsn(lsn)
         self._note_server(server)
         observations = observe(session, roots, plan.names.publication)
         for root in roots:
@@ -201,6 +203,11 @@ class Capture:
         if slot is None or slot.is_lost:
             raise OperationFailed(
                 f"the slot '{name}' is {'invalid' if slot else 'gone'}, so changes are lost. {_RESET}"
+            )
+        if state.slot_lsn is not msgspec.UNSET and slot.confirmed_lsn < parse_lsn(state.slot_lsn):
+            raise OperationFailed(
+                f"the source has gone back in time: its slot '{name}' is older than the one that the task has created "
+                f"at {state.slot_lsn}. {_RESET}"
             )
         if slot.confirmed_lsn > last_lsn:
             raise OperationFailed(

@@ -13,7 +13,8 @@ from pynori.cdc.catalog import SourceChanged, json_text
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values, document_id, sql_names
 from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
-from pynori.cdc.stored import delete_all, documents, key_of_document
+from pynori.cdc.stored import count_documents, delete_all, documents, key_of_document
+from pynori.cdc.validity import SHARED, Sparing
 from pynori.cdc.writer import REFUSALS, Writer
 from pynori.errors import Conflict, OperationFailed, StatementFailed
 from pynori.sql.postgresql import Session
@@ -30,8 +31,9 @@ _PLAIN_BATCH_COUNT = 3  # plain rows are so cheap that the hand-over of a commit
 
 
 class Loader:
-    def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable]) -> None:
+    def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable], sparing: Sparing) -> None:
         self._session, self._writer, self._roots = session, writer, roots
+        self._sparing = sparing
         # RavenDB's name for the state of a table, unless the table is mapped twice.
         tables = [table for root in roots for table in root.walk()]
         titles = [table.source.title for table in tables]
@@ -50,12 +52,16 @@ class Loader:
                 continue
             check_row_security(table)
             self._lock(table)
+            earlier_etag = None
             if table is root:
+                earlier_etag = self._etag_of_earlier_documents(root, progress)
                 self._begin(root, collection, progress)
             self._load_table(table, progress)
             if table is root and collection.sweep is not None:
                 self._sweep(root, collection.sweep[1])
                 collection.is_reload, collection.sweep = False, None
+            elif table is root and earlier_etag is not None:
+                self._warn_of_leftovers(root, earlier_etag)
             progress.initial_load_completed = True
             writer.commit()
 
@@ -69,6 +75,9 @@ class Loader:
         statement = table.select(table.read_columns, " AND ".join(comparisons))
         rows = self._session.query(statement + " LIMIT 1", patient=True)
         return dict(zip(table.read_columns, rows[0], strict=True)) if rows else None
+
+    def has_row(self, root: MappedTable, key: Key) -> bool:
+        return bool(valid_keys(self._session, root, [key])) and self.fetch(root, (key,)) is not None
 
     def refresh(self) -> None:
         """Read some of the documents in doubt from the source again, with all their rows."""
@@ -120,19 +129,41 @@ class Loader:
             raise SourceChanged
 
     def _begin(self, root: MappedTable, collection: CollectionState, progress: TableState) -> None:
-        """A reload knows the documents that it has not written by their etags, which hold on one instance only."""
+        """A load knows the documents that it has not written by their etags, which hold on one instance only."""
         database = self._writer.database
         if collection.is_reload and (collection.sweep is None or collection.sweep[0] != database.id):
             collection.sweep, progress.last_key_values = (database.id, database.last_etag), None
-        if progress.last_key_values is None:
+        if progress.last_key_values is None and not self._writer.is_shared(root):
             delete_all(self._writer, [orphans_prefix(root)])
 
     def _sweep(self, root: MappedTable, etag: int) -> None:
         writer, dropped = self._writer, frozenset(root.walk())
-        failed = {id.lower() for id in writer.failures}
-        for page in documents(writer.database, f"{root.collection}/", etag):
+        if not writer.is_shared(root):
+            for keys in self._leftovers(root, etag):
+                writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys])
+        elif any(self._leftovers(root, etag)):
+            self._sparing.note(writer, root, f"a reload has kept the documents without a row, since {SHARED}")
+
+    def _etag_of_earlier_documents(self, root: MappedTable, progress: TableState) -> int | None:
+        """None: the collection is empty, or the load has written some of its documents already."""
+        database = self._writer.database
+        if progress.last_key_values is None and count_documents(database, f"{root.collection}/", 1):
+            return database.last_etag
+        return None
+
+    def _warn_of_leftovers(self, root: MappedTable, etag: int) -> None:
+        """A first load deletes nothing, since the documents that it finds are not the task's."""
+        if root.definition.on_delete.ignore_deletes or self._writer.is_shared(root):
+            return
+        if count := sum(map(len, self._leftovers(root, etag))):
+            self._sparing.note(self._writer, root, f"the first load has found no row for {count} of its documents")
+
+    def _leftovers(self, root: MappedTable, etag: int) -> Iterator[list[Key]]:
+        """Yield pages of the keys of the documents that a load has not written since an etag."""
+        failed = {id.lower() for id in self._writer.failures}
+        for page in documents(self._writer.database, f"{root.collection}/", etag):
             keys = (key_of_document(root, id, body) for id, body in page if id.lower() not in failed)
-            writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys if key])
+            yield [key for key in keys if key]
 
     def _read(self, table: MappedTable, condition: str, batch_count: int = 1) -> Iterator[Piece]:
         """In the order of their places, so that a document is written once for each embedded table."""

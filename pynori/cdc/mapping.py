@@ -47,6 +47,7 @@ class Change:
     is_delete: bool = False
     is_load: bool = False  # the embedded rows of its document follow
     is_move: bool = False  # one half of an update that has changed the place
+    is_new: bool = False  # the row did not have this place before
     is_incomplete: bool = False  # what `values` lacks may have changed
     dropped: frozenset[MappedTable] = frozenset()  # tables whose rows go together with this one
     position: Any = None  # its producer's
@@ -181,6 +182,11 @@ class MappedTable:
 
     def key_of(self, item: Body) -> Key:
         return tuple([_key_part(item.get(name)) for name in self._key_properties])
+
+    def mapped_names(self) -> list[str]:
+        """Return the properties that the task writes for a row."""
+        links = [link.property_name for link in self.definition.linked_tables]
+        return [*(name for _, name, _ in self.properties), *links, *(child.name for child in self.children)]
 
     def empty(self) -> Any:
         """The property of a parent that has no rows of this table."""

@@ -71,11 +71,17 @@ def check_source(session: Session, sink: Sink, names: Names) -> dict[str, Any]:
             check_row_security(table)
         session.query(table.select(table.read_columns, "false"))
     statements = [step.statement for step in plan_setup(session, roots, names.publication).steps]
+    warnings = []
     if read_slot(session, names.slot) is None:
         failover = ", failover => true" if has_failover_slots(session) else ""
         statements.append(f"SELECT pg_create_logical_replication_slot('{names.slot}', 'pgoutput'{failover})")
+    else:
+        warnings.append(
+            f"The slot '{names.slot}' exists. The task consumes all its changes, and drops it when it is reset or "
+            "removed. No other consumer may use it."
+        )
     titles = [table.source.title for table in tables]
-    return {"Success": True, "Error": None, "CompletedTables": titles, "Warnings": [], "Statements": statements}
+    return {"Success": True, "Error": None, "CompletedTables": titles, "Warnings": warnings, "Statements": statements}
 
 
 def _result(database: Database, table: MappedTable, values: Values, is_delete: bool) -> dict[str, Any]:

@@ -39,6 +39,7 @@ class State(msgspec.Struct, rename="pascal"):
     version: int = VERSION
     minor_version: int | msgspec.UnsetType = msgspec.UNSET
     slot_name: str = ""  # "": the slot has to be replaced
+    slot_lsn: str | msgspec.UnsetType = msgspec.UNSET  # where the slot began, if the task has created it
     generation: int = 0
     last_lsn: str = "0/0"  # all transactions that end here or before are applied
     partial: tuple[str, int] = ("0/0", 0)  # the commit of a later one, and how many of its changes are applied

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 
 from pynori_core.documents import Batch
@@ -76,8 +76,9 @@ def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
             writer.commit(batch)
 
 
-def doubt_conflicts(writer: Writer, roots: Sequence[MappedTable]) -> None:
+def doubt_conflicts(writer: Writer, roots: Sequence[MappedTable], has_row: Callable[[MappedTable, Key], bool]) -> None:
     """Have the source decide the conflicts among the task's documents, as they arise when a member returns."""
+    shared = {root for root in roots if writer.is_shared(root)}
     database, after = writer.database, ""
     while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX and (
         ids := database.conflicted(after, limits.CONFLICTS_STEP)
@@ -90,7 +91,9 @@ def doubt_conflicts(writer: Writer, roots: Sequence[MappedTable]) -> None:
                     writer.doubt(root, tuple(body["@metadata"][PLACE][1][0]))
                     batch.delete(id)
                 elif _is_of(root, body) and (key := key_of_document(root, body["@metadata"].get("@id", id), body)):
-                    writer.doubt(root, key)
+                    is_own = root not in shared or has_row(root, key)
+                    if is_own:
+                        writer.doubt(root, key)
         if len(batch) or lower(state_id(writer.state.configuration_name)) in map(lower, ids):
             writer.commit(batch)
 

@@ -18,6 +18,7 @@ from typing import NoReturn
 from pynori import limits
 from pynori.cdc import pgoutput, validity
 from pynori.cdc.catalog import SourceChanged, read_tables
+from pynori.cdc.duplicates import Duplicates
 from pynori.cdc.fingerprints import observe
 from pynori.cdc.history import History
 from pynori.cdc.loading import Loader
@@ -46,6 +47,7 @@ class Activity:
     lag_seconds: float = 0.0
     restricted_tables: tuple[str, ...] = ()  # those that row-level security keeps the task from reading
     staleness_warnings: tuple[str, ...] = ()
+    duplicate_warnings: tuple[str, ...] = ()
     # Others add to this: the collections and keys of documents to repair, and a future for the end of that.
     repairs: SimpleQueue[tuple[list[tuple[str, Key]], Future[None]]] = field(default_factory=SimpleQueue)
 
@@ -58,6 +60,7 @@ class Stream:
         self._session, self._replication, self._names, self._roots = session, replication, names, roots
         self._writer, self._loader, self._activity = writer, loader, activity
         self._sparing = sparing
+        self._duplicates = Duplicates(session, writer, roots)
         activity.staleness_warnings = sparing.warnings(writer.state)
         self._now_ms, self._visibility = writer.clock.monotonic_ms, Visibility(session, writer.interrupt)
         self._tables: dict[int, list[MappedTable]] = {}  # by the oid under which their changes are sent
@@ -87,6 +90,8 @@ class Stream:
     def run(self) -> None:
         """Until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
         writer = self._writer
+        self._duplicates.search_all()
+        self._activity.duplicate_warnings = self._duplicates.warnings()
         self._measure()
         if self._activity.slot is not None:
             self._confirmed_lsn = self._activity.slot.confirmed_lsn
@@ -168,8 +173,9 @@ class Stream:
             if old is not None and (new is None or is_move):
                 self._changes.append(Change(table, old, is_delete=True, is_move=is_move, position=position))
             if new is not None:
+                is_new = is_move or message[pgoutput.KIND] == pgoutput.INSERT
                 self._changes.append(
-                    Change(table, new, is_move=is_move, is_incomplete=is_incomplete, position=position)
+                    Change(table, new, is_move=is_move, is_new=is_new, is_incomplete=is_incomplete, position=position)
                 )
 
     def _take_truncate(self, message: bytes) -> None:
@@ -179,7 +185,10 @@ class Stream:
             if not oids.issuperset(member.oid for member in table.source.published_members):
                 self._reload(table, "only some of the tables that have its rows were truncated")
         for root in self._roots:
-            if self._commit_lsn >= self._since[root]:
+            tables = self._current(table for table in root.walk() if table.source.oid in oids)
+            if tables and self._writer.is_shared(root):
+                self._warn(tables[0], f"the truncated rows have been kept, since {validity.SHARED}")
+            elif tables:
                 truncate(self._writer, root, oids)
 
     def _current(self, tables: Iterable[MappedTable]) -> list[MappedTable]:
@@ -270,7 +279,7 @@ class Stream:
         is_check_due = now_ms - self._checked_ms >= limits.CDC_CHECK_PERIOD_MS
         before, self._conflict_count = self._conflict_count, writer.database.conflict_count
         if self._conflict_count and (is_check_due or self._conflict_count != before):
-            doubt_conflicts(writer, self._roots)
+            doubt_conflicts(writer, self._roots, self._loader.has_row)
         while writer.state.refreshing and self._visibility.is_complete():
             self._loader.refresh()
         self._repair()
@@ -278,6 +287,9 @@ class Stream:
         writer.report()
         if is_check_due:
             self._check_source()
+            if (writer.contested_keys or writer.reduced_tables) and self._visibility.is_complete():
+                self._duplicates.search_changed()
+                activity.duplicate_warnings = self._duplicates.warnings()
         is_busy = now_ms - self._written_ms < _IDLE_TICK_MS
         if is_busy or is_check_due:
             self._measure()
@@ -336,10 +348,13 @@ class Stream:
             reason = "rows were written to a partition that is gone"
             if not self._sparing.applies_to(table.root):
                 self._reload(table, reason)
-            self._sparing.note(self._writer, table.root, f"table '{table.source.title}': {reason}")
-            self._activity.staleness_warnings = self._sparing.warnings(self._writer.state)
-            self._writer.commit()
+            self._warn(table, reason)
         self._check_identity(table, relation)
+
+    def _warn(self, table: MappedTable, reason: str) -> None:
+        self._sparing.note(self._writer, table.root, f"table '{table.source.title}': {reason}")
+        self._activity.staleness_warnings = self._sparing.warnings(self._writer.state)
+        self._writer.commit()
 
     def _reload(self, table: MappedTable, reason: str) -> NoReturn:
         self._flush(self._whole_count)

@@ -17,6 +17,7 @@ from pynori.runtime import log
 from pynori.sql.postgresql import Session
 
 Observations = Mapping[MappedTable, Observation]
+SHARED = "another CDC sink fills the collection too"
 
 
 @dataclass(frozen=True, slots=True)

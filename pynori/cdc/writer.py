@@ -31,6 +31,7 @@ from pynori.errors import (
 )
 from pynori.runtime.clock import Clock
 from pynori.sql.postgresql import Interrupt, Interrupted
+from pynori.text.filters import lower
 
 Result = TypeVar("Result")
 REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist)  # of what a commit contains
@@ -69,6 +70,9 @@ class Surroundings(Protocol):
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
         """Store the failures by document id, and how many more rows are applied."""
 
+    async def shared_collections(self) -> frozenset[str]:
+        """Return the collections that other CDC sinks of the database fill, in lower case."""
+
     async def replicated_etag(self) -> int | None:
         """The etag up to which every other member has this one's writes; None: the database has no other instance."""
 
@@ -87,6 +91,9 @@ class Writer:
         self.is_repeat = False  # as in `Assembly`
         self.etag = 0  # of the last commit
         self.row_count = 0  # since the last report
+        # Of tables without a unique key, since the last search for duplicates.
+        self.contested_keys: dict[MappedTable, set[Key]] = {}  # as in `Assembly`
+        self.reduced_tables: set[MappedTable] = set()  # they have lost rows
         self._loop = asyncio.get_running_loop()
         self._reported, self._reported_ms = dict(failures), 0.0
 
@@ -109,6 +116,7 @@ class Writer:
                     if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES * (2 if _is_within(changes, end) else 1):
                         break
                 self._note_doubts(assembly, changes[start:end])
+                self._note_contests(assembly, changes[start:end])
                 advance(end)
                 self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()))
                 self.row_count += end - start
@@ -162,6 +170,10 @@ class Writer:
         if (root.collection, key) not in self.state.refreshing:
             self.state.refreshing.append((root.collection, key))
 
+    def is_shared(self, root: MappedTable) -> bool:
+        """Return whether another task fills the collection too, so that a document without a row may be that task's."""
+        return lower(root.collection) in self.call(self.surroundings.shared_collections())
+
     def call(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
         return self._wait(self._start(coroutine))
 
@@ -177,6 +189,13 @@ class Writer:
             if key is not None and document_id(change.table.collection, key) in self.failures:
                 doubtful.add((change.table.collection, key))
         self.state.refreshing += sorted(doubtful.difference(self.state.refreshing))
+
+    def _note_contests(self, assembly: Assembly, changes: Sequence[Change]) -> None:
+        self.reduced_tables.update(change.table for change in changes if change.is_delete)
+        for table, key in assembly.contested:
+            keys = self.contested_keys.setdefault(table, set())
+            if len(keys) < limits.CDC_REFRESH_DOCUMENTS_MAX:
+                keys.add(key)
 
     def _fail(self, change: Change, reason: str) -> None:
         table, key = change.table, _root_key(change)

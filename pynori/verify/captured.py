@@ -22,6 +22,7 @@ from pynori.cdc.mapping import Body, Key, Keys, MappedTable, RowFailed, Values, 
 from pynori.cdc.slots import parse_lsn
 from pynori.cdc.state import State
 from pynori.cdc.stored import key_in_id, key_of_document
+from pynori.cdc.validity import SHARED
 from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.database import Database
@@ -52,6 +53,9 @@ class CapturingTask(WatchedTask, Protocol):
     def state(self) -> State | None:
         """Return the state that this instance has of the task's present generation."""
 
+    def shared_collections(self) -> frozenset[str]:
+        """Return the collections that other CDC sinks of the database fill, in lower case."""
+
     def refresh(self, collection: str, keys: Sequence[Key]) -> None:
         """Have the task read documents from the source again. Raises: Unavailable."""
 
@@ -69,6 +73,7 @@ class CapturedComparison(Comparison):
         self._session = session
         self._root = root
         self._capturing = task
+        self._is_shared = lower(root.collection) in task.shared_collections()
         self._key_names = sql_names(root.places[0])
         scripts = [
             script for table in root.walk() for script in (table.definition.patch, table.definition.on_delete.patch)
@@ -116,7 +121,7 @@ class CapturedComparison(Comparison):
     def notes(self) -> list[str]:
         if not self._has_scripts:
             return []
-        names = sorted({name for table in self._root.walk() for name in _mapped_names(table)} & self._assigned)
+        names = sorted({name for table in self._root.walk() for name in table.mapped_names()} & self._assigned)
         ending = f", including the mapped properties {', '.join(names)}" if names else ""
         return [f"What the scripts of {self.name} write is not compared{ending}."]
 
@@ -339,7 +344,7 @@ class CapturedComparison(Comparison):
             return None
         if root.definition.on_delete.ignore_deletes or key_of_document(root, id, decode(document.json)) is None:
             return None
-        return Finding(Kind.EXTRA, "the document", is_unknown=True)
+        return Finding(Kind.EXTRA, "the document", SHARED if self._is_shared else "", is_unknown=True)
 
     def _is_ignored(self, name: str) -> bool:
         return name in self._assigned or name.lower() in self._ignored
@@ -360,8 +365,13 @@ def _add_rows(
             id = document_id(table.collection, table.root_key(values) or ())
             failed[id] = Finding(Kind.FAILED, f"a row of {table.source.title}: {error}")
             continue
-        if keys is not None:
-            rows[_place(table.parent, keys[:-1]) if table.parent else ()][keys[-1]] = values
+        if keys is None:
+            continue
+        siblings = rows[_place(table.parent, keys[:-1]) if table.parent else ()]
+        if keys[-1] in siblings:
+            detail = f"several rows of {table.source.title} have the same key"
+            failed[document_id(table.collection, keys[0])] = Finding(Kind.FAILED, detail, "the key is not unique")
+        siblings[keys[-1]] = values
 
 
 def _hash_of(id: str) -> int:
@@ -381,8 +391,3 @@ def _versions(root: MappedTable, rows: Rows) -> dict[str, int]:
                 versions[place[0] if place else normal_key(root, key)].append(values[_VERSION] or "")
     ids = {document_id(root.collection, key): normal_key(root, key) for key in rows[root][()]}
     return {id: hash(tuple(sorted(versions[key]))) for id, key in ids.items()}
-
-
-def _mapped_names(table: MappedTable) -> list[str]:
-    links = [link.property_name for link in table.definition.linked_tables]
-    return [*(name for _, name, _ in table.properties), *links, *(child.name for child in table.children)]

@@ -75,6 +75,21 @@ def test_a_source_that_is_put_back(target, case):
         stops_until_reset(target, words.get(case, "are not those that the task has applied"))
 
 
+def test_a_source_that_is_put_back_to_before_a_reset(target):
+    source = target.source.server
+    start(target)
+    with target.disabled():
+        image = source.take_image()
+    target.sql("insert into t values (2, 2)")
+    target.ask("RESET", "~/admin/etl?configurationName=legacy")
+    target.becomes(lambda: target.state()["Generation"] > 0, True)
+    is_equal(target)
+    with target.disabled():
+        source.put_back(image)
+        pass_position(target)
+    stops_until_reset(target, "is older than the one that the task has created")
+
+
 def test_a_source_that_has_lost_nothing(target, monkeypatch):
     """After a crash the slot is behind the state. A promotion changes the timeline."""
     monkeypatch.setattr(limits, "CDC_BATCH_ROWS_MAX", 3)

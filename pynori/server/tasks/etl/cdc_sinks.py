@@ -36,12 +36,17 @@ from pynori.server.tasks.responsible import ClusterHost
 from pynori.sql.addresses import TITLES, SqlAddress, parse_address
 from pynori.sql.connections import require_driver
 from pynori.sql.postgresql import Session
+from pynori.text.filters import lower
 
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
 _STALE_ADVICE = (
-    "A reload would remove what is not in the source. Compare with `pynori etl verify`. Then either run "
-    "`pynori etl reset`, or dismiss this warning with `pynori etl retry --discard`."
+    "Compare with `pynori etl verify`. `pynori etl reset` removes what is not in the source, unless another CDC sink "
+    "fills the collection too. `pynori etl retry --discard` dismisses this warning."
+)
+_DUPLICATES_ADVICE = (
+    "Only one of these rows is shown. `pynori etl verify` lists the documents. Give the table 'PrimaryKeyColumns' that "
+    "are unique, or correct the rows."
 )
 
 
@@ -162,6 +167,10 @@ class CdcSink(Pipeline):
         position, self.is_working = {"LastLsn": lsn}, self.is_working or row_count > 0
         await self.save(Progress(self.generation, self.retries, self.discards, position, listed, loaded, succeeded_at))
 
+    async def shared_collections(self) -> frozenset[str]:
+        others = (task for task in self._tasks() if status_id(task) != status_id(self.task))
+        return frozenset(lower(table.collection_name) for task in others for table in parse_sink(task).tables)
+
     async def replicated_etag(self) -> int | None:
         state = self.site.state
         topology = state.records.shared(self.site.database.name)["Topology"] if self._has_task() else {}
@@ -236,6 +245,10 @@ class CdcSink(Pipeline):
             found.append(Problem(f"cdc-row-security/{self.id}", text, ROW_SECURITY_ADVICE, severity=Severity.HINT))
         if warnings := self._activity.staleness_warnings:
             found.append(Problem(f"cdc-stale/{self.id}", f"{self.title}: {'; '.join(warnings)}", _STALE_ADVICE))
+        if warnings := self._activity.duplicate_warnings:
+            found.append(
+                Problem(f"cdc-duplicates/{self.id}", f"{self.title}: {'; '.join(warnings)}", _DUPLICATES_ADVICE)
+            )
         return found
 
     async def tend(self) -> None:
@@ -266,9 +279,11 @@ class CdcSink(Pipeline):
         return (self.site.clock.now() - last).total_seconds() if last else 0.0
 
     def _has_task(self) -> bool:
+        return any(status_id(task) == status_id(self.task) for task in self._tasks())
+
+    def _tasks(self) -> Sequence[Definition]:
         records, name = self.site.state.records, self.site.database.name
-        tasks = records.shared(name).get("CdcSinks") or () if records.has(name) else ()
-        return any(status_id(each) == status_id(self.task) for each in tasks)
+        return records.shared(name).get("CdcSinks") or () if records.has(name) else ()
 
     def _names(self) -> Names:
         return names_of(self.task, self.site.group_id, status_id(self.task))

@@ -200,5 +200,8 @@ class _Capturing(_Watching[CdcSink]):
     def state(self) -> State | None:
         return self._pipeline.read_state()
 
+    def shared_collections(self) -> frozenset[str]:
+        return self._verifying.on_loop(self._pipeline.shared_collections())
+
     def refresh(self, collection: str, keys: Sequence[Key]) -> None:
         self._request(partial(self._pipeline.refresh, [(collection, key) for key in keys]))

@@ -1,0 +1,88 @@
+"""A task deletes only what it can tell is its own, and tells of rows that compete for a document."""
+
+import pytest
+from click.testing import CliRunner
+
+from pynori.cli.etl import command
+from tests.cdc.sinks import Target, child, root
+
+
+def verify(target, *options):
+    return CliRunner().invoke(command, ["verify", f"{target.url}/{target.name}", "legacy", *options])
+
+
+def has_ids(target, *ids):
+    target.becomes(lambda: sorted(target.documents("T/")), list(ids))
+
+
+def warns(target, words, expected=True):
+    target.becomes(lambda: words in target.problems(), expected)
+
+
+def test_two_tasks_that_fill_one_collection(target):
+    target.sql("""create table t (id int primary key) partition by range (id);
+        create table t1 partition of t for values from (0) to (10);
+        create table t2 partition of t for values from (10) to (20);
+        create table u (id int primary key); insert into t values (1), (11); insert into u values (2)""")
+    target.define(root("t", "id"))
+    Target(target.url, target.name, target.source).define(root("u", "id") | {"CollectionName": "T"}, Name="other")
+    has_ids(target, "1", "11", "2")
+    assert "may be stale" not in target.problems()
+    target.sql("drop table t1")
+    warns(target, "a reload has kept the documents without a row")
+    target.sql("truncate t; insert into t values (12)")
+    warns(target, "the truncated rows have been kept")
+    has_ids(target, "1", "11", "12", "2")
+    assert "another CDC sink fills" in verify(target, "--repair", "--unknown", "delete").output
+    has_ids(target, "1", "11", "12", "2")
+
+
+@pytest.mark.parametrize("name", ["t", "l"])
+def test_rows_with_the_same_key(target, name):
+    target.sql("""create table t (id int, n int); create table l (id int, n int, t int default 1);
+        insert into t values (1, 1); insert into l values (1, 1)""")
+    target.define(root("t", "id n", EmbeddedTables=[child("l", "id n", "t")]))
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    words = f"several rows of 'public.{name}' have the same key, for example in the document 'T/1'"
+    target.sql(f"insert into {name} values (1, 2)")
+    warns(target, words)
+    verification = verify(target)
+    assert verification.exit_code == 7 and "have the same key" in verification.output
+    target.sql(f"delete from {name} where n = 2")
+    warns(target, words, False)
+    target.sql(f"insert into {name} values (1, 2)")
+    warns(target, words)
+    target.ask("RESET", "~/admin/etl?configurationName=legacy")
+    target.becomes(lambda: target.state()["Generation"] > 0, True)
+    warns(target, words)
+
+
+def test_a_first_load_tells_of_documents_without_a_row(target):
+    target.sql("create table t (id int primary key); insert into t values (1)")
+    for key in (1, 3):
+        target.ask("PUT", f"~/docs?id=T/{key}", {"id": key, "@metadata": {"@collection": "T"}})
+    target.define(root("t", "id"))
+    warns(target, "no row for 1 of its documents")
+    has_ids(target, "1", "3")
+
+
+def test_a_row_that_changes_its_partition_keeps_its_document(target):
+    target.sql("""create table t (id int, n int, primary key (id, n)) partition by list (n);
+        create table t0 partition of t for values in (0); create table t1 partition of t for values in (1);
+        insert into t values (1, 0)""")
+    target.define(root("t", "id n"))
+    has_ids(target, "1")
+    target.ask("PATCH", "~/docs?id=T/1", {"Patch": {"Script": "this.Note = 'mine'"}})
+    target.sql("update t set n = 1")
+    target.holds("T/", {"1": {"id": 1, "n": 1, "Note": "mine"}})
+    target.sql("delete from t")
+    has_ids(target)
+
+
+def test_a_dry_run_warns_of_an_existing_slot(target):
+    slot = target.source.name
+    target.sql("create table t (id int primary key)")
+    target.sql("select pg_create_logical_replication_slot(%s, 'pgoutput')", [slot])
+    warnings = target.dry_run(root("t", "id"), Postgres={"SlotName": slot})["Warnings"]
+    target.sql("select pg_drop_replication_slot(%s)", [slot])
+    assert len(warnings) == 1 and f"The slot '{slot}' exists" in warnings[0]
