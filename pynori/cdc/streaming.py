@@ -71,6 +71,7 @@ class Stream:
         self._columns: dict[int, list[str]] = {}  # by oid, of the rows that follow
         self._incomplete: dict[int, set[MappedTable]] = {}  # by oid, the tables that need more than those columns
         self._described = (0, 0, 0)  # the oid of the last relation, and the commit and count at which it came
+        self._partitions: list[tuple[MappedTable, pgoutput.Relation]] = []  # if a row follows, and not a TRUNCATE
         self._mark = ""  # of the transaction that is arriving
         assert isinstance(writer.state.history, History)
         self._history = writer.state.history
@@ -136,6 +137,10 @@ class Stream:
         elif kind == pgoutput.RELATION:
             self._take_relation(pgoutput.relation(message))
         elif kind in (pgoutput.INSERT, pgoutput.UPDATE, pgoutput.DELETE, pgoutput.TRUNCATE):
+            while self._partitions:
+                table, relation = self._partitions.pop()
+                if kind != pgoutput.TRUNCATE:
+                    self._check_partition(table, relation)
             if self._commit_lsn != self._skipped[0] or self._count >= self._skipped[1]:
                 (self._take_truncate if kind == pgoutput.TRUNCATE else self._take_row)(message)
             self._count += 1
@@ -155,7 +160,7 @@ class Stream:
         if not tables and before[1:] == self._described[1:]:  # a partition is described right after its table
             for table in self._current(self._tables.get(before[0], ())):
                 if table.source.is_partitioned:
-                    self._check_partition(table, relation)
+                    self._partitions.append((table, relation))
 
     def _take_row(self, message: bytes) -> None:
         oid = pgoutput.table_oid(message)

@@ -82,6 +82,7 @@ def undo_all(
     publication = read_publication(session, name)
     added = _added_oids(publication, alterations)
     members = read_members(session, {alteration.oid for alteration in alterations})
+    published = added | {oid for oid, by_name in read_listings(session, members).items() if name in by_name}
     if publication is not None and publication.is_marked:
         _run_if_allowed(session, Step(f"DROP PUBLICATION IF EXISTS {quote_name('postgresql', name)}"))
     else:
@@ -90,7 +91,7 @@ def undo_all(
     listings, bequests = read_listings(session, members), []
     for alteration in alterations:
         member = members.get(alteration.oid)
-        if member is None or (earlier := _earlier_identity(member, alteration, member.oid in added)) is None:
+        if member is None or (earlier := _earlier_identity(member, alteration, member.oid in published)) is None:
             continue
         own_listings = listings[member.oid].values()
         refusing = refusals(member, member.identity, own_listings, session.version).keys()

@@ -3,8 +3,10 @@
 import pytest
 from click.testing import CliRunner
 
+from pynori import limits
 from pynori.cli.etl import command
 from tests.cdc.sinks import Target, child, root
+from tests.waiting import wait_until
 
 
 def verify(target, *options):
@@ -86,3 +88,29 @@ def test_a_dry_run_warns_of_an_existing_slot(target):
     warnings = target.dry_run(root("t", "id"), Postgres={"SlotName": slot})["Warnings"]
     target.sql("select pg_drop_replication_slot(%s)", [slot])
     assert len(warnings) == 1 and f"The slot '{slot}' exists" in warnings[0]
+
+
+def test_an_unmapped_table_in_a_truncate_is_not_taken_for_a_partition(target, monkeypatch):
+    monkeypatch.setattr(limits, "CDC_CHECK_PERIOD_MS", 600_000)  # the catalog would show the truncation too
+    target.sql("""create table t (id int primary key) partition by range (id);
+        create table t1 partition of t default; create table u (id int primary key);
+        create publication p for table t, u with (publish_via_partition_root)""")
+    target.define(root("t", "id"), Postgres={"PublicationName": "p"}, SkipInitialLoad=True)
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    target.sql("truncate t, u; insert into t values (1)")
+    has_ids(target, "1")
+    assert "may be stale" not in target.problems()
+
+
+def test_removal_restores_the_identity_of_a_renamed_partition(target):
+    target.sql("""create table t (id int primary key);
+        create table l (id int primary key, t int) partition by range (id);
+        create table l1 partition of l default""")
+    target.define(root("t", "id", EmbeddedTables=[child("l", "id", "t")]))
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    target.switch(False)
+    identity = "select relreplident::text from pg_class where relname = 'l2'"
+    target.sql("alter table l1 rename to l2")
+    assert target.sql(identity) == [("f",)]
+    target.remove()
+    wait_until(lambda: target.sql(identity) == [("d",)])
