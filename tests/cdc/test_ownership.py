@@ -32,7 +32,7 @@ def test_two_tasks_that_fill_one_collection(target):
     assert "may be stale" not in target.problems()
     target.sql("drop table t1")
     warns(target, "a reload has kept the documents without a row")
-    target.sql("truncate t; insert into t values (12)")
+    target.sql("truncate u; insert into u values (12)")
     warns(target, "the truncated rows have been kept")
     has_ids(target, "1", "11", "12", "2")
     assert "another CDC sink fills" in verify(target, "--repair", "--unknown", "delete").output
