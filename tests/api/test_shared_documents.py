@@ -164,7 +164,8 @@ def test_an_update_that_ends_an_upgrade_stores_the_other_fields(memory: pynori.D
             return values | values["price"] if isinstance(values["price"], dict) else values
 
     items = memory.collection(Item)
-    keys = [memory.collection("Items").put({"price": {"price": 5, "currency": "USD"}}) for _ in range(4)]
+    old = {"price": {"price": 5, "currency": "USD"}}
+    keys = [memory.collection("Items").put(old | default) for default in ({}, {"currency": "EUR"}) * 2]
     items.update(keys[0], price=7)
     items.increment(keys[1], price=2)
     memory.transaction(lambda session: setattr(session.get(Item, keys[2]), "price", 7))

@@ -67,7 +67,7 @@ def _with_upgrade(
     replaces_old_form = any(stored.get(name) != before.get(name) for name in changed)
     if not replaces_old_form:
         return updated
-    absent = {name: text for name, text in supplied.items() if name not in stored}
+    absent = {name: text for name, text in supplied.items() if _is_default(shape.by_name[name], stored.get(name))}
     if actual is None:
         return updated | absent
     return updated | {

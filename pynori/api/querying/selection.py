@@ -381,7 +381,7 @@ class Selection(Generic[T]):
 
     def _check_classes(self, matching: Matching[T]) -> None:
         """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
-        if not self._documents.model.relatives():
+        if not self._documents.model.relatives():  # other marks are met on the way, which needs no index
             return
         rows = self._page(matching) if self._query.is_paged else matching.stream(matching.marked_as_others(), wanted=1)
         for row in rows:
