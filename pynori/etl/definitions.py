@@ -23,6 +23,7 @@ _LOAD_TO_NAMED = re.compile(r"""(?<![\w$])loadTo\s*\(\s*(?:'([^'\\\n]*)'|"([^"\\
 _BRACKET = re.compile(rf"{_STRING}|`(?:[^`\\]|\\.)*`|\\.|([{{}}])")
 _LITERAL_BEGINNING = re.compile(r"\s*(?:\(\s*)?(?=\{)")
 _VARIABLE_ARGUMENT = re.compile(r"\s*(?:\(\s*)?([A-Za-z_$][\w$]*)\s*\)")
+_STRING_OR_KEY = re.compile(rf"{_STRING}|[{{,]\s*[\w$]+\s*:")
 _OPEN_NAMES = re.compile(r"\.\.\.|\]\s*:")  # a spread, or a computed name
 _BEHAVIOR = re.compile(r"\bfunction\s+((?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior)\b")
 
@@ -95,11 +96,14 @@ def _variable_at(code: str, start: int) -> str | None:
     loaded_at = {loaded.start(1) for call in calls if (loaded := _VARIABLE_ARGUMENT.match(code, call.end()))}
     literals: list[str | None] = []
     properties: list[str] = []
+    others = [found.span() for found in _STRING_OR_KEY.finditer(code)]
     for use in re.finditer(rf"(?<![\w$.]){re.escape(argument[1])}(?![\w$])(?:\.([\w$]+)|\s*(=)\s*(?=\{{))?", code):
+        if any(first <= use.start() < end for first, end in others):
+            continue
         if use[1]:
             properties.append(f"{{{use[1]}}}")
         elif use[2]:
-            literals.append(_literal_before(r"[ \t]*[;\r\n]", code, use.end()))
+            literals.append(_literal_before(r"[ \t]*[;,\r\n]", code, use.end()))
         elif use.start() not in loaded_at:
             return None
     if not literals or None in literals or argument[1] == "this":

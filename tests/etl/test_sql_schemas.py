@@ -474,3 +474,70 @@ def test_a_key_within_a_document_decides_which_row_stays_and_keeps_its_spelling(
     db.settle()
     assert rows(mariadb, "items", "name") == [("Müller",), ("sofa",), ("x",)]
     assert rows(mariadb, "items JOIN uses ON item = number", "name") == [("Müller",), ("x",)]
+
+
+def define_script_for_each(db, sql, scripts):
+    """scripts: by table, which is also the collection. Returns a function that lists the ids of failed documents."""
+    task = db.define_sql(sql.url, next(iter(scripts.values())), *scripts)
+    task["Transforms"] = [{"Name": name, "Collections": [name], "Script": script} for name, script in scripts.items()]
+    db.call("PUT", "/admin/etl", task, id=task["TaskId"])
+
+    def failed_ids():
+        stats = db.call("GET", "/etl/stats", name="task")["Results"][0]["Stats"]
+        return sorted(failure["DocumentId"] for script in stats for failure in script["Statistics"]["FailedDocuments"])
+
+    return failed_ids
+
+
+def create_child(sql, name, parent):
+    key = f"FOREIGN KEY (parent) REFERENCES {parent} (id) ON DELETE CASCADE"
+    sql.execute(f"CREATE TABLE {name} (id varchar(9) PRIMARY KEY, parent varchar(9), {key})")
+
+
+def test_a_deletion_does_not_cascade_through_one_that_is_held(db, sql):
+    sql.execute("CREATE TABLE c (id varchar(9) PRIMARY KEY, parent varchar(9))")
+    for name, parent in ("oc", "po", "ap"):
+        create_child(sql, name, parent)
+    failed_ids = define_script_for_each(db, sql, {name: f"loadTo{name}({{ parent: this.P }})" for name in "cop"})
+    for name, parent in (("c", None), ("o", "c/1"), ("p", "o/1")):
+        db.put(f"{name}/1", name, P=parent)
+    wait_until(lambda: rows(sql, "p"))
+    sql.execute("INSERT INTO a VALUES ('a/1', 'p/1')")
+    db.put("p/1", "p", P="o/2")
+    db.delete("o/1")
+    wait_until(lambda: failed_ids() == ["o/1", "p/1"])
+    db.delete("c/1")
+    wait_until(lambda: failed_ids() == ["c/1", "o/1", "p/1"])
+    db.put("o/2", "o", P=None)
+    wait_until(lambda: not rows(sql, "c") and not failed_ids())
+    assert rows(sql, "a") == [("a/1", "p/1")]
+
+
+def test_a_new_parent_takes_the_unique_value_of_one_whose_deletion_is_held(db, sql):
+    sql.execute("CREATE TABLE c (id varchar(9) PRIMARY KEY, email varchar(20) NOT NULL UNIQUE)")
+    create_child(sql, "o", "c")
+    create_child(sql, "a", "o")
+    scripts = {"c": "loadToc({ email: this.Email })", "o": "loadToo({ parent: this.P })"}
+    failed_ids = define_script_for_each(db, sql, scripts)
+    db.put("c/1", "c", Email="ann")
+    db.put("o/1", "o", P="c/1")
+    wait_until(lambda: rows(sql, "o"))
+    sql.execute("INSERT INTO a VALUES ('a/1', 'o/1')")
+    db.put("o/1", "o", P="c/2")
+    db.delete("c/1")
+    db.put("c/2", "c", Email="ann")
+    wait_until(lambda: rows(sql, "c") == [("c/2", "ann")] and not failed_ids())
+    assert rows(sql, "a") == [("a/1", "o/1")]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "var address = { address: this.A }; loadTot(address)",
+        "var t = { kind: 't' }, n = 0; loadTo('t', t)",
+    ],
+)
+def test_the_name_of_a_variable_may_also_be_a_key_or_a_string(script):
+    given = {"Name": "s", "Collections": ["A"], "Script": script}
+    transform = Transform.of(given | {"DocumentIdPostfix": "", "Disabled": False, "ApplyToAllDocuments": False})
+    assert not transform.may_load("t", "notes")

@@ -49,6 +49,7 @@ class Unsent(NamedTuple):
     tables: frozenset[str]  # to which it loads, in lower case
     early_ids: frozenset[str]  # of the entries that are ahead of it
     failed_ids: tuple[str, ...]  # of its failed documents
+    held_ids: tuple[str, ...]  # of the documents whose own deletions wait
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,16 @@ from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
 from pynori.etl.definitions import Definition
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
-from pynori.etl.targets.base import METADATA, Doubtful, HalvingTarget, Refused, Setting, failure_of, own_metadata
+from pynori.etl.targets.base import (
+    HELD_DELETION,
+    METADATA,
+    Doubtful,
+    HalvingTarget,
+    Refused,
+    Setting,
+    failure_of,
+    own_metadata,
+)
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
 from pynori.etl.targets.sql_faults import Duplicate
 from pynori.etl.targets.sql_tables import Fields, Group, TableChange, TargetTable
@@ -135,13 +144,17 @@ class SqlTarget(HalvingTarget):
         self.open()
         failed: list[Failed] = []
         contested: list[tuple[Entry, Refused]] = []
+        has_duplicates = False
         for entry, refusal in self.refusals(entries):
+            has_duplicates |= isinstance(refusal, Duplicate)
             if isinstance(refusal, Contested):
                 contested.append((entry, refusal))
                 continue
             failed.append(failure_of(entry, refusal))
             if len(failed) == failures_max:
                 break
+        if has_duplicates:
+            self._release_unique_values([failure.change.id for failure in failed if failure.reason == HELD_DELETION])
         for may_delete in (False, True):
             written = self._exchange([entry for entry, _ in contested], may_delete)
             contested = [(entry, refusal) for entry, refusal in contested if entry[0].id not in written]
@@ -293,6 +306,14 @@ class SqlTarget(HalvingTarget):
                 dialect.insert(relation, [*compress(owners, chosen)], [*compress(same, chosen)], skips)
             if not known:
                 dialect.insert(relation, owners, same)
+
+    def _release_unique_values(self, held_ids: list[str]) -> None:
+        """A held deletion may wait for children, whose new parent waits for a unique value of the deleted one."""
+        assert self._dialect is not None
+        for table in self._tables:
+            if held_ids and not table.is_insert_only:
+                with suppress(Refused), self._dialect.transaction(keeps=True):
+                    TableChange(self._target_table(table), held_ids, []).release_unique_values()
 
     def _exchange(self, entries: list[Entry], may_delete: bool) -> set[str]:
         """Write documents after all of them have given up their unique values, and return the ids of the written."""

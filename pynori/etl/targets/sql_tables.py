@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property, partial
 from itertools import compress, product
 from typing import Any
+from zlib import crc32
 
 from pynori.etl.targets.base import HELD_DELETION, Blocked, Refused, Unsent, encode
 from pynori.etl.targets.dialects import Column, Dialect, Relation
@@ -122,7 +123,7 @@ class TableChange:
 
         other_tables: returns the tables of those scripts, by the names that the scripts use, in lower case.
         """
-        if not self._leaving or not any(script.early_ids or script.failed_ids for script in unsent):
+        if not self._leaving or not any(script.early_ids or script.failed_ids or script.held_ids for script in unsent):
             return
         following = [reference for reference in self._table.references if reference.follows_deletion]
         tables = other_tables() if following else {}
@@ -134,10 +135,16 @@ class TableChange:
             reached = _with_descendants(name, tables)
             early_ids = {id for script in unsent if script.tables & reached for id in script.early_ids}
             early = [id for id in self._leaving if id in early_ids]
-            if early and is_referred_to(early, reference):
+            if early and (reference.hidden_oid or is_referred_to(early, reference)):
                 raise Blocked(HELD_DELETION)
-            failed_ids = [id for script in unsent if name in script.tables for id in script.failed_ids]
-            if failed_ids and is_referred_to(self._leaving, reference, (child.relation, failed_ids)):
+            scripts = [script for script in unsent if name in script.tables]
+            failed_ids = [id for script in scripts for id in script.failed_ids]
+            # Where tables refer to each other in a circle, two held deletions could wait for each other.
+            if not any(tables[descendant].is_parent_of([self._table]) for descendant in reached):
+                failed_ids += [id for script in scripts for id in script.held_ids]
+            if not failed_ids:
+                continue
+            if reference.hidden_oid or is_referred_to(self._leaving, reference, (child.relation, failed_ids)):
                 raise Blocked(HELD_DELETION)
 
     def finish(self) -> None:
@@ -174,6 +181,17 @@ class TableChange:
             return
         self._write_placeholders(self._updated, ())
         self._write_placeholders(self._keyed, self._key)
+
+    def release_unique_values(self) -> None:
+        """Give the rows placeholders for their unique values. Their deletions are held, perhaps for a successor."""
+        if not self._table.has_unique_id or not self._table.layout.can_update:
+            return
+        for column in self._columns_to_vacate(self._table.script_columns):
+            placeholders = self._placeholders(column, len(self._ids))
+            if _is_string(column) and not self._table.layout.attributes[column.name].is_nullable:
+                placeholders = [f"~{crc32(id.encode()):08x}" for id in self._ids]  # they outlast the transaction
+            rows = [{column.name: placeholder} for placeholder in placeholders]
+            self._dialect.update(self._relation, self._table.layout, list(self._ids), rows, ())
 
     def _trim(self) -> None:
         """Delete the rows whose keys their documents do not have any more."""

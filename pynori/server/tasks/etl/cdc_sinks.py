@@ -42,7 +42,7 @@ STATE_NAME = "StateName"  # a field of a definition: the name of its state docum
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
 _STALE_ADVICE = (
     "Compare with `pynori etl verify`. `pynori etl reset` removes what is not in the source, unless another CDC sink "
-    "fills the collection too. `pynori etl retry --discard` dismisses this warning."
+    "fills the collection too. `pynori etl retry --discard` dismisses this warning, and the failed documents."
 )
 _DUPLICATES_ADVICE = (
     "Only one of these rows is shown. `pynori etl verify` lists the documents. Give the table 'PrimaryKeyColumns' that "

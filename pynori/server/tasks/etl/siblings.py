@@ -59,10 +59,10 @@ class Siblings:
     def _unsent_of(self, name: str, etags: dict[str, int]) -> Unsent:
         caught_up_etag = self._caught_up_etag(name)
         early_ids = frozenset(id for id, etag in etags.items() if etag > caught_up_etag)
-        # Deletions that are held do not count, or two scripts could wait for each other.
         failures = self._pipeline.stored_of(name).failures
         failed_ids = tuple(failure.document_id for failure in failures if failure.error != HELD_DELETION)
-        return Unsent(self._tables[name], early_ids, failed_ids)
+        held_ids = tuple(failure.document_id for failure in failures if failure.error == HELD_DELETION)
+        return Unsent(self._tables[name], early_ids, failed_ids, held_ids)
 
     def _caught_up_etag(self, name: str) -> int:
         return self._pipeline.site.caught_up.get((self._pipeline.first_id, name), 0)
