@@ -541,3 +541,26 @@ def test_the_name_of_a_variable_may_also_be_a_key_or_a_string(script):
     given = {"Name": "s", "Collections": ["A"], "Script": script}
     transform = Transform.of(given | {"DocumentIdPostfix": "", "Disabled": False, "ApplyToAllDocuments": False})
     assert not transform.may_load("t", "notes")
+
+
+@pytest.mark.parametrize("obstacle", ["backlog", "failure"])
+def test_a_deletion_does_not_overtake_a_move_within_one_script(db, sql, obstacle):
+    key = "FOREIGN KEY (parent) REFERENCES tree (id) ON DELETE CASCADE"
+    sql.execute(f"CREATE TABLE tree (id varchar(9) PRIMARY KEY, parent varchar(9), n int CHECK (n > 0), {key})")
+    create_child(sql, "notes", "tree")
+    db.put_all({"old": {}, "new": {}, "child": {"P": "old"}})
+    task = db.define_sql(sql.url, "if (!this.Skip) loadTotree({ parent: this.P ?? null, n: this.N ?? 1 })", "tree")
+    db.settle()
+    sql.execute("INSERT INTO notes VALUES ('note', 'child')")
+    task["TaskId"] = db.call("PUT", "/admin/etl", task | {"Disabled": True}, id=task["TaskId"])["TaskId"]
+    db.put("child", P="new", N=-1)
+    db.delete("old")
+    if obstacle == "backlog":
+        db.put_all({f"later/{n}": {"Skip": True} for n in range(1_200)})
+        db.put("child", P="new")
+    db.call("PUT", "/admin/etl", task, id=task["TaskId"])
+    if obstacle == "failure":
+        wait_until(lambda: sorted(db.failures()) == ["child", "old"])
+        db.put("child", P="new")
+    wait_until(lambda: rows(sql, "tree", "id") == [("child",), ("new",)] and not db.failures())
+    assert rows(sql, "notes") == [("note", "child")]

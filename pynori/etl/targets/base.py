@@ -21,7 +21,7 @@ from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling import jobs
 
 METADATA: Final = "@metadata"
-HELD_DELETION: Final = "the deletion would cascade to rows that another script of the task has yet to bring up to date"
+HELD_DELETION: Final = "the deletion would cascade to rows that the task has yet to bring up to date"
 # These describe a document where it is stored, and mean nothing at a target.
 _STORED = frozenset(("@id", "@change-vector", "@last-modified", "@flags"))
 encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -44,7 +44,7 @@ class Doubtful(Refused):
 
 
 class Unsent(NamedTuple):
-    """What another script of the task has not sent yet."""
+    """What a script of the task has not sent yet."""
 
     tables: frozenset[str]  # to which it loads, in lower case
     early_ids: frozenset[str]  # of the entries that are ahead of it

@@ -28,6 +28,7 @@ from pynori.etl.targets.base import (
     HalvingTarget,
     Refused,
     Setting,
+    Unsent,
     failure_of,
     own_metadata,
 )
@@ -65,7 +66,8 @@ class SqlTarget(HalvingTarget):
         listed = [Table(e["TableName"], e["DocumentIdColumn"], e["InsertOnlyMode"]) for e in setting.task["SqlTables"]]
         loaded = {name.lower() for name in setting.transform.loaded()}
         self._tables = [each for each in listed if each.name.lower() in loaded]
-        self._other_tables = [table for table in listed if table not in self._tables]
+        self._task_tables = listed
+        self._unwritten_ids: set[str] = set()  # of the failed documents, and the entries that are not committed yet
         self._has_attachments = setting.transform.mentions("loadAttachment")
         self._dialect: Dialect | None = None
         self._relations: dict[Table, TargetTable] = {}  # as they were found during this batch
@@ -142,6 +144,8 @@ class SqlTarget(HalvingTarget):
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Documents that fail on their own for a unique value get a second attempt together."""
         self.open()
+        self._unwritten_ids = {change.id for change, _ in entries}
+        self._unwritten_ids.update(self.unsent[0].failed_ids if self.unsent else ())
         failed: list[Failed] = []
         contested: list[tuple[Entry, Refused]] = []
         has_duplicates = False
@@ -175,6 +179,7 @@ class SqlTarget(HalvingTarget):
             if len(entries) == 1:
                 self._blame_tables(refusal)
             raise
+        self._unwritten_ids.difference_update(change.id for change, _ in entries)
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
         rows, summary, error = self._rows([entry]), [], None
@@ -287,9 +292,17 @@ class SqlTarget(HalvingTarget):
             else:
                 self._append(table, ids, rows[table], skips_repeats)
         for change in reversed(changes.values()):
-            change.hold_deletions(self.unsent, self._tables_of_other_scripts)
+            if change.has_stored_rows:
+                change.hold_deletions(self._unsent_beside(ids), self._tables_of_task)
             change.finish()
         jobs.check()  # another run may have begun
+
+    def _unsent_beside(self, ids: list[str]) -> list[Unsent]:
+        """Return what each script has not sent once the documents of this transaction are written."""
+        if not self.unsent:
+            return []
+        own, *others = self.unsent
+        return [own._replace(failed_ids=tuple(self._unwritten_ids.difference(ids))), *others]
 
     def _groups(self, rows: Rows) -> list[Group]:
         if self._has_attachments:
@@ -373,9 +386,9 @@ class SqlTarget(HalvingTarget):
             ordered.append(next(free, left[0]))
         return ordered
 
-    def _tables_of_other_scripts(self) -> dict[str, TargetTable]:
+    def _tables_of_task(self) -> dict[str, TargetTable]:
         tables = {}
-        for table in self._other_tables:
+        for table in self._task_tables:
             with suppress(SqlFailed):  # a missing table is the outage of its own script
                 tables[table.name.lower()] = self._target_table(table)
         return tables

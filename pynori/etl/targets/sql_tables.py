@@ -118,15 +118,15 @@ class TableChange:
                 if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
                     dialect.insert(relation, [id], [row])
 
-    def hold_deletions(self, unsent: Sequence[Unsent], other_tables: Callable[[], dict[str, TargetTable]]) -> None:
-        """Raise Blocked if `finish` would cascade to rows of other scripts that may be out of date.
+    def hold_deletions(self, unsent: Sequence[Unsent], task_tables: Callable[[], dict[str, TargetTable]]) -> None:
+        """Raise Blocked if `finish` would cascade to rows of the task that may be out of date.
 
-        other_tables: returns the tables of those scripts, by the names that the scripts use, in lower case.
+        task_tables: returns the tables of the task, by the names that its scripts use, in lower case.
         """
         if not self._leaving or not any(script.early_ids or script.failed_ids or script.held_ids for script in unsent):
             return
         following = [reference for reference in self._table.references if reference.follows_deletion]
-        tables = other_tables() if following else {}
+        tables = task_tables() if following else {}
         is_referred_to = partial(self._dialect.is_referred_to, self._relation)
         for reference, (name, child) in product(following, tables.items()):
             if child.layout.name != reference.table:

@@ -67,8 +67,8 @@ class Site:
     folders: Folders
     replicated: Callable[[], dict[str, int]] = dict  # by node tag, the etag up to which its instance has these writes
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)  # the pipelines of a task share one status
-    # By the first id of a task and the name of a script, the last etag whose state it has sent. See siblings.py.
-    caught_up: dict[tuple[int, str], int] = field(default_factory=dict)
+    # By the first id of a task and the name of a script: its generation, and the last etag whose state it has sent.
+    caught_up: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
 
 
 class Pipeline(Task):
@@ -93,9 +93,13 @@ class Pipeline(Task):
         """The progress that the cluster has."""
         return self.stored_of(self.name)
 
+    def generation_of(self, name: str) -> int:
+        generation: int = (self.task.get(GENERATIONS) or {}).get(name, 0)
+        return generation
+
     def stored_of(self, name: str) -> Progress:
         """Return the progress that the cluster has of some pipeline of the task."""
-        generation = (self.task.get(GENERATIONS) or {}).get(name, 0)
+        generation = self.generation_of(name)
         progress = msgspec.convert(self._status().get(name, {}), Progress)
         is_void = progress.generation != generation
         return Progress(generation, self.retries, self.discards) if is_void else progress

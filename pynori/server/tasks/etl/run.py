@@ -258,7 +258,8 @@ class Run:
         if any(target.takes_deletions or loads for _, loads in entries):
             if target.has_cascades and batch.is_last:
                 await self._siblings.wait_briefly(entries)
-            refused = await self._load(entries, room)
+            has_backlog = not batch.is_last and not self._export.is_stopped(before)
+            refused = await self._load(entries, room, has_backlog)
             if target.postponed:
                 batch, rest = batch.split(len(entries) - target.postponed, self._database)
                 entries, failed = batch.entries, batch.failed
@@ -290,7 +291,7 @@ class Run:
         refused: list[Failed] = []
 
         async def write() -> None:
-            refused.extend(await self._load(entries, len(entries) + 1))
+            refused.extend(await self._load(entries, len(entries) + 1, has_backlog=False))
             refused_ids = {failed.change.id for failed in refused}
             written = [entry for entry in entries if entry[0].id not in refused_ids]
             loaded = self.progress.loaded + len(written)
@@ -302,12 +303,12 @@ class Run:
             await asyncio.shield(self._writing)
         return refused
 
-    async def _load(self, entries: list[Entry], room: int) -> list[Failed]:
+    async def _load(self, entries: list[Entry], room: int, has_backlog: bool) -> list[Failed]:
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:  # it may have been frozen or cut off
             await self._export.confirm()
         target, self._is_connected = self._target, True
         if target.has_cascades:
-            target.unsent = self._siblings.unsent(entries, self.progress.failures)
+            target.unsent = self._siblings.unsent(entries, self.progress.failures, has_backlog)
         self._stall.begin()
         refused = await self._call(partial(target.load, entries, room))
         if target.postponed < len(entries):

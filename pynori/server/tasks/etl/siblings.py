@@ -1,4 +1,4 @@
-"""Tells a script of an ETL task how far the other scripts have come, so that its deletions do not overtake them.
+"""Tells a script of an ETL task how far it and the other scripts have come, so that its deletions do not overtake them.
 
 A position does not show that, since a document that changes again moves past it. A script has sent the state of an etag
 once it has written a batch that left no change behind, from a snapshot that had the etag.
@@ -30,11 +30,14 @@ class Siblings:
             for script in pipeline.task["Transforms"]
             if not script["Disabled"] and script["Name"] != pipeline.name
         }
+        own_script = next(script for script in pipeline.task["Transforms"] if script["Name"] == pipeline.name)
+        self._own_tables = frozenset(map(str.lower, Transform.of(own_script).loaded()))
         self._marks: dict[str, int] = {}  # by id, an etag after a deletion that is tried again and has none
 
     def announce(self, etag: int) -> None:
         """Let the others know that this script has sent the state of an etag."""
-        self._pipeline.site.caught_up[self._pipeline.first_id, self._pipeline.name] = etag
+        pipeline = self._pipeline
+        pipeline.site.caught_up[pipeline.first_id, pipeline.name] = pipeline.generation, etag
 
     async def wait_briefly(self, entries: Sequence[Entry]) -> None:
         """Give the others some time to pass the deletions among the entries."""
@@ -46,23 +49,30 @@ class Siblings:
                 return
             await asyncio.sleep(POLL_INTERVAL_MS / 1_000)
 
-    def unsent(self, entries: Sequence[Entry], failures: Sequence[Failure]) -> list[Unsent]:
-        """Return what each of the others still owes to these entries. failures: those of this script."""
-        if not self._tables:
-            return []
+    def unsent(self, entries: Sequence[Entry], failures: Sequence[Failure], has_backlog: bool) -> list[Unsent]:
+        """Return what this script, and then each of the others, still owes to these entries.
+
+        failures: those of this script. has_backlog: it may have later changes, and is going to read them.
+        """
         last_etag = self._pipeline.site.database.last_etag
         listed = {failure.document_id for failure in failures} - {change.id for change, _ in entries if change.etag}
         self._marks = {id: self._marks.get(id, last_etag) for id in listed}
         etags = {change.id: change.etag or self._marks.get(change.id, last_etag) for change, _ in entries}
-        return [self._unsent_of(name, etags) for name in self._tables]
+        early_ids = self._early_ids(self._pipeline.name, etags) if has_backlog else frozenset()
+        own = Unsent(self._own_tables, early_ids, tuple(failure.document_id for failure in failures), ())
+        return [own, *(self._unsent_of(name, etags) for name in self._tables)]
+
+    def _early_ids(self, name: str, etags: dict[str, int]) -> frozenset[str]:
+        caught_up_etag = self._caught_up_etag(name)
+        return frozenset(id for id, etag in etags.items() if etag > caught_up_etag)
 
     def _unsent_of(self, name: str, etags: dict[str, int]) -> Unsent:
-        caught_up_etag = self._caught_up_etag(name)
-        early_ids = frozenset(id for id, etag in etags.items() if etag > caught_up_etag)
         failures = self._pipeline.stored_of(name).failures
         failed_ids = tuple(failure.document_id for failure in failures if failure.error != HELD_DELETION)
         held_ids = tuple(failure.document_id for failure in failures if failure.error == HELD_DELETION)
-        return Unsent(self._tables[name], early_ids, failed_ids, held_ids)
+        return Unsent(self._tables[name], self._early_ids(name, etags), failed_ids, held_ids)
 
     def _caught_up_etag(self, name: str) -> int:
-        return self._pipeline.site.caught_up.get((self._pipeline.first_id, name), 0)
+        """After a reset, a script has everything to send again."""
+        generation, etag = self._pipeline.site.caught_up.get((self._pipeline.first_id, name), (0, 0))
+        return etag if generation == self._pipeline.generation_of(name) else 0
