@@ -308,6 +308,17 @@ def write_lock(sqlite):
     return connection
 
 
+def test_a_repair_does_not_depend_on_a_connection_that_the_target_has_ended(db, postgresql):
+    postgresql.execute("CREATE TABLE t (id text, n integer)")
+    db.put("a/1", n=1)
+    db.define_sql(postgresql.url, COPY, "t")
+    db.settle()
+    others = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
+    postgresql.execute(f"DELETE FROM t; SELECT pg_terminate_backend(pid) {others}")
+    assert verify(db, "--repair")["Outcome"] == "Equal"
+    assert postgresql.execute("SELECT * FROM t") == [("a/1", 1)]
+
+
 def test_a_repair_never_overwrites_a_newer_change(db, sqlite, monkeypatch):
     """The document changes, and the task sends that, just before the repair reaches the task."""
     sqlite.execute("CREATE TABLE t (id text, n integer)")

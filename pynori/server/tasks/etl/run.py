@@ -291,6 +291,7 @@ class Run:
         refused: list[Failed] = []
 
         async def write() -> None:
+            await self._disconnect()  # a repair often follows a restore of the target, which has ended the connection
             refused.extend(await self._load(entries, len(entries) + 1, has_backlog=False))
             refused_ids = {failed.change.id for failed in refused}
             written = [entry for entry in entries if entry[0].id not in refused_ids]
