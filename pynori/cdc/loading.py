@@ -13,7 +13,7 @@ from pynori.cdc.catalog import SourceChanged, json_text
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values, document_id, sql_names
 from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
-from pynori.cdc.stored import count_documents, delete_all, documents, key_of_document
+from pynori.cdc.stored import count_documents, delete_all, documents, key_of_document, may_have_former_key
 from pynori.cdc.validity import SHARED, Sparing
 from pynori.cdc.writer import REFUSALS, Writer
 from pynori.errors import Conflict, OperationFailed, StatementFailed
@@ -59,9 +59,11 @@ class Loader:
             self._load_table(table, progress)
             if table is root and collection.sweep is not None:
                 self._sweep(root, collection.sweep[1])
+                self._warn_of_former_keys(root, collection.sweep[1])
                 collection.is_reload, collection.sweep = False, None
             elif table is root and earlier_etag is not None:
                 self._warn_of_leftovers(root, earlier_etag)
+                self._warn_of_former_keys(root, earlier_etag)
             progress.initial_load_completed = True
             writer.commit()
 
@@ -157,6 +159,19 @@ class Loader:
             return
         if count := sum(map(len, self._leftovers(root, etag))):
             self._sparing.note(self._writer, root, f"the first load has found no row for {count} of its documents")
+
+    def _warn_of_former_keys(self, root: MappedTable, etag: int) -> None:
+        """Such documents are never deleted, since they may also be the application's."""
+        if root.definition.on_delete.ignore_deletes or self._writer.is_shared(root):
+            return
+        pages = documents(self._writer.database, f"{root.collection}/", etag)
+        ids = (id for page in pages for id, body in page if may_have_former_key(root, id, body))
+        if (example := next(ids, None)) is not None:
+            reason = (
+                f"documents such as '{example}' do not fit the mapping of the key. If an earlier mapping has made "
+                "them, delete them yourself"
+            )
+            self._sparing.note(self._writer, root, reason)
 
     def _leftovers(self, root: MappedTable, etag: int) -> Iterator[list[Key]]:
         """Yield pages of the keys of the documents that a load has not written since an etag."""

@@ -289,5 +289,10 @@ def _cast(key: Key | None, casts: Casts | None) -> Key | None:
     return tuple(part if cast is None else cast.apply(part) for part, cast in zip(key, casts, strict=True))
 
 
+def key_parts_in(body: Body) -> list[str]:
+    """Return what each property of a document would be as a part of a key."""
+    return [_key_part(value) for name, value in body.items() if name != "@metadata"]
+
+
 def _key_part(value: Any) -> str:
     return str(value) if isinstance(value, str | int) else encode(value).decode()

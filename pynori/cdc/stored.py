@@ -11,7 +11,7 @@ from pynori_core.documents import Batch
 
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, PLACE, orphans_prefix
-from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode
+from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, key_parts_in
 from pynori.cdc.state import state_id
 from pynori.cdc.writer import Writer
 from pynori.documents.database import Database
@@ -52,6 +52,14 @@ def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
     if is_scripted and root.types[root.places[0][-1]].is_integer:  # a script may have removed the key's property
         is_scripted = key[-1].removeprefix("-").isdigit()
     return key if is_same or is_scripted else None
+
+
+def may_have_former_key(root: MappedTable, id: str, body: Body) -> bool:
+    """Return whether a document's id follows from other properties than the key's, as by an earlier mapping."""
+    is_in_collection = lower(str((body.get("@metadata") or {}).get("@collection"))) == lower(root.collection)
+    if not is_in_collection or key_of_document(root, id, body) is not None:
+        return False
+    return set(map(lower, key_in_id(root, id))) <= set(map(lower, key_parts_in(body)))
 
 
 def truncate(writer: Writer, root: MappedTable, oids: set[int]) -> None:

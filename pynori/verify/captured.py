@@ -21,7 +21,7 @@ from pynori.cdc.loading import among, valid_keys
 from pynori.cdc.mapping import Body, Key, Keys, MappedTable, RowFailed, Values, decode, document_id, sql_names
 from pynori.cdc.slots import parse_lsn
 from pynori.cdc.state import State
-from pynori.cdc.stored import key_in_id, key_of_document
+from pynori.cdc.stored import key_in_id, key_of_document, may_have_former_key
 from pynori.cdc.validity import SHARED
 from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
@@ -260,8 +260,8 @@ class CapturedComparison(Comparison):
             possible = set(keys)
             for id in ids:
                 finding = of_rows.get(id)
-                if lower(id) not in spellings and key_in_id(root, id) in possible:
-                    finding = self._extra(snapshot, id)
+                if lower(id) not in spellings:
+                    finding = self._extra(snapshot, id, key_in_id(root, id) in possible)
                 if finding is not None:
                     findings[id] = finding._replace(version=(etags[id], versions.get(id), etag_of(snapshot, id)))
         return findings
@@ -336,13 +336,18 @@ class CapturedComparison(Comparison):
             for key in () if child.definition.on_delete.ignore_deletes else items:
                 yield Finding(Kind.EXTRA, f"item {attachment_prefix(child, (*keys, key))[:-1]}")
 
-    def _extra(self, snapshot: DocumentSnapshot, id: str) -> Finding | None:
-        """Return the finding for an id without a row. A document whose properties give another id is not the task's."""
+    def _extra(self, snapshot: DocumentSnapshot, id: str, is_possible_key: bool) -> Finding | None:
+        """Return the finding for an id without a row. If its properties give another id, it is never deleted."""
         root = self._root
         document = snapshot.get(id) if is_possible_id(id) else None
         if document is None or lower(document.collection) != lower(self.name):
             return None
-        if root.definition.on_delete.ignore_deletes or key_of_document(root, id, decode(document.json)) is None:
+        if root.definition.on_delete.ignore_deletes:
+            return None
+        body = decode(document.json)
+        if may_have_former_key(root, id, body):
+            return Finding(Kind.EXTRA, "the document", "it does not fit the mapping of the key", is_unknown=True)
+        if not is_possible_key or key_of_document(root, id, body) is None:
             return None
         return Finding(Kind.EXTRA, "the document", SHARED if self._is_shared else "", is_unknown=True)
 

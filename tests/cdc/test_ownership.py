@@ -114,3 +114,25 @@ def test_removal_restores_the_identity_of_a_renamed_partition(target):
     assert target.sql(identity) == [("f",)]
     target.remove()
     wait_until(lambda: target.sql(identity) == [("d",)])
+
+
+def test_the_documents_of_a_former_key_are_reported_and_kept(target):
+    target.sql("create table t (id int primary key, tenant int not null); insert into t values (1, 7)")
+    target.define(root("t", "id"))
+    has_ids(target, "1")
+    target.ask("PUT", "~/docs?id=T/5-A", {"@metadata": {"@collection": "T"}})
+    target.define(root("t", "id tenant", key="tenant id"))
+    warns(target, "such as 'T/1' do not fit the mapping of the key")
+    result = verify(target, "--repair", "--unknown", "delete")
+    assert result.exit_code == 7 and "T/1 " in result.output and "T/5-A" not in result.output
+    has_ids(target, "1", "5-A", "7/1")
+
+
+def test_a_deleted_document_returns_with_its_embedded_rows(target):
+    target.sql("create table t (id int primary key, n int); create table l (id int primary key, t int)")
+    target.sql("insert into t values (1, 1); insert into l values (5, 1)")
+    target.define(root("t", "id n", EmbeddedTables=[child("l", "id", "t")]))
+    target.holds("T/", {"1": {"id": 1, "n": 1, "l": [{"id": 5}]}})
+    target.ask("DELETE", "~/docs?id=T/1")
+    target.sql("update t set n = 2")
+    target.holds("T/", {"1": {"id": 1, "n": 2, "l": [{"id": 5}]}})
