@@ -564,3 +564,23 @@ def test_a_deletion_does_not_overtake_a_move_within_one_script(db, sql, obstacle
         db.put("child", P="new")
     wait_until(lambda: rows(sql, "tree", "id") == [("child",), ("new",)] and not db.failures())
     assert rows(sql, "notes") == [("note", "child")]
+
+
+@pytest.mark.parametrize("action", ["CASCADE", "RESTRICT"])
+def test_a_dropped_row_stays_until_its_children_have_moved_to_its_successor(db, sql, action):
+    sql.execute("CREATE TABLE v (id varchar(9), sku varchar(9) PRIMARY KEY)")
+    key = f"FOREIGN KEY (sku) REFERENCES v (sku) ON DELETE {action}"
+    sql.execute(f"CREATE TABLE o (id varchar(9) PRIMARY KEY, sku varchar(9), n int CHECK (n > 0), {key})")
+    create_child(sql, "a", "o")
+    scripts = {"v": "for (const sku of this.Skus) loadTov({ sku })", "o": "loadToo({ sku: this.Sku, n: this.N })"}
+    failed_ids = define_script_for_each(db, sql, scripts)
+    db.put("v/1", "v", Skus=["old", "other", "unused"])
+    db.put("o/1", "o", Sku="old", N=1)
+    wait_until(lambda: rows(sql, "o"))
+    sql.execute("INSERT INTO a VALUES ('a/1', 'o/1')")
+    db.put("o/1", "o", Sku="new", N=-1)
+    db.put("v/1", "v", Skus=["new", "other"])
+    wait_until(lambda: failed_ids() == ["o/1", "v/1"] and ("new",) in rows(sql, "v", "sku"))
+    db.put("o/1", "o", Sku="new", N=1)
+    wait_until(lambda: rows(sql, "v", "sku") == [("new",), ("other",)] and not failed_ids())
+    assert rows(sql, "a") == [("a/1", "o/1")]

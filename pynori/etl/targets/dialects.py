@@ -131,10 +131,8 @@ class Dialect(ABC):
 
     def delete_others(self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row]) -> None:
         """Delete the rows of a document whose values in the columns of a key are not among `kept`."""
-        ((condition, parameters),) = self._matching(relation, [id])
-        cases = f"WHEN {' AND '.join(map(self._equation, key))} THEN 0 " * len(kept)
-        statement = f"DELETE FROM {self._escaped(relation.quoted)} WHERE {condition} AND CASE {cases}ELSE 1 END = 1"
-        self._cursor.execute(statement, [*parameters, *(value for row in kept for value in self._values(key, row))])
+        condition, parameters = self._others_matching(relation, id, key, kept)
+        self._cursor.execute(f"DELETE FROM {self._escaped(relation.quoted)} WHERE {condition}", parameters)
 
     def is_referred_to(
         self,
@@ -142,15 +140,18 @@ class Dialect(ABC):
         ids: Sequence[str],
         reference: Reference,
         among: tuple[Relation, Sequence[str]] | None = None,
+        kept: tuple[Sequence[Column], Sequence[Row]] | None = None,
     ) -> bool:
         """Return whether a foreign key points to some row of these documents.
 
         among: the table that has the foreign key, and the only documents whose rows count there.
+        kept: for a single document, a key and the values of those of its rows that do not count.
         """
+        targets = [self._others_matching(relation, ids[0], *kept)] if kept else self._matching(relation, ids)
         filters = list(self._matching(*among)) if among else [("1 = 1", [])]
         own = ", ".join(self._escaped(quote_name(self.address.kind, name)) for name in reference.columns)
         referenced = ", ".join(self._escaped(quote_name(self.address.kind, name)) for name in reference.referenced)
-        for condition, parameters in self._matching(relation, ids):
+        for condition, parameters in targets:
             rows = f"SELECT {referenced} FROM {self._escaped(relation.quoted)} WHERE {condition}"
             select = f"SELECT 1 FROM {self._escaped(reference.table)} WHERE ({own}) IN ({rows})"
             for owners, owner_parameters in filters:
@@ -254,6 +255,14 @@ class Dialect(ABC):
     def _row_matching(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> tuple[str, Row]:
         ((condition, parameters),) = self._matching(relation, [id])
         return " AND ".join([condition, *map(self._equation, key)]), [*parameters, *self._values(key, values)]
+
+    def _others_matching(
+        self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row]
+    ) -> tuple[str, Row]:
+        ((condition, parameters),) = self._matching(relation, [id])
+        cases = f"WHEN {' AND '.join(map(self._equation, key))} THEN 0 " * len(kept)
+        values = [value for row in kept for value in self._values(key, row)]
+        return f"{condition} AND CASE {cases}ELSE 1 END = 1", [*parameters, *values]
 
     def _equation(self, column: Column) -> str:
         return f"{self._name(column)} = {self.mark}"

@@ -24,6 +24,7 @@ from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
 from pynori.etl.targets.base import (
     HELD_DELETION,
     METADATA,
+    Blocked,
     Doubtful,
     HalvingTarget,
     Refused,
@@ -33,6 +34,7 @@ from pynori.etl.targets.base import (
     own_metadata,
 )
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
+from pynori.etl.targets.sql_cascades import Cascades
 from pynori.etl.targets.sql_faults import Duplicate
 from pynori.etl.targets.sql_tables import Fields, Group, TableChange, TargetTable
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
@@ -71,6 +73,7 @@ class SqlTarget(HalvingTarget):
         self._has_attachments = setting.transform.mentions("loadAttachment")
         self._dialect: Dialect | None = None
         self._relations: dict[Table, TargetTable] = {}  # as they were found during this batch
+        self._changes: dict[Table, TableChange] = {}  # of the last transaction
         self._has_met_rows = False  # the documents of the last transaction had stored rows
 
     @classmethod
@@ -154,6 +157,8 @@ class SqlTarget(HalvingTarget):
             if isinstance(refusal, Contested):
                 contested.append((entry, refusal))
                 continue
+            if isinstance(refusal, Blocked) and any(change.drops_rows for change in self._changes.values()):
+                self._write_without_dropping(entry)
             failed.append(failure_of(entry, refusal))
             if len(failed) == failures_max:
                 break
@@ -267,16 +272,25 @@ class SqlTarget(HalvingTarget):
             with self._dialect.transaction(keeps):
                 self._apply(ids, rows, skips_repeats=True)
 
-    def _apply(self, ids: list[str], rows: dict[Table, Rows], skips_repeats: bool, deletes_first: bool = False) -> None:
+    def _apply(
+        self,
+        ids: list[str],
+        rows: dict[Table, Rows],
+        skips_repeats: bool,
+        deletes_first: bool = False,
+        keeps_dropped_rows: bool = False,
+    ) -> None:
         """Bring the rows of the documents up to date, within a transaction.
 
         skips_repeats: in an insert-only table, a document that has rows gets only those that fit its unique keys.
         deletes_first: rows with a key that has gone make room at once, even if the document's other rows refer to them.
+        keeps_dropped_rows: they stay instead. The documents will be written again, so insert-only tables get nothing.
         """
         self._has_met_rows = False
         tables = self._parents_first()
-        changes = {
-            table: TableChange(self._target_table(table), ids, self._groups(rows[table]))
+        must_wait = Cascades(partial(self._unsent_beside, ids), self._tables_of_task).must_wait
+        self._changes = changes = {
+            table: TableChange(self._target_table(table), ids, self._groups(rows[table]), must_wait, keeps_dropped_rows)
             for table in tables
             if not table.is_insert_only
         }
@@ -289,11 +303,9 @@ class SqlTarget(HalvingTarget):
         for table in tables:
             if table in changes:
                 changes[table].write()
-            else:
+            elif not keeps_dropped_rows:
                 self._append(table, ids, rows[table], skips_repeats)
         for change in reversed(changes.values()):
-            if change.has_stored_rows:
-                change.hold_deletions(self._unsent_beside(ids), self._tables_of_task)
             change.finish()
         jobs.check()  # another run may have begun
 
@@ -319,6 +331,12 @@ class SqlTarget(HalvingTarget):
                 dialect.insert(relation, [*compress(owners, chosen)], [*compress(same, chosen)], skips)
             if not known:
                 dialect.insert(relation, owners, same)
+
+    def _write_without_dropping(self, entry: Entry) -> None:
+        """The children of a row that cannot go yet may be waiting for a new row of the same document."""
+        assert self._dialect is not None
+        with suppress(Refused), self._dialect.transaction(keeps=True):
+            self._apply([entry[0].id], self._rows([entry]), skips_repeats=True, keeps_dropped_rows=True)
 
     def _release_unique_values(self, held_ids: list[str]) -> None:
         """A held deletion may wait for children, whose new parent waits for a unique value of the deleted one."""

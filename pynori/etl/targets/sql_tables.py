@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
-from functools import cached_property, partial
-from itertools import compress, product
+from functools import cached_property
+from itertools import compress
 from typing import Any
 from zlib import crc32
 
-from pynori.etl.targets.base import HELD_DELETION, Blocked, Refused, Unsent, encode
+from pynori.etl.targets.base import HELD_DELETION, Blocked, Refused, encode
 from pynori.etl.targets.dialects import Column, Dialect, Relation
 from pynori.etl.targets.sql_catalogs import Layout, Reference
 from pynori.etl.targets.sql_faults import Duplicate
@@ -26,6 +26,8 @@ from pynori.etl.targets.sql_faults import Duplicate
 Fields = dict[str, Any]
 Group = tuple[list[str], list[Fields]]  # rows whose fields have the same names: the ids of their documents, and they
 Key = tuple[Column, ...]  # what tells the rows of one document apart
+KeptRows = tuple[Key, list[list[Any]]]  # a key, and its values in the rows that a document keeps
+_HELD_ROW = "a row that the script has stopped loading stays, until the task has brought its children up to date"
 
 
 class TargetTable:
@@ -69,9 +71,23 @@ class TargetTable:
 
 
 class TableChange:
-    """The change of one table for the documents with these ids. Its methods raise Refused and the driver's errors."""
+    """The change of one table for the documents with these ids. Its methods raise Refused and the driver's errors.
 
-    def __init__(self, table: TargetTable, ids: Sequence[str], groups: Sequence[Group]) -> None:
+    must_wait: returns whether rows of a table have to stay for the time being; see `Cascades`.
+    keeps_dropped_rows: rows with a key stay although their document does not have them any more.
+    """
+
+    def __init__(
+        self,
+        table: TargetTable,
+        ids: Sequence[str],
+        groups: Sequence[Group],
+        must_wait: Callable[[TargetTable, Sequence[str], KeptRows | None], bool] = lambda table, ids, kept: False,
+        keeps_dropped_rows: bool = False,
+    ) -> None:
+        self._must_wait = must_wait
+        self._keeps_dropped_rows = keeps_dropped_rows
+        self.drops_rows = False  # it has tried to delete rows with a key
         self.has_stored_rows = False
         self._table = table
         self._dialect = table.dialect
@@ -118,35 +134,6 @@ class TableChange:
                 if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
                     dialect.insert(relation, [id], [row])
 
-    def hold_deletions(self, unsent: Sequence[Unsent], task_tables: Callable[[], dict[str, TargetTable]]) -> None:
-        """Raise Blocked if `finish` would cascade to rows of the task that may be out of date.
-
-        task_tables: returns the tables of the task, by the names that its scripts use, in lower case.
-        """
-        if not self._leaving or not any(script.early_ids or script.failed_ids or script.held_ids for script in unsent):
-            return
-        following = [reference for reference in self._table.references if reference.follows_deletion]
-        tables = task_tables() if following else {}
-        is_referred_to = partial(self._dialect.is_referred_to, self._relation)
-        for reference, (name, child) in product(following, tables.items()):
-            if child.layout.name != reference.table:
-                continue
-            # Scripts of other tables are not waited for, since they may be waiting for this one.
-            reached = _with_descendants(name, tables)
-            early_ids = {id for script in unsent if script.tables & reached for id in script.early_ids}
-            early = [id for id in self._leaving if id in early_ids]
-            if early and (reference.hidden_oid or is_referred_to(early, reference)):
-                raise Blocked(HELD_DELETION)
-            scripts = [script for script in unsent if name in script.tables]
-            failed_ids = [id for script in scripts for id in script.failed_ids]
-            # Where tables refer to each other in a circle, two held deletions could wait for each other.
-            if not any(tables[descendant].is_parent_of([self._table]) for descendant in reached):
-                failed_ids += [id for script in scripts for id in script.held_ids]
-            if not failed_ids:
-                continue
-            if reference.hidden_oid or is_referred_to(self._leaving, reference, (child.relation, failed_ids)):
-                raise Blocked(HELD_DELETION)
-
     def finish(self) -> None:
         if self._trims_last:
             self._trim()
@@ -154,6 +141,8 @@ class TableChange:
             if any(stored.get(id, 0) < len(rows) for id, rows in self._keyed.items()):
                 raise Blocked(f"{self._relation.quoted} does not store a key as it was loaded")  # it may round it
         if self._leaving:
+            if self._must_wait(self._table, self._leaving, None):
+                raise Blocked(HELD_DELETION)
             self._dialect.delete(self._relation, self._leaving)
         if self.has_stored_rows and self._table.layout.has_policies and not self._table.layout.intercepts_deletions:
             self._check_deletions()
@@ -195,8 +184,12 @@ class TableChange:
 
     def _trim(self) -> None:
         """Delete the rows whose keys their documents do not have any more."""
-        for id, rows in self._keyed.items():
-            self._dialect.delete_others(self._relation, id, self._key, [self._key_values(row) for row in rows])
+        for id, rows in () if self._keeps_dropped_rows else self._keyed.items():
+            self.drops_rows = True
+            kept = [self._key_values(row) for row in rows]
+            if self._must_wait(self._table, [id], (self._key, kept)):
+                raise Blocked(_HELD_ROW)
+            self._dialect.delete_others(self._relation, id, self._key, kept)
 
     def _check_deletions(self) -> None:
         loaded = Counter(id for ids, _ in self._groups for id in ids)
@@ -353,14 +346,6 @@ class TableChange:
         first = self._placeholder_count
         self._placeholder_count += count
         return [f"~{number}" for number in range(first, first + count)]
-
-
-def _with_descendants(name: str, tables: dict[str, TargetTable]) -> set[str]:
-    """Return the name of a table, and those of the tables that refer to it, directly or through each other."""
-    names = [name]
-    for parent in names:
-        names += [child for child in tables if child not in names and tables[parent].is_parent_of([tables[child]])]
-    return set(names)
 
 
 def _without(excluded: Collection[str], ids: list[str], rows: list[Fields]) -> Group:
