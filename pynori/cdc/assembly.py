@@ -83,7 +83,8 @@ class Assembly:
         if old is None:
             draft.body = self._new_item(draft, table, keys, values)
             draft.body["@metadata"] = {"@collection": table.collection}
-            if table.children and not change.is_new and not change.is_load:  # its embedded rows may be older
+            may_lack_items = bool(table.children) and not change.is_new and not change.is_load
+            if may_lack_items and not any(member.source.has_row_security for member in table.walk()):
                 self.doubtful.add((table, keys[0]))
         else:
             self._note_contest(change, keys)

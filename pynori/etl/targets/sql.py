@@ -163,7 +163,8 @@ class SqlTarget(HalvingTarget):
             if len(failed) == failures_max:
                 break
         if has_duplicates:
-            self._release_unique_values([failure.change.id for failure in failed if failure.reason == HELD_DELETION])
+            held_ids = {failure.change.id for failure in failed if failure.reason == HELD_DELETION}
+            self._release_unique_values([change.id for change, loads in entries if change.id in held_ids and not loads])
         for may_delete in (False, True):
             written = self._exchange([entry for entry, _ in contested], may_delete)
             contested = [(entry, refusal) for entry, refusal in contested if entry[0].id not in written]

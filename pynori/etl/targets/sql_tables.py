@@ -176,9 +176,13 @@ class TableChange:
         if not self._table.has_unique_id or not self._table.layout.can_update:
             return
         for column in self._columns_to_vacate(self._table.script_columns):
-            placeholders = self._placeholders(column, len(self._ids))
-            if _is_string(column) and not self._table.layout.attributes[column.name].is_nullable:
-                placeholders = [f"~{crc32(id.encode()):08x}" for id in self._ids]  # they outlast the transaction
+            placeholders: list[str | None]
+            if self._table.layout.attributes[column.name].is_nullable:
+                placeholders = [None] * len(self._ids)
+            elif _is_string(column):
+                placeholders = [f"~{crc32(id.encode()):08x}" for id in self._ids]
+            else:
+                continue  # they outlast the transaction, and any number may have a meaning
             rows = [{column.name: placeholder} for placeholder in placeholders]
             self._dialect.update(self._relation, self._table.layout, list(self._ids), rows, ())
 

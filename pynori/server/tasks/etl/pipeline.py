@@ -84,6 +84,7 @@ class Pipeline(Task):
         self.title = f"the ETL task '{task['Name']}'" + (f" (script '{name}')" if name else "")
         self.definition = (task, uses)
         self.is_enabled = not task.get("Disabled")
+        self.has_overflowed = False  # it has stopped at ETL_FAILURES_MAX, and has not caught up since
         self.generation: int = (task.get(GENERATIONS) or {}).get(name, 0)
         self.retries: int = task.get(RETRIES) or 0
         self.discards: int = task.get(DISCARDS) or 0

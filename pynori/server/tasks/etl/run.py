@@ -258,7 +258,8 @@ class Run:
         if any(target.takes_deletions or loads for _, loads in entries):
             if target.has_cascades and batch.is_last:
                 await self._siblings.wait_briefly(entries)
-            has_backlog = not batch.is_last and not self._export.is_stopped(before)
+            self._export.has_overflowed |= len(before.failures) > limits.ETL_FAILURES_MAX
+            has_backlog = not batch.is_last and not self._export.has_overflowed
             refused = await self._load(entries, room, has_backlog)
             if target.postponed:
                 batch, rest = batch.split(len(entries) - target.postponed, self._database)
@@ -282,6 +283,7 @@ class Run:
             await self._store()
         if end and batch.is_last and not self._is_cut:
             self._siblings.announce(end.etag)
+            self._export.has_overflowed = False
         if entries or batch.is_last:
             self._export.is_working = True
         return rest
