@@ -162,14 +162,14 @@ class Loader:
 
     def _warn_of_former_keys(self, root: MappedTable, etag: int) -> None:
         """Such documents are never deleted, since they may also be the application's."""
-        if root.definition.on_delete.ignore_deletes or self._writer.is_shared(root):
+        if self._writer.is_shared(root):
             return
         pages = documents(self._writer.database, f"{root.collection}/", etag)
         ids = (id for page in pages for id, body in page if may_have_former_key(root, id, body))
         if (example := next(ids, None)) is not None:
             reason = (
-                f"documents such as '{example}' do not fit the mapping of the key. If an earlier mapping has made "
-                "them, delete them yourself"
+                f"documents such as '{example}' do not fit the mapping of the key. No reset removes them. If they "
+                "were made from rows that are gone, delete them yourself"
             )
             self._sparing.note(self._writer, root, reason)
 

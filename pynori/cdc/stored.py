@@ -19,6 +19,7 @@ from pynori.errors import with_our_errors
 from pynori.text.filters import lower
 
 _KEY_PART = re.compile(r"/((?:[^/\\]|\\.)*)", re.DOTALL)
+_GENERATED_ID = re.compile(r".*/\d+-[A-Z]{1,4}")
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
@@ -55,10 +56,15 @@ def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
 
 
 def may_have_former_key(root: MappedTable, id: str, body: Body) -> bool:
-    """Return whether a document's id follows from other properties than the key's, as by an earlier mapping."""
+    """Return whether a document seems to be made from a row, although its id does not follow from its key.
+
+    It may follow from other properties, by an earlier mapping. Or a client has put the whole id into the key.
+    """
     is_in_collection = lower(str((body.get("@metadata") or {}).get("@collection"))) == lower(root.collection)
     if not is_in_collection or key_of_document(root, id, body) is not None:
         return False
+    if lower(id) in map(lower, root.key_of(body)):
+        return not _GENERATED_ID.fullmatch(id)
     return set(map(lower, key_in_id(root, id))) <= set(map(lower, key_parts_in(body)))
 
 

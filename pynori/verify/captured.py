@@ -82,6 +82,8 @@ class CapturedComparison(Comparison):
         self._assigned = {"".join(match) for script in scripts for match in _ASSIGNED.findall(script)}
         self._ignored = {name.lower() for name in options.ignore}
         self._size_bytes = 0  # of the last page
+        self._unmatched_count = 0  # of the documents without a row that are taken for the application's
+        self._unmatched_example = ""
         # By bucket: the hashes of the ids of all rows, less those of all documents. Only the rest can hide extra ones.
         self._balances = [0] * BUCKETS
 
@@ -119,11 +121,17 @@ class CapturedComparison(Comparison):
         return {}  # the task lists what fails
 
     def notes(self) -> list[str]:
+        notes = []
+        if self._unmatched_count:
+            notes.append(
+                f"Documents of {self.name} that have no row, and are taken for the application's: "
+                f"{self._unmatched_count}, such as '{self._unmatched_example}'."
+            )
         if not self._has_scripts:
-            return []
+            return notes
         names = sorted({name for table in self._root.walk() for name in table.mapped_names()} & self._assigned)
         ending = f", including the mapped properties {', '.join(names)}" if names else ""
-        return [f"What the scripts of {self.name} write is not compared{ending}."]
+        return [*notes, f"What the scripts of {self.name} write is not compared{ending}."]
 
     def close(self) -> None:
         """The session belongs to the caller."""
@@ -348,6 +356,8 @@ class CapturedComparison(Comparison):
         if may_have_former_key(root, id, body):
             return Finding(Kind.EXTRA, "the document", "it does not fit the mapping of the key", is_unknown=True)
         if not is_possible_key or key_of_document(root, id, body) is None:
+            self._unmatched_count += 1
+            self._unmatched_example = id
             return None
         return Finding(Kind.EXTRA, "the document", SHARED if self._is_shared else "", is_unknown=True)
 

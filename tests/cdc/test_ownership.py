@@ -124,7 +124,7 @@ def test_the_documents_of_a_former_key_are_reported_and_kept(target):
     target.define(root("t", "id tenant", key="tenant id"))
     warns(target, "such as 'T/1' do not fit the mapping of the key")
     result = verify(target, "--repair", "--unknown", "delete")
-    assert result.exit_code == 7 and "T/1 " in result.output and "T/5-A" not in result.output
+    assert result.exit_code == 7 and "T/1 " in result.output and "1 checked, 1 extra" in result.output
     has_ids(target, "1", "5-A", "7/1")
 
 
@@ -136,3 +136,15 @@ def test_a_deleted_document_returns_with_its_embedded_rows(target):
     target.ask("DELETE", "~/docs?id=T/1")
     target.sql("update t set n = 2")
     target.holds("T/", {"1": {"id": 1, "n": 2, "l": [{"id": 5}]}})
+
+
+def test_a_document_whose_key_was_overwritten_with_its_id_is_reported(target):
+    target.sql("create table t (id int primary key); insert into t values (1)")
+    target.define(root("t", "id"))
+    has_ids(target, "1")
+    for id in ("T/1", "T/2-A"):
+        target.ask("PUT", f"~/docs?id={id}", {"id": id, "@metadata": {"@collection": "T"}})
+    target.sql("truncate t")
+    result = verify(target, "--repair", "--unknown", "delete")
+    assert result.exit_code == 7 and "T/1 " in result.output and "application's: 1, such as 'T/2-A'" in result.output
+    has_ids(target, "1", "2-A")
