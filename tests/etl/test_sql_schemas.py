@@ -566,13 +566,14 @@ def test_a_deletion_does_not_overtake_a_move_within_one_script(db, sql, obstacle
     assert rows(sql, "notes") == [("note", "child")]
 
 
-@pytest.mark.parametrize("action", ["CASCADE", "RESTRICT"])
-def test_a_dropped_row_stays_until_its_children_have_moved_to_its_successor(db, sql, action):
-    sql.execute("CREATE TABLE v (id varchar(9), sku varchar(9) PRIMARY KEY)")
+@pytest.mark.parametrize(("action", "unique"), [("CASCADE", "id, place"), ("RESTRICT", "sku, place")])
+def test_a_dropped_row_stays_until_its_children_have_moved_to_its_successor(db, sql, action, unique):
+    sql.execute(f"CREATE TABLE v (id varchar(9), sku varchar(9) PRIMARY KEY, place int, UNIQUE ({unique}))")
     key = f"FOREIGN KEY (sku) REFERENCES v (sku) ON DELETE {action}"
     sql.execute(f"CREATE TABLE o (id varchar(9) PRIMARY KEY, sku varchar(9), n int CHECK (n > 0), {key})")
     create_child(sql, "a", "o")
-    scripts = {"v": "for (const sku of this.Skus) loadTov({ sku })", "o": "loadToo({ sku: this.Sku, n: this.N })"}
+    variants = "this.Skus.forEach((sku, place) => loadTov({ sku, place }))"
+    scripts = {"v": variants, "o": "loadToo({ sku: this.Sku, n: this.N })"}
     failed_ids = define_script_for_each(db, sql, scripts)
     db.put("v/1", "v", Skus=["old", "other", "unused"])
     db.put("o/1", "o", Sku="old", N=1)
@@ -584,3 +585,18 @@ def test_a_dropped_row_stays_until_its_children_have_moved_to_its_successor(db, 
     db.put("o/1", "o", Sku="new", N=1)
     wait_until(lambda: rows(sql, "v", "sku") == [("new",), ("other",)] and not failed_ids())
     assert rows(sql, "a") == [("a/1", "o/1")]
+
+
+def test_held_deletions_do_not_keep_a_stopped_script_from_its_backlog(db, sql, monkeypatch, caplog):
+    monkeypatch.setattr(limits, "ETL_FAILURES_MAX", 2)
+    create_child(sql, "t", "t")
+    db.put_all({f"p/{n}": {} for n in range(9)} | {f"c/{n}": {"P": f"p/{n}"} for n in range(9)})
+    task = db.define_sql(sql.url, "if (!this.Skip) loadTot({ parent: this.P ?? null })", "t")
+    db.settle()
+    task["TaskId"] = db.call("PUT", "/admin/etl", task | {"Disabled": True}, id=task["TaskId"])["TaskId"]
+    for n in range(9):
+        db.delete(f"p/{n}")
+    db.put_all({f"later/{n}": {"Skip": True} for n in range(1_200)})
+    db.call("PUT", "/admin/etl", task, id=task["TaskId"])
+    wait_until(lambda: not rows(sql, "t") and not db.failures())
+    assert "lets deletions cascade before it has caught up" in caplog.text

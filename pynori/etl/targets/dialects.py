@@ -134,6 +134,20 @@ class Dialect(ABC):
         condition, parameters = self._others_matching(relation, id, key, kept)
         self._cursor.execute(f"DELETE FROM {self._escaped(relation.quoted)} WHERE {condition}", parameters)
 
+    def has_others(self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row]) -> bool:
+        """Return whether `delete_others` would delete a row."""
+        condition, parameters = self._others_matching(relation, id, key, kept)
+        self._cursor.execute(f"SELECT 1 FROM {self._escaped(relation.quoted)} WHERE {condition} LIMIT 1", parameters)
+        return bool(self._cursor.fetchall())
+
+    def update_others(
+        self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row], column: Column, value: Any
+    ) -> None:
+        """Set a column in the rows that `delete_others` would delete."""
+        condition, parameters = self._others_matching(relation, id, key, kept)
+        statement = f"UPDATE {self._escaped(relation.quoted)} SET {self._equation(column)} WHERE {condition}"
+        self._cursor.execute(statement, [*self._values([column], [value]), *parameters])
+
     def is_referred_to(
         self,
         relation: Relation,

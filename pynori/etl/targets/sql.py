@@ -36,7 +36,7 @@ from pynori.etl.targets.base import (
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
 from pynori.etl.targets.sql_cascades import Cascades
 from pynori.etl.targets.sql_faults import Duplicate
-from pynori.etl.targets.sql_tables import Fields, Group, TableChange, TargetTable
+from pynori.etl.targets.sql_tables import HELD_ROW, Fields, Group, TableChange, TargetTable
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
 from pynori.sql.addresses import Kind, SqlAddress, parse_address
@@ -158,7 +158,7 @@ class SqlTarget(HalvingTarget):
                 contested.append((entry, refusal))
                 continue
             if isinstance(refusal, Blocked) and any(change.drops_rows for change in self._changes.values()):
-                self._write_without_dropping(entry)
+                self._write_without_dropping(entry, is_held=str(refusal) == HELD_ROW)
             failed.append(failure_of(entry, refusal))
             if len(failed) == failures_max:
                 break
@@ -333,11 +333,24 @@ class SqlTarget(HalvingTarget):
             if not known:
                 dialect.insert(relation, owners, same)
 
-    def _write_without_dropping(self, entry: Entry) -> None:
-        """The children of a row that cannot go yet may be waiting for a new row of the same document."""
+    def _write_without_dropping(self, entry: Entry, is_held: bool) -> None:
+        """The children of a row that cannot go yet may be waiting for a new row of the same document.
+
+        is_held: the row waits only for the task, so it may give up unique values that the new rows need.
+        """
         assert self._dialect is not None
-        with suppress(Refused), self._dialect.transaction(keeps=True):
-            self._apply([entry[0].id], self._rows([entry]), skips_repeats=True, keeps_dropped_rows=True)
+        ids, rows = [entry[0].id], self._rows([entry])
+        with suppress(Refused):
+            try:
+                with self._dialect.transaction(keeps=True):
+                    self._apply(ids, rows, skips_repeats=True, keeps_dropped_rows=True)
+            except Duplicate:
+                if not is_held:
+                    return
+                with self._dialect.transaction(keeps=True):
+                    for table in (table for table in self._tables if not table.is_insert_only):
+                        TableChange(self._target_table(table), ids, [*rows[table].values()]).release_dropped_rows()
+                    self._apply(ids, rows, skips_repeats=True, keeps_dropped_rows=True)
 
     def _release_unique_values(self, held_ids: list[str]) -> None:
         """A held deletion may wait for children, whose new parent waits for a unique value of the deleted one."""

@@ -27,7 +27,7 @@ Fields = dict[str, Any]
 Group = tuple[list[str], list[Fields]]  # rows whose fields have the same names: the ids of their documents, and they
 Key = tuple[Column, ...]  # what tells the rows of one document apart
 KeptRows = tuple[Key, list[list[Any]]]  # a key, and its values in the rows that a document keeps
-_HELD_ROW = "a row that the script has stopped loading stays, until the task has brought its children up to date"
+HELD_ROW = "a row that the script has stopped loading stays, until the task has brought its children up to date"
 
 
 class TargetTable:
@@ -175,24 +175,38 @@ class TableChange:
         """Give the rows placeholders for their unique values. Their deletions are held, perhaps for a successor."""
         if not self._table.has_unique_id or not self._table.layout.can_update:
             return
-        for column in self._columns_to_vacate(self._table.script_columns):
-            placeholders: list[str | None]
-            if self._table.layout.attributes[column.name].is_nullable:
-                placeholders = [None] * len(self._ids)
-            elif _is_string(column):
-                placeholders = [f"~{crc32(id.encode()):08x}" for id in self._ids]
-            else:
-                continue  # they outlast the transaction, and any number may have a meaning
-            rows = [{column.name: placeholder} for placeholder in placeholders]
+        for column in self._columns_to_release():
+            rows = [{column.name: self._lasting_placeholder(column, id)} for id in self._ids]
             self._dialect.update(self._relation, self._table.layout, list(self._ids), rows, ())
+
+    def release_dropped_rows(self) -> None:
+        """Do the same for the rows with a key that their documents do not have any more."""
+        self._plan()
+        for id, rows in self._keyed.items():
+            kept = [self._key_values(row) for row in rows]
+            for column in self._columns_to_release():
+                placeholder = self._lasting_placeholder(column, id)
+                self._dialect.update_others(self._relation, id, self._key, kept, column, placeholder)
+
+    def _columns_to_release(self) -> set[Column]:
+        """Their placeholders outlast the transaction, and any number may have a meaning."""
+        attributes = self._table.layout.attributes
+        columns = (column for column in self._table.script_columns if column not in self._key)
+        usable = [column for column in columns if attributes[column.name].is_nullable or _is_string(column)]
+        return self._columns_to_vacate(usable)
+
+    def _lasting_placeholder(self, column: Column, id: str) -> str | None:
+        return None if self._table.layout.attributes[column.name].is_nullable else f"~{crc32(id.encode()):08x}"
 
     def _trim(self) -> None:
         """Delete the rows whose keys their documents do not have any more."""
         for id, rows in () if self._keeps_dropped_rows else self._keyed.items():
-            self.drops_rows = True
             kept = [self._key_values(row) for row in rows]
+            if not self._dialect.has_others(self._relation, id, self._key, kept):
+                continue
+            self.drops_rows = True
             if self._must_wait(self._table, [id], (self._key, kept)):
-                raise Blocked(_HELD_ROW)
+                raise Blocked(HELD_ROW)
             self._dialect.delete_others(self._relation, id, self._key, kept)
 
     def _check_deletions(self) -> None:

@@ -25,6 +25,7 @@ from pynori.errors import ConcurrencyError, OperationCanceled, with_our_errors
 from pynori.etl.script import Entry, Failed, Script
 from pynori.etl.source import Change, Extension, Position, Source
 from pynori.etl.targets.base import Target
+from pynori.runtime import log
 from pynori.runtime.clock import wire_time
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
@@ -258,7 +259,7 @@ class Run:
         if any(target.takes_deletions or loads for _, loads in entries):
             if target.has_cascades and batch.is_last:
                 await self._siblings.wait_briefly(entries)
-            self._export.has_overflowed |= len(before.failures) > limits.ETL_FAILURES_MAX
+            self._note_overflow()
             has_backlog = not batch.is_last and not self._export.has_overflowed
             refused = await self._load(entries, room, has_backlog)
             if target.postponed:
@@ -287,6 +288,15 @@ class Run:
         if entries or batch.is_last:
             self._export.is_working = True
         return rest
+
+    def _note_overflow(self) -> None:
+        """A script that has stopped cannot read its backlog, so its deletions must cease to wait for that."""
+        export = self._export
+        is_full = len(self.progress.failures) > limits.ETL_FAILURES_MAX
+        if is_full and self._target.has_cascades and not export.has_overflowed:
+            export.has_overflowed = True
+            text = f"{export.title} lets deletions cascade before it has caught up. Run `pynori etl verify` afterwards."
+            log.warn("etl", text, db=self._database.name)
 
     async def _resend(self, entries: list[Entry]) -> list[Failed]:
         """Write a repair. What the target refuses is not listed, for that could stop the task."""
