@@ -6,6 +6,7 @@ spelling, so such a parent is looked for under each of `spellings`.
 
 from __future__ import annotations
 
+import re
 from typing import Literal, NamedTuple
 
 from pynori.sql.postgresql_types import ColumnType
@@ -13,6 +14,7 @@ from pynori.sql.postgresql_types import ColumnType
 _MODIFIER_OFFSET = 4  # PostgreSQL adds it to the length or the precision of a type
 _TRAILING_ZEROS_MAX = 20  # the scale of a quotient in PostgreSQL
 _MIDNIGHT = "T00:00:00.0000000"
+_TIME = re.compile(r"((?:\d{4}-\d\d-\d\dT)?\d\d:\d\d:\d\d)(?:\.(\d{1,7}))?(Z|\+00:00)?")
 _FLOATS = ("float4", "float8")
 _STRINGS = ("text", "varchar", "bpchar")
 
@@ -24,6 +26,22 @@ class KeyType(NamedTuple):
     @property
     def has_free_scale(self) -> bool:
         return self.type.name == "numeric" and self.modifier < 0
+
+    @property
+    def may_be_respelt(self) -> bool:
+        """Whether a client that saves a document may write an equal value with other digits."""
+        is_fixed_decimal = self.type.name == "numeric" and not self.has_free_scale
+        return is_fixed_decimal or self.type.name in ("timestamp", "timestamptz", "time")
+
+    def respelt(self, part: str) -> str:
+        """Return a part of a key from a document as the task spells it."""
+        if not self.may_be_respelt:
+            return part
+        if self.type.name == "numeric":
+            return _with_scale(part, _scale(self))
+        if (time := _TIME.fullmatch(part)) is None:
+            return part
+        return f"{time[1]}.{(time[2] or '').ljust(7, '0')}{'Z' if time[3] else ''}"
 
 
 class Cast(NamedTuple):

@@ -85,6 +85,8 @@ class MappedTable:
         self._key_types = {each.name: KeyType(types[each.type_oid], each.modifier) for each in self.source.columns}
         # For each column of its own key, whether it is a `numeric` that prints equal values in several ways.
         self.free_scales = [self._key_types[column].has_free_scale for column in definition.primary_key_columns]
+        self._own_key_types = [self._key_types[column] for column in definition.primary_key_columns]
+        self._may_be_respelt = any(key_type.may_be_respelt for key_type in self._own_key_types)
         self.has_free_scale = any(self.free_scales)
         self.has_free_ancestor = any(ancestor.has_free_scale for ancestor in self.chain[:-1])
         self.casts: dict[int, Casts] = {}  # by the level of an ancestor whose key it prints differently
@@ -181,7 +183,8 @@ class MappedTable:
     # ---- from what is stored
 
     def key_of(self, item: Body) -> Key:
-        return tuple([_key_part(item.get(name)) for name in self._key_properties])
+        key = tuple([_key_part(item.get(name)) for name in self._key_properties])
+        return tuple(map(KeyType.respelt, self._own_key_types, key)) if self._may_be_respelt else key
 
     def mapped_names(self) -> list[str]:
         """Return the properties that the task writes for a row."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cdc.sinks import root
+from tests.cdc.sinks import child, root
 from tests.waiting import wait_until
 
 
@@ -31,3 +31,15 @@ def test_a_document_that_is_read_again_stays(target, key_type, keys):
     target.sql("update t set n = 2")  # a change of a failed document has it read again
     wait_until(lambda: not target.failures())
     assert numbers() == [2, 2]
+
+
+def test_a_key_that_a_client_has_saved_with_other_digits_is_still_found(target):
+    target.sql("""create table t (id int primary key); insert into t values (1);
+        create table l (t int, at timestamptz, n numeric(5, 2), v int, primary key (at, n));
+        insert into l values (1, '2024-03-01 10:00:00Z', 1.5, 1), (1, '2024-03-01 10:00:00.25Z', 2, 2)""")
+    target.define(root("t", "id", EmbeddedTables=[child("l", "at n v", "t", key="at n")]))
+    target.becomes(lambda: len(target.documents("T/").get("1", {}).get("l", ())), 2)
+    items = [{"at": "2024-03-01T10:00:00Z", "n": 1.5, "v": 1}, {"at": "2024-03-01T10:00:00.25+00:00", "n": 2, "v": 2}]
+    target.ask("PUT", "~/docs?id=T/1", {"id": 1, "l": items, "@metadata": {"@collection": "T"}})
+    target.sql("delete from l where v = 1; update l set v = 3")
+    target.becomes(lambda: [item["v"] for item in target.documents("T/")["1"]["l"]], [3])
