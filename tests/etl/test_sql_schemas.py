@@ -600,3 +600,22 @@ def test_held_deletions_do_not_keep_a_stopped_script_from_its_backlog(db, sql, m
     db.call("PUT", "/admin/etl", task, id=task["TaskId"])
     wait_until(lambda: not rows(sql, "t") and not db.failures())
     assert "lets deletions cascade before it has caught up" in caplog.text
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
+def test_a_key_that_its_column_rounds_does_not_cascade(db, request, kind):
+    sql = request.getfixturevalue(kind)
+    sql.execute("CREATE TABLE v (id varchar(9), k numeric(5, 2), n int, PRIMARY KEY (id, k))")
+    key = "FOREIGN KEY (id, k) REFERENCES v (id, k) ON DELETE CASCADE"
+    sql.execute(f"CREATE TABLE stock (id varchar(9), k numeric(5, 2), {key})")
+    db.put("a", N=1)
+    db.define_sql(sql.url, "for (const k of [1.234, 2]) loadTov({ k, n: this.N })", "v")
+    db.settle()
+    sql.execute("INSERT INTO stock SELECT id, k FROM v")
+    db.put("a", N=2)
+    db.settle()
+    assert len(rows(sql, "stock")) == 2
+    if kind == "postgresql":
+        assert rows(sql, "v", "n") == [(2,), (2,)]
+    else:
+        assert "Round the value" in db.failures()["a"]

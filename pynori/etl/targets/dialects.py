@@ -35,6 +35,7 @@ _WITHOUT_ZONE: Final = ("timestamp without time zone", "date")  # PostgreSQL dro
 class Column(NamedTuple):
     name: str
     type: str  # in lower case, as the catalog has it
+    rounding_type: str = ""  # with its precision, if a value has to be cast to that to equal what is stored
 
 
 class Relation(NamedTuple):
@@ -268,18 +269,23 @@ class Dialect(ABC):
 
     def _row_matching(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> tuple[str, Row]:
         ((condition, parameters),) = self._matching(relation, [id])
-        return " AND ".join([condition, *map(self._equation, key)]), [*parameters, *self._values(key, values)]
+        return " AND ".join([condition, *map(self._comparison, key)]), [*parameters, *self._values(key, values)]
 
     def _others_matching(
         self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row]
     ) -> tuple[str, Row]:
         ((condition, parameters),) = self._matching(relation, [id])
-        cases = f"WHEN {' AND '.join(map(self._equation, key))} THEN 0 " * len(kept)
+        cases = f"WHEN {' AND '.join(map(self._comparison, key))} THEN 0 " * len(kept)
         values = [value for row in kept for value in self._values(key, row)]
         return f"{condition} AND CASE {cases}ELSE 1 END = 1", [*parameters, *values]
 
     def _equation(self, column: Column) -> str:
         return f"{self._name(column)} = {self.mark}"
+
+    def _comparison(self, column: Column) -> str:
+        if column.rounding_type:
+            return f"{self._name(column)} = CAST({self.mark} AS {column.rounding_type})"
+        return self._equation(column)
 
     def _resets(self, layout: Layout, columns: Sequence[Column]) -> list[str]:
         return [f"{self._name(column)} = {layout.attributes[column.name].default}" for column in columns]
@@ -306,11 +312,15 @@ class Dialect(ABC):
     def _escaped(self, text: str) -> str:
         return text.replace("%", "%%") if self.mark == "%s" else text
 
+    def _rounding_type(self, type: str, *description: Any) -> str:
+        """description: the rest of what the catalog has said of the column."""
+        return ""
+
     def _described(
         self, quoted: str, id_column: str, found: Sequence[Row], takes_copy: bool = False, is_view: bool = False
     ) -> Relation | None:
         """found: the name and the type of each column."""
-        listed = [Column(name, type.lower()) for name, type, *_ in found]
+        listed = [Column(name, type.lower(), self._rounding_type(type, *rest)) for name, type, *rest in found]
         columns = {each.name.lower(): each for each in listed} | {each.name: each for each in listed}
         column = columns.get(id_column) or columns.get(id_column.lower())
         if listed and column is None:
@@ -323,7 +333,8 @@ class PostgreSql(Dialect):
     catalog_class = PostgreSqlCatalog
     _CATALOG: Final = """
         SELECT a.attname, format_type(coalesce(nullif(t.typbasetype, 0), t.oid), NULL),
-               c.relkind IN ('r', 'p') AND NOT c.relrowsecurity AND NOT c.relhasrules, c.relkind = 'v'
+               c.relkind IN ('r', 'p') AND NOT c.relrowsecurity AND NOT c.relhasrules, c.relkind = 'v',
+               format_type(coalesce(nullif(t.typbasetype, 0), t.oid), greatest(a.atttypmod, t.typtypmod))
         FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid JOIN pg_type t ON t.oid = a.atttypid
         WHERE c.oid = to_regclass(%s) AND a.attnum > 0 AND NOT a.attisdropped
     """
@@ -333,8 +344,12 @@ class PostgreSql(Dialect):
         for spelling in (name, name.lower()) if is_quoted else (name.lower(),):
             quoted = quote_name("postgresql", *spelling.split("."))
             if found := self._cursor.execute(self._CATALOG, [quoted]).fetchall():
-                return self._described(quoted, id_column, found, *found[0][2:])
+                return self._described(quoted, id_column, found, *found[0][2:4])
         return None
+
+    def _rounding_type(self, type: str, *description: Any) -> str:
+        sized_type: str = description[-1]
+        return sized_type if sized_type != type and type.startswith(("numeric", "time", "interval")) else ""
 
     def update(
         self,

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import compress
 from typing import Any
 from zlib import crc32
@@ -98,6 +98,7 @@ class TableChange:
         self._updated: set[str] = set()  # these have one row, which stays
         self._keyed: dict[str, list[Fields]] = {}  # these have rows that `_key` tells apart
         self._withheld: set[str] = set()  # these have a row that a policy keeps from being updated
+        self._cascaded: set[str] = set()  # these have dropped a row to which another may have referred
         self._key: Key = ()
         self._trims_last = False
         self._placeholder_count = 0
@@ -133,6 +134,15 @@ class TableChange:
                 count = dialect.update(relation, self._table.layout, [id], [row], self._absent(row), self._key)
                 if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
                     dialect.insert(relation, [id], [row])
+                    self._check_stored_key(id, row)
+
+    def _check_stored_key(self, id: str, row: Fields) -> None:
+        """If a column changes a key, the row that was dropped may have been this one, and its deletion has cascaded."""
+        if id in self._cascaded and not self._dialect.has_row(self._relation, id, self._key, self._key_values(row)):
+            raise Refused(
+                f"{self._relation.quoted} does not store a key as it was loaded, so its row cannot be updated in "
+                "place. Round the value in the script."
+            )
 
     def finish(self) -> None:
         if self._trims_last:
@@ -207,6 +217,10 @@ class TableChange:
             self.drops_rows = True
             if self._must_wait(self._table, [id], (self._key, kept)):
                 raise Blocked(HELD_ROW)
+            is_referred_to = partial(self._dialect.is_referred_to, self._relation, [id], kept=(self._key, kept))
+            following = (reference for reference in self._table.references if reference.follows_deletion)
+            if any(reference.hidden_oid or is_referred_to(reference) for reference in following):
+                self._cascaded.add(id)
             self._dialect.delete_others(self._relation, id, self._key, kept)
 
     def _check_deletions(self) -> None:
