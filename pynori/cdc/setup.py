@@ -50,6 +50,8 @@ class Alteration(msgspec.Struct, rename="pascal", frozen=True):
 class WritesRefused(OperationFailed):
     """A statement was rolled back, because PostgreSQL refused to update a table after it."""
 
+    code = "source_writes_refused"
+
 
 @dataclass(slots=True)
 class Step:

@@ -40,6 +40,8 @@ _now_ms = SystemClock().monotonic_ms
 class ChannelClosed(Unavailable):
     """The broker has refused a request by closing the channel. The next request opens another."""
 
+    code = "broker_channel_closed"
+
     def __init__(self, address: str, reply_code: int, reply_text: str) -> None:
         super().__init__(f"cannot write to {address}: {reply_text}")
         self.reply_code = reply_code

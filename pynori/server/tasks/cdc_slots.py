@@ -128,6 +128,8 @@ class CdcSlots(Service):
 class _UndoFailed(OperationFailed):
     """The slot is dropped, but something else is left."""
 
+    code = "source_undo_failed"
+
 
 def _remove(
     entry: Entry, others: Mapping[str, Entry], living: Collection[str], folders: Folders
