@@ -2,7 +2,7 @@
 
 Tables give each bug its module and edits. A process of its own plants it and runs what must find it. `test_planting`
 checks that every edit still fits its source. A bug in a part of an extension has to be built, by the `Copy` of
-tests/mutants, which also has the bugs of the storage engine.
+tests/robustness/mutants, which also has the bugs of the storage engine.
 """
 
 from __future__ import annotations

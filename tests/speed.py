@@ -19,7 +19,12 @@ HEAD = "# What `ci/test --fast` leaves out. `ci/test --record-slow` writes this 
 FAST_SECONDS = 150  # of all tests that stay, summed over the processes of a parallel run
 FIXTURE_SECONDS_MAX = 2
 # They begin a parallel run, so that no process is left with a long file in the end.
-LONGEST = ("tests/official/", "tests/recovery/test_disasters.py", "tests/simulation/", "tests/studio/")
+LONGEST = (
+    "tests/system/official/",
+    "tests/system/recovery/test_disasters.py",
+    "tests/robustness/simulation/",
+    "tests/studio/",
+)
 
 
 def function_of(test: str) -> str:

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.cluster import raft_mutants, swim_mutants
-from tests.kv_service import mutants as kv_mutants
 from tests.planting import ROOT, Mutant
+from tests.robustness.simulation import mutants
 from tests.shards import mutants as shard_mutants
-from tests.simulation import mutants
+from tests.system.kv_service import mutants as kv_mutants
 
 TABLES = {
     "raft": raft_mutants.MUTANTS,

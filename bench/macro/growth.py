@@ -22,9 +22,9 @@ from harness import ROOT, seconds
 
 sys.path.append(str(ROOT / "bench"))
 
+from engines.documents import SAMPLES, sample_documents
 from pynori_core.documents import Batch, DocumentReader, DocumentStore, DocumentStream
 from pynori_core.writer import DocumentWriter
-from rivals.documents import SAMPLES, sample_documents
 
 from pynori.runtime import codecs  # noqa: F401
 

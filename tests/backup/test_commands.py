@@ -15,9 +15,9 @@ from pynori.cli.main import cli
 from pynori.cli.restore import moment_of
 from tests.backup.served import BY_AGE, USERS, ages, content, fill, restore
 from tests.backup.soak import Soak
-from tests.e2e.conftest import command_line, serve  # noqa: F401  (fixtures)
-from tests.e2e.test_manual import DEFAULT_URL, EXAMPLE, page, perform
 from tests.http.conftest import opened_api
+from tests.system.e2e.conftest import command_line, serve  # noqa: F401  (fixtures)
+from tests.system.e2e.test_manual import DEFAULT_URL, EXAMPLE, page, perform
 
 
 def run(*words: object, code: int = 0) -> Result:

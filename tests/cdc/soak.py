@@ -18,7 +18,7 @@ from tests.cdc import model
 from tests.cdc.sinks import Target, child, root
 from tests.soak_seeds import asked, first_seed, move_on
 from tests.sql.servers import PostgreSql
-from tests.walk.stage import Stage
+from tests.system.scenarios.scenario import Scenario
 
 DB, NODES, KEYS = "Soak", (1, 2, 3), 1_000
 FAULTS = ["shutdown", "crash", "link", "kill", "kill", "freeze", "migrate", "migrate", "restore"]
@@ -75,40 +75,42 @@ def customer_statement(rand):
     )
 
 
-def verify(stage, node):
-    stage.command(node, "etl", "verify", f"{stage.url(node)}/{DB}", "legacy", "--wait=120")
+def verify(scenario, node):
+    scenario.command(node, "etl", "verify", f"{scenario.url(node)}/{DB}", "legacy", "--wait=120")
 
 
-def restore(stage, target, work):
+def restore(scenario, target, work):
     """The task must stop and ask for a reset, although the WAL grows past its position."""
 
     def asks_for_reset():
-        return any("reset" in str(stage.ask(node, "GET", f"/databases/{DB}/etl/stats")).lower() for node in NODES)
+        return any("reset" in str(scenario.ask(node, "GET", f"/databases/{DB}/etl/stats")).lower() for node in NODES)
 
     image = target.source.server.take_image()
     work(2)
-    stage.wait(
+    scenario.wait(
         "the task has the rows that will be lost", lambda: model.stored(target) == model.expected(target.sql), 120
     )
     target.source.server.put_back(image)
     work(4)
-    stage.wait("the task asks for a reset", asks_for_reset, 120)
-    stage.command(1, "etl", "reset", f"{stage.url(1)}/{DB}", "legacy")
+    scenario.wait("the task asks for a reset", asks_for_reset, 120)
+    scenario.command(1, "etl", "reset", f"{scenario.url(1)}/{DB}", "legacy")
 
 
-def compare(stage, targets):
+def compare(scenario, targets):
     expected = model.expected(targets[0].sql)
     for node, target in zip(NODES, targets, strict=True):
-        if not stage.wait(f"node {node} has all rows", lambda target=target: model.stored(target) == expected, 120):
+        if not scenario.wait(f"node {node} has all rows", lambda target=target: model.stored(target) == expected, 120):
             found = model.stored(target)
-            stage.step(f"{[id for id in found | expected if found.get(id) != expected.get(id)]} {target.statistics()}")
-        stage.wait("no conflicts", lambda target=target: not target.ask("GET", "~/stats")["CountOfConflicts"])
-    verify(stage, NODES[-1])
+            scenario.step(
+                f"{[id for id in found | expected if found.get(id) != expected.get(id)]} {target.statistics()}"
+            )
+        scenario.wait("no conflicts", lambda target=target: not target.ask("GET", "~/stats")["CountOfConflicts"])
+    verify(scenario, NODES[-1])
 
 
-def soak(stage, rand, seconds):
+def soak(scenario, rand, seconds):
     source = PostgreSql().new_database()
-    link, targets = Link(source.server.port), [Target(stage.url(node), DB, source) for node in NODES]
+    link, targets = Link(source.server.port), [Target(scenario.url(node), DB, source) for node in NODES]
 
     def work(seconds):
         end = time.monotonic() + seconds
@@ -117,10 +119,10 @@ def soak(stage, rand, seconds):
             source.execute(customer_statement(rand))
             time.sleep(0.02)
 
-    stage.start(*NODES)
-    stage.create(1, "First")
-    stage.join(1, 2, 3)
-    stage.create(1, DB, 3)
+    scenario.start(*NODES)
+    scenario.create(1, "First")
+    scenario.join(1, 2, 3)
+    scenario.create(1, DB, 3)
     source.execute(f"{model.SCHEMA}; {SCHEMA}")
     work(2)
     targets[0].connect(source.url_at(link.port))
@@ -131,38 +133,38 @@ def soak(stage, rand, seconds):
         kinds = kinds or rand.sample(FAULTS, len(FAULTS))
         kind, pause = kinds.pop(), rand.uniform(1, 12)
         node = rand.choice([1, *NODES])
-        stage.step(f"{kind} (node {node}, {pause:.0f} s)")
+        scenario.step(f"{kind} (node {node}, {pause:.0f} s)")
         if kind in ("shutdown", "crash"):
             source.server.stop(crash=kind == "crash")
             source.server.start()
         elif kind == "migrate":
             for statement in rand.sample(MIGRATIONS, 2):
-                stage.step(statement)
+                scenario.step(statement)
                 source.execute(statement)
                 work(pause / 6)
         elif kind == "restore":
-            restore(stage, targets[0], work)
+            restore(scenario, targets[0], work)
         elif kind == "link":
             link.is_cut = True
             work(pause / 3)
             link.is_cut = False
         else:
-            stop, resume = (stage.kill, stage.start) if kind == "kill" else (stage.freeze, stage.thaw)
+            stop, resume = (scenario.kill, scenario.start) if kind == "kill" else (scenario.freeze, scenario.thaw)
             stop(node)
             work(pause)
             resume(node)
         work(rand.uniform(0.5, 4))
         if not kinds:  # before later changes repair a wrong document
-            compare(stage, targets)
-    compare(stage, targets)
+            compare(scenario, targets)
+    compare(scenario, targets)
     writer = threading.Thread(target=work, args=[8])
     writer.start()
-    verify(stage, 1)  # changes in flight make no difference
+    verify(scenario, 1)  # changes in flight make no difference
     writer.join()
-    compare(stage, targets)
-    stage.see("failed rows", {}, targets[0].failures())
+    compare(scenario, targets)
+    scenario.expect("failed rows", {}, targets[0].failures())
     targets[0].ask("DELETE", f"~/admin/tasks?id={targets[0].task_id}&type=CdcSink")
-    stage.wait("the slot is dropped", lambda: not targets[0].slots())
+    scenario.wait("the slot is dropped", lambda: not targets[0].slots())
 
 
 def main():
@@ -171,12 +173,12 @@ def main():
         options.seed = first_seed("cdc")
         move_on("cdc", options.seed, options.seed + 1)
     print(f"seed {options.seed}", flush=True)
-    stage = Stage("cdc")
+    scenario = Scenario("cdc")
     try:
-        soak(stage, random.Random(options.seed), options.minutes * 60)
+        soak(scenario, random.Random(options.seed), options.minutes * 60)
     finally:
-        stage.end()
-    sys.exit("\n".join(stage.failures) or 0)
+        scenario.end()
+    sys.exit("\n".join(scenario.failures) or 0)
 
 
 if __name__ == "__main__":

@@ -21,8 +21,8 @@ from pynori.cli.etl import command
 from pynori.cli.main import cli
 from tests.cdc.sinks import Target, root
 from tests.sql.servers import PostgreSql
+from tests.system.scenarios.scenario import Scenario
 from tests.waiting import wait_until
-from tests.walk.stage import Stage
 
 ROWS = "create table t (id int primary key, n numeric); insert into t values (1, 1.50), (2, 2)"
 
@@ -180,31 +180,31 @@ def test_outage_of_the_source(server, monkeypatch):
 
 def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
     """B lacks what A has applied last. When A returns the source decides. A restored copy takes its own slot."""
-    stage = Stage("cdc", quiet=True)
+    scenario = Scenario("cdc", quiet=True)
     try:
-        stage.start(1, 2, 3)
-        stage.create(1, "First")
-        stage.join(1, 2, 3)
-        stage.create(1, "Shop", members=["A", "B"])
-        a, b = (Target(stage.url(node), "Shop", postgresql) for node in (1, 2))
+        scenario.start(1, 2, 3)
+        scenario.create(1, "First")
+        scenario.join(1, 2, 3)
+        scenario.create(1, "Shop", members=["A", "B"])
+        a, b = (Target(scenario.url(node), "Shop", postgresql) for node in (1, 2))
         a.sql(ROWS)
         a.define(root("t", "id n"), MentorNode="A")
         b.becomes(lambda: numbers(b), {1: 1.5, 2: 2})
-        stage.kill(2)
+        scenario.kill(2)
         a.sql("update t set n = 5; insert into t values (3, 3)")
         a.becomes(lambda: numbers(a), {1: 5, 2: 5, 3: 3}, 60)
-        stage.kill(1)
+        scenario.kill(1)
         a.sql("update t set n = 6 where id = 1; delete from t where id = 3; insert into t values (4, 4)")
-        stage.start(2)
-        stage.wait("B has caught up", lambda: numbers(b) == {1: 6, 2: 5, 4: 4} or "is at" in str(b.statistics()), 90)
-        stage.start(1)
+        scenario.start(2)
+        scenario.wait("B has caught up", lambda: numbers(b) == {1: 6, 2: 5, 4: 4} or "is at" in str(b.statistics()), 90)
+        scenario.start(1)
         for each in (a, b):
             each.becomes(lambda each=each: numbers(each), {1: 6, 2: 5, 4: 4}, 90)
             each.becomes(lambda each=each: each.ask("GET", "~/stats")["CountOfConflicts"], 0)
-        stage.command(1, "backup", f"{stage.url(1)}/Shop", stage.backups)
-        stage.command(1, "restore", max(stage.backups.rglob("*.*")), f"{stage.url(1)}/Trial")
-        assert not stage.failures
-        trial = Target(stage.url(1), "Trial", postgresql)
+        scenario.command(1, "backup", f"{scenario.url(1)}/Shop", scenario.backups)
+        scenario.command(1, "restore", max(scenario.backups.rglob("*.*")), f"{scenario.url(1)}/Trial")
+        assert not scenario.failures
+        trial = Target(scenario.url(1), "Trial", postgresql)
         (task,) = trial.ask("GET", "~/tasks")["OngoingTasks"]
         assert task["TaskState"] == "Disabled"
         a.sql("delete from t where id = 4")
@@ -217,8 +217,8 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
         wait_until(lambda: len(a.slots()) == 1)
         assert [a.slots()[0][0]] == [task["Configuration"]["Postgres"]["SlotName"]]
     finally:
-        stage.end()
-    assert not stage.failures
+        scenario.end()
+    assert not scenario.failures
 
 
 @pytest.mark.parametrize("version", ["1", "1.1"])

@@ -18,10 +18,10 @@ from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.server.parts import replication
 from tests.cluster import cluster_of_nodes
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
-from tests.faults.tools import missing
+from tests.robustness.faults.tools import missing
+from tests.system.scenarios.network import Network, why_not
+from tests.system.scenarios.scenario import Scenario
 from tests.waiting import until
-from tests.walk.network import Network, why_not
-from tests.walk.stage import Stage
 
 PERIODS = {
     "rotate_after_seconds": 2, "rehab_after_seconds": 2, "replace_after_seconds": 5, "probe_period_ms": 100,
@@ -224,36 +224,36 @@ def test_processes_in_a_network_with_a_cut() -> None:
         missing(f"a network of namespaces: {reason}")
     network = Network(3)
     try:
-        stage = Stage("gossip", quiet=True, network=network)
+        scenario = Scenario("gossip", quiet=True, network=network)
         try:
-            _walk(stage, network)
+            _walk(scenario, network)
         finally:
-            stage.end()
+            scenario.end()
     finally:
         network.close()
-    assert not stage.failures
+    assert not scenario.failures
 
 
-def _walk(stage: Stage, network: Network) -> None:
-    stage.start(1, 2, 3)
-    stage.create(1, "First")
-    stage.join(1, 2, 3)
-    stage.create(1, "Spade", 2, ["C", "B"])
-    stage.wait("C answers probes", lambda: stage.cluster(1)["Status"]["C"]["Gossip"]["RoundTripMs"] is not None)
-    stage.see("A leads", "A", stage.cluster(1)["Leader"])
+def _walk(scenario: Scenario, network: Network) -> None:
+    scenario.start(1, 2, 3)
+    scenario.create(1, "First")
+    scenario.join(1, 2, 3)
+    scenario.create(1, "Spade", 2, ["C", "B"])
+    scenario.wait("C answers probes", lambda: scenario.cluster(1)["Status"]["C"]["Gossip"]["RoundTripMs"] is not None)
+    scenario.expect("A leads", "A", scenario.cluster(1)["Leader"])
     network.deafen(1, 3)
     network.deafen(3, 1)
     time.sleep(7)
-    health = stage.ask(1, "GET", "/admin/cluster/maintenance-stats")["C"]
-    stage.see("the leader does not hear of C", True, health["SilentForMs"] > 5_500)
-    stage.see("B does", "B reaches it", health["OthersSay"])
+    health = scenario.ask(1, "GET", "/admin/cluster/maintenance-stats")["C"]
+    scenario.expect("the leader does not hear of C", True, health["SilentForMs"] > 5_500)
+    scenario.expect("B does", "B reaches it", health["OthersSay"])
     there = {"Member": ["C", "B"], "Rehab": [], "Promotable": []}
-    stage.see("C stays where it was", [there] * 2, [stage.group(node, "Spade") for node in (1, 2)])
+    scenario.expect("C stays where it was", [there] * 2, [scenario.group(node, "Spade") for node in (1, 2)])
     network.heal()
-    stage.wait("the leader hears of C again",
-               lambda: stage.ask(1, "GET", "/admin/cluster/maintenance-stats")["C"]["Status"] == "OK")  # fmt: skip
-    stage.see(
+    scenario.wait("the leader hears of C again",
+               lambda: scenario.ask(1, "GET", "/admin/cluster/maintenance-stats")["C"]["Status"] == "OK")  # fmt: skip
+    scenario.expect(
         "C was never moved",
         (there, []),
-        (stage.group(1, "Spade"), stage.ask(1, "GET", "/admin/cluster/observer/decisions")["ObserverLog"]),
+        (scenario.group(1, "Spade"), scenario.ask(1, "GET", "/admin/cluster/observer/decisions")["ObserverLog"]),
     )

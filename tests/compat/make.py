@@ -11,8 +11,8 @@ import struct
 import tarfile
 from pathlib import Path
 
-from tests.damage.runner import workplace
-from tests.damage.sample import DATA, build
+from tests.robustness.damage.runner import workplace
+from tests.robustness.damage.sample import DATA, build
 
 HERE = Path(__file__).resolve().parent
 VERSION_OFFSET = 8  # in the file header

@@ -32,7 +32,7 @@ from pynori_core.writer import DocumentWriter
 from pynori.documents.revisions import RevisionRule, RevisionRules
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
-from tests.damage.sample import read_files
+from tests.robustness.damage.sample import read_files
 
 HERE = Path(__file__).resolve().parent / "tables"
 FORMAT = 6  # TABLES_FORMAT_CONTENT of the engine

@@ -11,7 +11,7 @@ from pynori_core.documents import Batch, DocumentReader, DocumentStore
 from pynori_core.tools import Salvage, check
 from pynori_core.writer import DocumentWriter
 
-from tests.damage.sample import DATA, HEADER_PAGES, PAGE_SIZE, RECORD_HEADER, live_records, read_files
+from tests.robustness.damage.sample import DATA, HEADER_PAGES, PAGE_SIZE, RECORD_HEADER, live_records, read_files
 
 HERE = Path(__file__).resolve().parent
 VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name.isdigit())

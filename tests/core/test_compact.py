@@ -76,7 +76,7 @@ def items(store: DocumentStore) -> list[tuple[Any, ...]]:
 
 
 def test_refilling_after_deletion_grows_the_file_by_less_than_a_tenth(tmp_path: Path) -> None:
-    """STO-06: fill, delete a random half, refill with other documents: the space is reused."""
+    """Fill, delete a random half, refill with other documents: the space is reused."""
     database = Database(tmp_path / "db")
     database.put([f"c/{number}" for number in range(20_000)])
     filled = database.file_bytes
@@ -104,7 +104,7 @@ def test_overwriting_keeps_the_file_below_a_factor(tmp_path: Path) -> None:
 
 
 def test_a_long_reader_costs_memory_and_no_disk(tmp_path: Path) -> None:
-    """STO-04: a snapshot held through many overwrites sees its own state; the file stays small; memory comes back."""
+    """A snapshot held through many overwrites sees its own state; the file stays small; memory comes back."""
     database = Database(tmp_path / "db")
     ids = [f"c/{number}" for number in range(4_000)]
     database.put(ids)

@@ -18,8 +18,8 @@ from pynori_core.storage import Env, set_page_budget
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import PynoriError
 from tests.core.test_encryption import MIB, fill, one_megabyte, read_all, value  # noqa: F401  (a fixture)
-from tests.damage.sample import DATA, PAGE_SIZE
 from tests.encrypted import KEY
+from tests.robustness.damage.sample import DATA, PAGE_SIZE
 
 pytestmark = pytest.mark.usefixtures("one_megabyte")
 ROOT = Path(__file__).resolve().parents[2]

@@ -23,8 +23,8 @@ from pynori.runtime import resources
 from pynori.security.keys import Key
 from pynori.security.sodium import unseal
 from pynori.server.process.open_files import needed_by
-from tests.damage.sample import DATA, PAGE_SIZE, live_records, read_files
 from tests.encrypted import KEY, MARKER, files_with
+from tests.robustness.damage.sample import DATA, PAGE_SIZE, live_records, read_files
 
 MIB = 2**20
 RUN = 5  # the type of page

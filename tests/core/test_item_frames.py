@@ -60,7 +60,7 @@ def test_old_items_change_nothing_and_newer_ones_take_the_place(instances: list[
 
 
 def test_fresh_writes_state_what_is_known(instances: list[Instance]) -> None:
-    """W9: once an instance has heard of another one's etags, its writes name them, and grow with them."""
+    """Once an instance has heard of another one's etags, its writes name them, and grow with them."""
     a, b, _ = instances
     alone = a.put("users/1", n=1)
     assert len(parse_vector(alone)) == 1

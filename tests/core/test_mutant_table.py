@@ -5,10 +5,10 @@ import os
 import sys
 from pathlib import Path
 
-from tests.mutants.run import FINDERS, IMAGES, ROOT
-from tests.mutants.switches import switchable_sources
-from tests.mutants.table import MUTANTS
-from tests.mutants.watched import Outcome, Usage, run_watched
+from tests.robustness.mutants.run import FINDERS, IMAGES, ROOT
+from tests.robustness.mutants.switches import switchable_sources
+from tests.robustness.mutants.table import MUTANTS
+from tests.robustness.mutants.watched import Outcome, Usage, run_watched
 
 
 def test_each_edit_has_its_place() -> None:

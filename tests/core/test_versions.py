@@ -42,7 +42,7 @@ def split(a: Instance, b: Instance) -> None:
 
 
 def test_a_conflict_keeps_both_versions(instances: list[Instance]) -> None:
-    """W10: the document leaves its collection on both; loading names the versions; other documents are untouched."""
+    """The document leaves its collection on both; loading names the versions; other documents are untouched."""
     a, b, _ = instances
     split(a, b)
     for one in (a, b):
@@ -189,7 +189,7 @@ def test_a_conflict_may_begin_with_a_deletion_or_another_collection(instances: l
 
 
 def test_equal_content_and_two_deletions_are_settled(instances: list[Instance]) -> None:
-    """W11.1: the order of properties and the form of numbers make no difference; both vectors are in the outcome."""
+    """The order of properties and the form of numbers make no difference; both vectors are in the outcome."""
     a, b, c = instances
     for one, body in ((a, b'{"A":1,"B":2.50,"@metadata":{"@collection":"Xs"}}'),
                       (b, b'{"B":2.5,"A":1.0,"@metadata":{"@collection":"Xs"}}')):  # fmt: skip

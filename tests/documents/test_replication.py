@@ -68,7 +68,7 @@ def test_batches_and_positions() -> None:
 
 
 def test_conflicts_are_named_counted_and_resolved() -> None:
-    """W10: reads say that there is a conflict, with its id, etag and vectors; a resolution ends it on both."""
+    """Reads say that there is a conflict, with its id, etag and vectors; a resolution ends it on both."""
 
     async def body(a: Database, b: Database) -> None:
         await a.put("users/1", b'{"Name":"John","@metadata":{"@collection":"Users"}}')

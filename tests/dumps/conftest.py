@@ -7,7 +7,7 @@ import pytest
 
 from tests.dumps.every_kind import fill
 from tests.dumps.remote import Remote
-from tests.official.conftest import server_url as server_url
+from tests.system.official.conftest import server_url as server_url
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ import time
 from tests.etl.rabbitmq import RabbitMq
 from tests.soak_seeds import asked, first_seed, move_on
 from tests.sql.servers import PostgreSql
-from tests.walk.stage import Refused, Stage
+from tests.system.scenarios.scenario import Refused, Scenario
 
 DB, COPY, NODES, DOCUMENTS = "Soak", "Copy", (1, 2, 3), 300
 TO_SQL = """
@@ -87,20 +87,20 @@ class Wire:
 class Soak:
     """Node 4 is a server of its own, with the target database."""
 
-    def __init__(self, stage: Stage, rand: random.Random) -> None:
-        self.stage, self.rand, self.number = stage, rand, 0
+    def __init__(self, scenario: Scenario, rand: random.Random) -> None:
+        self.scenario, self.rand, self.number = scenario, rand, 0
         self.postgresql = PostgreSql(fsync="on")
-        stage.closers.callback(self.postgresql.remove)
+        scenario.closers.callback(self.postgresql.remove)
         self.sql = self.postgresql.new_database()
         self.wire = Wire(self.postgresql.port)
-        self.rabbit = stage.closers.enter_context(contextlib.closing(RabbitMq()))
+        self.rabbit = scenario.closers.enter_context(contextlib.closing(RabbitMq()))
         self.customers: list[str] = []
         self.posted: set[int] = set()  # the numbers of the events that the database has acknowledged
         self.received: set[int] = set()
         self.is_consuming = True
 
     def run(self, seconds: float) -> None:
-        stage = self.stage
+        scenario = self.scenario
         self.set_up()
         end = time.monotonic() + seconds
         steps = []
@@ -112,8 +112,10 @@ class Soak:
             if self.rand.random() < 0.2:  # later changes would hide a lost one
                 self.compare()
         self.compare()
-        for task in stage.ask(1, "GET", f"/databases/{DB}/etl/stats")["Results"]:
-            stage.see(f"failed documents of {task['TaskName']}", [], task["Stats"][0]["Statistics"]["FailedDocuments"])
+        for task in scenario.ask(1, "GET", f"/databases/{DB}/etl/stats")["Results"]:
+            scenario.expect(
+                f"failed documents of {task['TaskName']}", [], task["Stats"][0]["Statistics"]["FailedDocuments"]
+            )
         writer = threading.Thread(target=self.write, args=[5])
         writer.start()
         for name in VERIFIED:  # changes in flight make no difference
@@ -124,13 +126,13 @@ class Soak:
             self.verify(name)
 
     def set_up(self) -> None:
-        stage = self.stage
-        stage.start(*NODES, 4)
-        stage.create(1, "First")
-        stage.join(1, 2, 3)
-        stage.create(1, DB, 3)
-        stage.create(4, COPY)
-        stage.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DB}", {"ResolveToLatest": True})
+        scenario = self.scenario
+        scenario.start(*NODES, 4)
+        scenario.create(1, "First")
+        scenario.join(1, 2, 3)
+        scenario.create(1, DB, 3)
+        scenario.create(4, COPY)
+        scenario.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DB}", {"ResolveToLatest": True})
         self.sql.execute(SCHEMA)
         with self.rabbit.connect() as connection:
             connection.channel().queue_declare("events", durable=True, arguments=QUEUE)
@@ -138,7 +140,7 @@ class Soak:
         tables = [{"TableName": name, "DocumentIdColumn": "id"} for name in ("customers", "orders", "lines")]
         self.define("Customers", to_sql, "Customers", "loadTocustomers({ n: this.n })", SqlTables=tables[:1])
         self.define("Sql", to_sql, "Orders", TO_SQL, SqlTables=tables[1:])
-        to_copy = {"Type": "Raven", "Database": COPY, "TopologyDiscoveryUrls": [stage.url(4)]}
+        to_copy = {"Type": "Raven", "Database": COPY, "TopologyDiscoveryUrls": [scenario.url(4)]}
         self.define("Raven", to_copy, "Orders", TO_DOCUMENTS)
         to_queue = {"Type": "Queue", "RabbitMqConnectionSettings": {"ConnectionString": self.rabbit.url}}
         outbox = {"BrokerType": "RabbitMq", "Queues": [{"Name": "", "DeleteProcessedDocuments": True}]}
@@ -147,19 +149,19 @@ class Soak:
         self.write(1)
 
     def define(self, name: str, string: dict, collection: str, script: str, **fields: object) -> None:
-        self.stage.ask(1, "PUT", f"/databases/{DB}/admin/connection-strings", string | {"Name": name})
+        self.scenario.ask(1, "PUT", f"/databases/{DB}/admin/connection-strings", string | {"Name": name})
         transforms = [{"Name": "s", "Collections": [collection], "Script": script}]
         task = {"EtlType": string["Type"], "Name": name, "ConnectionStringName": name, "Transforms": transforms}
-        self.stage.ask(1, "PUT", f"/databases/{DB}/admin/etl", task | fields)
+        self.scenario.ask(1, "PUT", f"/databases/{DB}/admin/etl", task | fields)
 
     def migrate(self) -> None:
         for statement in self.rand.sample(MIGRATIONS, 3):
-            self.stage.step(statement)
+            self.scenario.step(statement)
             self.sql.execute(statement)
             self.write(0.5)
 
     def fill_queue(self) -> None:
-        self.stage.step("nobody reads the queue")
+        self.scenario.step("nobody reads the queue")
         self.is_consuming = False
         for _ in range(20):  # each in a batch of its own
             self.number += 1
@@ -170,22 +172,22 @@ class Soak:
 
     def restore_source(self) -> None:
         """The other nodes have all that the old copy lacks."""
-        stage, node = self.stage, self.rand.choice(NODES)
-        stage.step(f"the folder of node {node} is put back")
-        folder, copy = stage.directory(node) / "Databases" / DB, stage.directory(node).with_name("copy")
-        stage.kill(node)
+        scenario, node = self.scenario, self.rand.choice(NODES)
+        scenario.step(f"the folder of node {node} is put back")
+        folder, copy = scenario.directory(node) / "Databases" / DB, scenario.directory(node).with_name("copy")
+        scenario.kill(node)
         shutil.copytree(folder, copy)
-        stage.start(node)
+        scenario.start(node)
         self.write(2)
         self.compare()
-        stage.kill(node)
+        scenario.kill(node)
         shutil.rmtree(folder)
         copy.rename(folder)
-        stage.start(node)
+        scenario.start(node)
 
     def restore_target(self) -> None:
         """The tasks cannot notice that, so a verification has to find and repair it."""
-        self.stage.step("PostgreSQL is put back from an image")
+        self.scenario.step("PostgreSQL is put back from an image")
         self.compare()
         image = self.postgresql.take_image()
         self.write(2)
@@ -198,23 +200,23 @@ class Soak:
 
     def verify(self, name: str, *words: str, code: int = 0) -> None:
         node = self.rand.choice(NODES)
-        self.stage.command(node, "etl", "verify", f"{self.stage.url(node)}/{DB}", name, *words, code=code)
+        self.scenario.command(node, "etl", "verify", f"{self.scenario.url(node)}/{DB}", name, *words, code=code)
 
     def consume(self) -> None:
         self.received.update(json.loads(body)["n"] for _, body in self.rabbit.take("events"))
 
     def fault(self) -> None:
-        stage, wire, node, seconds = self.stage, self.wire, self.rand.choice((*NODES, 4)), self.rand.uniform(1, 9)
+        scenario, wire, node, seconds = self.scenario, self.wire, self.rand.choice((*NODES, 4)), self.rand.uniform(1, 9)
         faults = {
-            "kill": (lambda: stage.kill(node), lambda: stage.start(node)),
-            "freeze": (lambda: stage.freeze(node), lambda: stage.thaw(node)),
+            "kill": (lambda: scenario.kill(node), lambda: scenario.start(node)),
+            "freeze": (lambda: scenario.freeze(node), lambda: scenario.thaw(node)),
             "crash PostgreSQL": (lambda: self.postgresql.stop(crash=True), self.postgresql.start),
             "stall the network": (wire.flows.clear, wire.flows.set),
             "break the network": (wire.flows.clear, lambda: (wire.break_all(), wire.flows.set())),
         }
         kinds = {self.rand.choice(["kill", "freeze"]), self.rand.choice(list(faults)[2:])}
         kinds = sorted(kinds, reverse=True) if self.rand.random() < 0.4 else [self.rand.choice(sorted(kinds))]
-        stage.step(f"{' and '.join(kinds)} (node {node}) for {seconds:.0f} s")
+        scenario.step(f"{' and '.join(kinds)} (node {node}) for {seconds:.0f} s")
         for kind in kinds:
             faults[kind][0]()
             self.write(seconds / len(kinds), without=node)
@@ -239,7 +241,7 @@ class Soak:
                 elif dice < 0.2:
                     self.post(node)
                 elif dice < 0.3:
-                    self.stage.delete(node, DB, id)
+                    self.scenario.delete(node, DB, id)
                 else:
                     self.put(node, id, "Orders", lines=lines, customer=self.rand.choice(self.customers))
             if self.is_consuming and self.number % 10 == 0:
@@ -251,19 +253,23 @@ class Soak:
         self.posted.add(self.number)
 
     def put(self, node: int, id: str, collection: str, **fields: object) -> None:
-        self.stage.put(node, DB, id, {"n": self.number, **fields, "@metadata": {"@collection": collection}})
+        self.scenario.put(node, DB, id, {"n": self.number, **fields, "@metadata": {"@collection": collection}})
 
     def compare(self) -> None:
-        stage, counts = self.stage, f"/databases/{DB}/stats"
-        stage.wait("no conflicts", lambda: not any(stage.ask(n, "GET", counts)["CountOfConflicts"] for n in NODES))
-        stage.wait("the nodes agree", lambda: self.expected(1) == self.expected(2) == self.expected(3), 90)
+        scenario, counts = self.scenario, f"/databases/{DB}/stats"
+        scenario.wait(
+            "no conflicts", lambda: not any(scenario.ask(n, "GET", counts)["CountOfConflicts"] for n in NODES)
+        )
+        scenario.wait("the nodes agree", lambda: self.expected(1) == self.expected(2) == self.expected(3), 90)
         for name, rows in (("PostgreSQL", self.in_sql), ("the other database", self.in_copy)):
-            if not stage.wait(f"{name} has the same rows", lambda rows=rows: rows() == self.expected(1), 120):
-                stage.see("rows that differ", set(), set(rows()) ^ set(self.expected(1)))
-        stage.wait("each event has arrived", lambda: self.consume() or self.posted <= self.received, 120)
+            if not scenario.wait(f"{name} has the same rows", lambda rows=rows: rows() == self.expected(1), 120):
+                scenario.expect("rows that differ", set(), set(rows()) ^ set(self.expected(1)))
+        scenario.wait("each event has arrived", lambda: self.consume() or self.posted <= self.received, 120)
 
     def documents(self, node: int, database: str) -> list[tuple[str, dict]]:
-        found = self.stage.ask(node, "GET", f"/databases/{database}/docs?startsWith=orders/&pageSize=100000")["Results"]
+        found = self.scenario.ask(node, "GET", f"/databases/{database}/docs?startsWith=orders/&pageSize=100000")[
+            "Results"
+        ]
         return [(each["@metadata"]["@id"], each) for each in found]
 
     def expected(self, node: int) -> list[tuple[str, int, int]]:
@@ -284,12 +290,12 @@ def main() -> None:
         options.seed = first_seed("etl")
         move_on("etl", options.seed, options.seed + 1)
     print(f"seed {options.seed}", flush=True)
-    stage = Stage("etl")
+    scenario = Scenario("etl")
     try:
-        Soak(stage, random.Random(options.seed)).run(options.minutes * 60)
+        Soak(scenario, random.Random(options.seed)).run(options.minutes * 60)
     finally:
-        stage.end()
-    sys.exit("\n".join(stage.failures) or 0)
+        scenario.end()
+    sys.exit("\n".join(scenario.failures) or 0)
 
 
 if __name__ == "__main__":

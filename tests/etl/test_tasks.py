@@ -9,8 +9,8 @@ from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
 from pynori.etl.source import Position
 from tests.access.conftest import started
-from tests.e2e.conftest import command_line, serve  # noqa: F401
 from tests.etl.conftest import Db
+from tests.system.e2e.conftest import command_line, serve  # noqa: F401
 from tests.waiting import wait_until
 
 COPY = "loadTot({ n: this.N })"

@@ -18,8 +18,8 @@ from pynori.server.tasks.etl.export import Export
 from pynori.verify import captured, outgoing, tables
 from tests.cdc.sinks import Target, child, root
 from tests.etl.conftest import Db
+from tests.system.scenarios.scenario import Scenario
 from tests.waiting import wait_until
-from tests.walk.stage import Stage
 
 COPY = "loadTot({ n: this.n })"
 ORDERS = """
@@ -580,13 +580,13 @@ def test_keys_that_make_no_usual_id(db, sink):
 
 def test_any_node_leads_to_the_one_that_runs_the_task(sqlite):
     sqlite.execute("CREATE TABLE t (id text, n integer)")
-    stage = Stage("verify")
+    scenario = Scenario("verify")
     try:
-        stage.start(1, 2)
-        stage.create(1, "First")
-        stage.join(1, 2)
-        stage.create(1, "Shop", 2)
-        db = Db(stage.url(1), "Shop", create=False)
+        scenario.start(1, 2)
+        scenario.create(1, "First")
+        scenario.join(1, 2)
+        scenario.create(1, "Shop", 2)
+        db = Db(scenario.url(1), "Shop", create=False)
         with db.client:
             db.put("a/1", n=1)
             db.define_sql(sqlite.url, COPY, "t", MentorNode="B", PinToMentorNode=True)
@@ -596,5 +596,5 @@ def test_any_node_leads_to_the_one_that_runs_the_task(sqlite):
                 db.call("POST", "/admin/etl/verify", configurationName="task")
             assert verify(db, "--repair")["Repaired"] == 1
     finally:
-        stage.end()
-    assert not stage.failures and sqlite.execute("SELECT * FROM t") == [("a/1", 1)]
+        scenario.end()
+    assert not scenario.failures and sqlite.execute("SELECT * FROM t") == [("a/1", 1)]

@@ -15,8 +15,8 @@ from pynori.cli import check
 from pynori.errors import OperationFailed
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from pynori.server.databases.compaction import compact
-from tests.faults.tools import served
 from tests.indexes.shop import NAME, Shop
+from tests.robustness.faults.tools import served
 from tests.waiting import wait_until
 
 Run = Callable[..., None]

@@ -36,7 +36,7 @@ DOCUMENTS: dict[str, dict[str, Any]] = {
 }
 
 
-class Stage:
+class Scenario:
     """Documents and an index over them, in memory."""
 
     def __init__(self, documents: DocumentStore, index: IndexStore) -> None:
@@ -66,7 +66,7 @@ class Stage:
 
 
 @contextmanager
-def staged() -> Iterator[Stage]:
+def staged() -> Iterator[Scenario]:
     store = DocumentStore.create("", bytes(16), "A", in_memory=True)
     writer = DocumentWriter(store)
     batch = Batch()
@@ -81,15 +81,17 @@ def staged() -> Iterator[Stage]:
             fed = feeding.feed(snapshot, "Orders", 0, FieldPaths(paths))
             assert fed.documents == 2 and not fed.errors
         snapshot.close()
-        yield Stage(store, index)
+        yield Scenario(store, index)
     writer.close()
     store.close()
 
 
 def test_facets_with_included_documents() -> None:
     """Facets come as results; including a facet's field brings the documents that its terms name."""
-    with staged() as stage:
-        answer = stage.ask("from index 'I' as o include o.Employee select facet(o.Employee), facet('Lines[].Product')")
+    with staged() as scenario:
+        answer = scenario.ask(
+            "from index 'I' as o include o.Employee select facet(o.Employee), facet('Lines[].Product')"
+        )
         assert answer["TotalResults"] == 2
         assert [(each["Range"], each["Count"]) for each in answer["Results"][0]["Values"]] == [
             ("NULL_VALUE", 1), ("employees/1", 1)
@@ -100,8 +102,8 @@ def test_facets_with_included_documents() -> None:
 
 def test_facets_of_a_set_up_document() -> None:
     """A set-up document is read from the same snapshot as everything else."""
-    with staged() as stage:
-        answer = stage.ask("from index 'I' where Freight > 1 select facet(id('facets/Orders'))")
+    with staged() as scenario:
+        answer = scenario.ask("from index 'I' where Freight > 1 select facet(id('facets/Orders'))")
         assert [each["Name"] for each in answer["Results"]] == ["Company", "Freight"]
         assert [each["Range"] for each in answer["Results"][0]["Values"]] == ["alfa", "alpha"]
         assert answer["Results"][1]["Values"] == [{"Name": None, "Range": "Freight < 10", "Count": 1}]
@@ -109,24 +111,24 @@ def test_facets_of_a_set_up_document() -> None:
 
 def test_suggestions() -> None:
     """Suggestions come as results."""
-    with staged() as stage:
-        answer = stage.ask("from index 'I' as o select suggest(o.Company, $word) as c", word="Alpa")
+    with staged() as scenario:
+        answer = scenario.ask("from index 'I' as o select suggest(o.Company, $word) as c", word="Alpa")
         assert answer["Results"] == [{"Name": "c", "Suggestions": ["alpha", "alfa"]}]
 
 
 def test_like_a_document_without_analysed_fields() -> None:
     """More-like-this over whole values: the other order with the same product."""
-    with staged() as stage:
+    with staged() as scenario:
         options = {"MinimumTermFrequency": 1, "MinimumDocumentFrequency": 2}
-        answer = stage.ask("from index 'I' where moreLikeThis(id() = $id, $o)", id="orders/1", o=options)
+        answer = scenario.ask("from index 'I' where moreLikeThis(id() = $id, $o)", id="orders/1", o=options)
         assert [each["@metadata"]["@id"] for each in answer["Results"]] == ["orders/2"]
         assert answer["Results"][0]["@metadata"]["@index-score"] > 0
 
 
 def test_a_group_has_metadata() -> None:
     """A result of a reduce stands for no document and has metadata all the same: clients look into it."""
-    with staged() as stage:
-        documents = DocumentSnapshot(stage.documents)
+    with staged() as scenario:
+        documents = DocumentSnapshot(scenario.documents)
         rows = [Row(documents, "", json=json) for json in (b'{"a":1}', b"{}")]
         assert WholeDocuments().render(rows) == [b'{"a":1,"@metadata":{}}', b'{"@metadata":{}}']
         documents.close()

@@ -23,7 +23,7 @@ from tests.queries.oracle.naive import Document, answer, sort_key
 from tests.queries.oracle.questions import PATHS, Chance
 
 
-class Stage:
+class Scenario:
     """Documents and an index over them, in memory."""
 
     def __init__(self) -> None:
@@ -75,23 +75,23 @@ class Stage:
 @pytest.mark.parametrize("seed", range(12))
 def test_answers_equal_those_of_looking_at_every_document(seed: int) -> None:
     """Random questions after random changes give what a loop over all documents gives."""
-    chance, stage = Chance(seed), Stage()
+    chance, scenario = Chance(seed), Scenario()
     for _ in range(4):
         puts = {f"things/{chance.random.randrange(60)}": chance.document() for _ in range(25)}
-        gone = [id for id in stage.kept if id not in puts and chance.random.random() < 0.2]
-        stage.change(puts, gone)
+        gone = [id for id in scenario.kept if id not in puts and chance.random.random() < 0.2]
+        scenario.change(puts, gone)
         for _ in range(40):
-            question = chance.question(list(stage.kept))
+            question = chance.question(list(scenario.kept))
             if question.group:
                 continue
-            expected = answer(question, stage.kept)
-            total, found = stage.ask(question.text)
+            expected = answer(question, scenario.kept)
+            total, found = scenario.ask(question.text)
             assert total == len(expected), (seed, question.text, sorted(set(found) ^ set(expected)))
             end = None if question.take is None else question.skip + question.take
             page = expected[question.skip : end]
             assert len(found) == len(page) == len(set(found)), (seed, question.text)
             assert set(found) <= set(expected), (seed, question.text)
             for path, descending in question.order:
-                keys = [[sort_key(stage.kept[id], path, descending) for id in ids] for ids in (found, page)]
+                keys = [[sort_key(scenario.kept[id], path, descending) for id in ids] for ids in (found, page)]
                 assert keys[0] == keys[1], (seed, question.text, found, page)
-    stage.close()
+    scenario.close()

@@ -16,9 +16,9 @@ from pynori.cli import exit_codes
 from pynori.cli.main import VERBS, cli
 from pynori.testing.plugin import pynori_store, pynori_url  # noqa: F401
 from pynori.testing.server import LocalServer
-from tests.official import test_dotnet_client, test_node_client
-from tests.official.test_node_client import node_modules  # noqa: F401
 from tests.secured import Certificates
+from tests.system.official import test_dotnet_client, test_node_client
+from tests.system.official.test_node_client import node_modules  # noqa: F401
 
 # ruff: noqa: F811
 HERE = Path(__file__).parent

@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from tests.cluster import raft_mutants
-from tests.mutants.builds import build
-from tests.mutants.watched import Outcome, Usage, run_watched
 from tests.planting import Mutant, plant
+from tests.robustness.mutants.builds import build
+from tests.robustness.mutants.watched import Outcome, Usage, run_watched
 
 ROOT = Path(__file__).resolve().parents[2]
 LIMIT = Usage(cpu_seconds=300, idle_seconds=300)

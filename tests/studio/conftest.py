@@ -12,7 +12,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT, AxeResults
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
-from tests.walk.stage import Stage
+from tests.system.scenarios.scenario import Scenario
 
 WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
 BROWSERS = ["chromium-headless-shell", "chromium"]  # the first one takes less CPU time
@@ -34,9 +34,9 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def scenario() -> Iterator[Scenario]:
     """Server processes for a module. Node 1 runs."""
-    made = Stage("studio", quiet=True)
+    made = Scenario("studio", quiet=True)
     try:
         made.start(1)
         yield made
@@ -77,16 +77,16 @@ def refusals(page: Page) -> Iterator[set[int]]:
 
 
 @pytest.fixture
-def db(stage: Stage, request: pytest.FixtureRequest) -> str:
-    stage.create(1, name := request.node.name.removeprefix("test_"))
+def db(scenario: Scenario, request: pytest.FixtureRequest) -> str:
+    scenario.create(1, name := request.node.name.removeprefix("test_"))
     return name
 
 
 @pytest.fixture(scope="module")
-def shop(stage: Stage) -> str:
+def shop(scenario: Scenario) -> str:
     """A database with RavenDB's example shop, whose documents tests only read."""
-    stage.create(1, "Shop")
-    stage.ask(1, "POST", "/databases/Shop/studio/sample-data?operateOnTypes=Documents", timeout_s=120)
+    scenario.create(1, "Shop")
+    scenario.ask(1, "POST", "/databases/Shop/studio/sample-data?operateOnTypes=Documents", timeout_s=120)
     return "Shop"
 
 
@@ -94,9 +94,9 @@ def note(**fields: Any) -> dict[str, Any]:
     return {**fields, "@metadata": {"@collection": "Notes"}}
 
 
-def put_notes(stage: Stage, db: str, documents: Iterable[tuple[str, dict[str, Any]]]) -> None:
+def put_notes(scenario: Scenario, db: str, documents: Iterable[tuple[str, dict[str, Any]]]) -> None:
     commands = [{"Type": "PUT", "Id": id, "Document": note(**fields)} for id, fields in documents]
-    stage.ask(1, "POST", f"/databases/{db}/bulk_docs", {"Commands": commands}, timeout_s=120)
+    scenario.ask(1, "POST", f"/databases/{db}/bulk_docs", {"Commands": commands}, timeout_s=120)
 
 
 def copied(page: Page, label: str) -> str:

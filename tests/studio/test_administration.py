@@ -17,20 +17,20 @@ from tests.etl.test_queues import kafka  # noqa: F401  (a fixture)
 from tests.ports import free_port
 from tests.studio.administering import fill, main, new_connection, new_task, row
 from tests.studio.conftest import check_accessibility, click, confirm, press, visit, write
+from tests.system.scenarios.scenario import Scenario
 from tests.waiting import wait_until
-from tests.walk.stage import Stage
 
 MARKUP = "<b>Tom & Jerry</b>"
 
 
-class OneNode(Stage):
-    def line(self, node: int) -> list[str]:
+class OneNode(Scenario):
+    def serve_command(self, node: int) -> list[str]:
         key_value = ("--rpc-addr", f"127.0.0.1:{free_port()}", "--total-shards", "16")
-        return [*super().line(node), "--slow-query-ms", "100", *key_value]
+        return [*super().serve_command(node), "--slow-query-ms", "100", *key_value]
 
 
 @pytest.fixture(scope="module")
-def stage() -> Iterator[Stage]:
+def scenario() -> Iterator[Scenario]:
     running = OneNode("studio", quiet=True)
     running.start(1)
     yield running
@@ -38,20 +38,22 @@ def stage() -> Iterator[Stage]:
 
 
 @pytest.fixture
-def database(stage: Stage, request: pytest.FixtureRequest) -> str:
+def database(scenario: Scenario, request: pytest.FixtureRequest) -> str:
     """Three users with an address, and one without."""
     name = request.node.name.removeprefix("test_")
-    stage.create(1, name)
+    scenario.create(1, name)
     for number, city in enumerate(("Oslo", "Oslo", MARKUP, None), 1):
         address = {"Address": {"City": city}} if city else {}
-        stage.put(1, name, f"users/{number}", {"Name": f"N{number}", **address, "@metadata": {"@collection": "Users"}})
+        scenario.put(
+            1, name, f"users/{number}", {"Name": f"N{number}", **address, "@metadata": {"@collection": "Users"}}
+        )
     return name
 
 
-def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
+def test_backups(page: Page, scenario: Scenario, database: str, tmp_path: Path) -> None:
     """An encrypted backup is scheduled, fails, is corrected, runs and is restored."""
     (tmp_path / "file").touch()
-    visit(page, stage.url(1), "databases/tasks", database=database)
+    visit(page, scenario.url(1), "databases/tasks", database=database)
     expect(main(page)).to_contain_text("A replica is not a backup")
     check_accessibility(page, "tasks-empty")
     click(page, "Schedule a backup")
@@ -95,12 +97,12 @@ def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> Non
     confirm(page, "Restore")
     expect(main(page)).to_contain_text("backups-restored was restored")
     check_accessibility(page, "restore")
-    assert stage.field(1, "backups-restored", "users/1", "Name") == "N1"
+    assert scenario.field(1, "backups-restored", "users/1", "Name") == "N1"
 
 
-def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, stage: Stage, database: str) -> None:
+def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, scenario: Scenario, database: str) -> None:
     """A server-wide task is tested and saved. Each database shows it, and can only run it."""
-    visit(page, stage.url(1), "server", view="Backups")
+    visit(page, scenario.url(1), "server", view="Backups")
     click(page, "Schedule a backup of all databases")
     page.get_by_label("To a folder of the server").uncheck()
     page.get_by_label("To an S3 bucket").check()
@@ -117,7 +119,7 @@ def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, stage: Stage,
     press(page, "Save")
     expect(row(page, "All")).to_contain_text("Every day at 02:00")
     check_accessibility(page, "server-backups")
-    visit(page, stage.url(1), "databases/tasks", database=database)
+    visit(page, scenario.url(1), "databases/tasks", database=database)
     expect(row(page, "All").get_by_role("button")).to_have_text(["Back up now"])
     click(row(page, "All"), "All")
     press(row(page, "All"), "Delete")
@@ -125,9 +127,9 @@ def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, stage: Stage,
     expect(main(page)).to_contain_text("No backup applies to all databases")
 
 
-def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
+def test_tasks(page: Page, scenario: Scenario, database: str, tmp_path: Path) -> None:
     """A subscription and an ETL task are tested and saved, and the list shows their lag and their errors."""
-    visit(page, stage.url(1), "databases/tasks", database=database)
+    visit(page, scenario.url(1), "databases/tasks", database=database)
     new_task(page, "Subscription")
     fill(page, Name="Norway")
     write(page, "Query", "from Users where Address.City = 'Oslo'")
@@ -169,9 +171,9 @@ def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
     expect(main(page)).to_contain_text("No connection strings")
 
 
-def test_other_etl(page: Page, stage: Stage, database: str, tmp_path: Path, dead_url: str, kafka: str) -> None:  # noqa: F811
+def test_other_etl(page: Page, scenario: Scenario, database: str, tmp_path: Path, dead_url: str, kafka: str) -> None:  # noqa: F811
     """Each other type tests its connection. Its example script passes its test, and can be saved."""
-    visit(page, stage.url(1), "databases/tasks", database=database)
+    visit(page, scenario.url(1), "databases/tasks", database=database)
     for kind, string in {
         "ETL to a database": {"URLs": dead_url, "Database": "copy"},
         "ETL to Parquet": {"Folder": str(tmp_path)},
@@ -189,10 +191,10 @@ def test_other_etl(page: Page, stage: Stage, database: str, tmp_path: Path, dead
         confirm(page, "Delete")
 
 
-def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
+def test_capture(page: Page, scenario: Scenario, database: str, postgresql) -> None:
     """A table of PostgreSQL is picked, tested and captured."""
     postgresql.execute("CREATE TABLE items (id int PRIMARY KEY, unit_name text); INSERT INTO items VALUES (1, 'spade')")
-    visit(page, stage.url(1), "databases/tasks", database=database)
+    visit(page, scenario.url(1), "databases/tasks", database=database)
     new_task(page, "Change data capture")
     fill(page, Name="From legacy")
     new_connection(page, Name="legacy", Connection_string=postgresql.url)
@@ -205,33 +207,33 @@ def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
     check_accessibility(page, "capture-editor")
     press(page, "Save")
     expect(row(page, "legacy")).to_contain_text("active")
-    wait_until(lambda: stage.field(1, database, "Items/1", "UnitName") == "spade")
+    wait_until(lambda: scenario.field(1, database, "Items/1", "UnitName") == "spade")
     press(page, "Delete")
     confirm(page, "Delete")
 
 
-def test_activity(page: Page, stage: Stage, database: str) -> None:
+def test_activity(page: Page, scenario: Scenario, database: str) -> None:
     """A long query is listed and cancelled, a slow one is found, and requests appear as they come."""
-    visit(page, stage.url(1), "databases/activity", database=database)
+    visit(page, scenario.url(1), "databases/activity", database=database)
     expect(main(page)).to_contain_text("No query is running")
-    stage.ask(
+    scenario.ask(
         1, "PATCH", f"/databases/{database}/docs?id=users/1", {"Patch": {"Script": "this.Text = 'x'.repeat(1e6)"}}
     )
     for number in range(5, 65):
         copy = {"Patch": {"Script": f"put('users/{number}', this)"}}
-        stage.ask(1, "PATCH", f"/databases/{database}/docs?id=users/1", copy)
-    with urlopen(f"{stage.url(1)}/databases/{database}/streams/queries?query=from+Users") as unread:
+        scenario.ask(1, "PATCH", f"/databases/{database}/docs?id=users/1", copy)
+    with urlopen(f"{scenario.url(1)}/databases/{database}/streams/queries?query=from+Users") as unread:
         press(row(page, "from Users"), "Cancel")
         expect(page.get_by_label("Notices")).to_contain_text("The query was cancelled")
         with suppress(IncompleteRead, ConnectionError):
             assert unread.read().count(b'"@id"') < 64
     slow = "from Users as u select { N: (() => { const end = Date.now() + 150; while (Date.now() < end); })() } limit 1"
-    stage.ask(1, "POST", f"/databases/{database}/queries", {"Query": slow})
+    scenario.ask(1, "POST", f"/databases/{database}/queries", {"Query": slow})
     click(page, "Slow queries")
     expect(row(page, "Date.now")).to_contain_text("retrieve")
     check_accessibility(page, "slow-queries")
     click(page, "Requests")
-    wait_until(lambda: stage.get(1, database, "users/2") and row(page, "docs?id=users/2").count())
+    wait_until(lambda: scenario.get(1, database, "users/2") and row(page, "docs?id=users/2").count())
     click(page, "Storage")
     expect(main(page)).to_contain_text("Data file")
     press(page, "Compact")
@@ -240,9 +242,9 @@ def test_activity(page: Page, stage: Stage, database: str) -> None:
     check_accessibility(page, "storage")
 
 
-def test_settings(page: Page, stage: Stage, database: str) -> None:
+def test_settings(page: Page, scenario: Scenario, database: str) -> None:
     """Revisions, expiration, limits and clients of a database are set."""
-    visit(page, stage.url(1), "databases/settings", database=database)
+    visit(page, scenario.url(1), "databases/settings", database=database)
     press(page, "Add rule")
     page.get_by_label("Collection", exact=True).select_option("Users")
     fill(page, At_least_for="36h")
@@ -261,19 +263,19 @@ def test_settings(page: Page, stage: Stage, database: str) -> None:
     page.get_by_label("Clients read").select_option("from all members in turn")
     press(page, "Save")
     expect(page.get_by_label("Notices")).to_contain_text("The settings of clients were saved")
-    record = stage.ask(1, "GET", f"/databases/{database}/admin/record")
+    record = scenario.ask(1, "GET", f"/databases/{database}/admin/record")
     assert record["Client"]["ReadBalanceBehavior"] == "RoundRobin"
     assert record["Revisions"]["Collections"]["Users"]["MinimumRevisionAgeToKeep"] == "1.12:00:00"
     assert (record["Expiration"]["Disabled"], record["Settings"]) == (False, {"Limits.MaxSizeInMb": "500"})
 
 
-def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
+def test_server(page: Page, scenario: Scenario, database: str, dead_url: str) -> None:
     """The dashboard draws, an alert is dismissed, and logs, settings and the debug package are at hand."""
     string = {"Type": "Raven", "Name": "gone", "Database": "x", "TopologyDiscoveryUrls": [dead_url]}
-    stage.ask(1, "PUT", f"/databases/{database}/admin/connection-strings", string)
+    scenario.ask(1, "PUT", f"/databases/{database}/admin/connection-strings", string)
     task = {"Watcher": {"ConnectionStringName": "gone"}}
-    stage.ask(1, "POST", f"/databases/{database}/admin/tasks/external-replication", task)
-    visit(page, stage.url(1), "dashboard")
+    scenario.ask(1, "POST", f"/databases/{database}/admin/tasks/external-replication", task)
+    visit(page, scenario.url(1), "dashboard")
     expect(page.get_by_role("img", name="Requests per second")).to_be_visible()
     check_accessibility(page, "dashboard")
     page.get_by_role("link", name="Server", exact=True).click()
@@ -290,7 +292,7 @@ def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
     expect(main(page)).to_contain_text("does not use certificates")
     click(page, "Storage")
     expect(row(page, "Checkpoint").first).to_be_visible()
-    stage.ask(1, "POST", f"/databases/{database}/queries", {"Query": "from Users where Name = 'N1'"})
+    scenario.ask(1, "POST", f"/databases/{database}/queries", {"Query": "from Users where Name = 'N1'"})
     click(page, "Indexing")
     expect(row(page, database)).to_contain_text("Auto/Users/ByName")
     click(page, "Threads")
@@ -306,15 +308,15 @@ def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
     expect(row(page, "gone")).to_have_count(0)
 
 
-def test_keys(page: Page, stage: Stage) -> None:
+def test_keys(page: Page, scenario: Scenario) -> None:
     """A key is stored, changed and deleted; a change that came between is not overwritten."""
-    visit(page, stage.url(1), "key-value", view="Keys")
+    visit(page, scenario.url(1), "key-value", view="Keys")
     press(page, "New key")
     fill(page.get_by_role("dialog"), Key="a/b ?%", Value=MARKUP)
     confirm(page, "Save")
     expect(row(page, "a/b ?%")).to_contain_text(MARKUP)
-    stage.ask(1, "PUT", "/kv/a%2Fb%20%3F%25", "theirs")
-    stage.ask(1, "PUT", "/kv/%FF", "binary key")
+    scenario.ask(1, "PUT", "/kv/a%2Fb%20%3F%25", "theirs")
+    scenario.ask(1, "PUT", "/kv/%FF", "binary key")
     press(page, "Edit")
     press(page.get_by_role("dialog"), "Save")
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("the condition does not hold")
@@ -332,10 +334,10 @@ def test_keys(page: Page, stage: Stage) -> None:
     check_accessibility(page, "shards")
 
 
-def test_snapshots_of_keys(page: Page, stage: Stage, tmp_path: Path) -> None:
+def test_snapshots_of_keys(page: Page, scenario: Scenario, tmp_path: Path) -> None:
     """Snapshots are scheduled, and one is taken and restored. It overwrites keys only when that is asked for."""
-    stage.ask(1, "PUT", "/kv/kept", 1)
-    visit(page, stage.url(1), "key-value", view="Snapshots")
+    scenario.ask(1, "PUT", "/kv/kept", 1)
+    visit(page, scenario.url(1), "key-value", view="Snapshots")
     click(page, "New schedule")
     fill(page, Folder=str(tmp_path))
     press(page, "Save")
@@ -345,7 +347,7 @@ def test_snapshots_of_keys(page: Page, stage: Stage, tmp_path: Path) -> None:
     expect(main(page)).to_contain_text(re.compile("The snapshot of .* is complete"))
     assert len(list(tmp_path.iterdir())) == 1
     check_accessibility(page, "snapshots")
-    stage.ask(1, "PUT", "/kv/kept", 2)
+    scenario.ask(1, "PUT", "/kv/kept", 2)
     press(page, "Restore")
     confirm(page, "Restore")
     expect(main(page).get_by_role("alert")).to_contain_text("has keys")
@@ -353,7 +355,7 @@ def test_snapshots_of_keys(page: Page, stage: Stage, tmp_path: Path) -> None:
     page.get_by_label("Overwrite shards that have keys").check()
     confirm(page, "Restore")
     expect(main(page)).to_contain_text(re.compile("The restore of .* is complete"))
-    assert stage.ask(1, "GET", "/kv/kept") == 1
+    assert scenario.ask(1, "GET", "/kv/kept") == 1
     press(page, "Delete")
     confirm(page, "Delete")
     expect(main(page)).to_contain_text("No snapshot is scheduled")

@@ -13,8 +13,8 @@ from playwright.sync_api import Locator, Page, expect
 
 from tests.studio.administering import fill, main, menu, node_row, row
 from tests.studio.conftest import check_accessibility, click, confirm, press
-from tests.studio.walking import TAGS, Nodes, until
-from tests.walk.stage import Stage
+from tests.studio.operator_session import TAGS, Nodes, until
+from tests.system.scenarios.scenario import Scenario
 
 PREFIX = "/db/pynori"
 SLOW = "from @all_docs as u select { N: (() => { const end = Date.now() + 150; while (Date.now() < end); })() } limit 1"
@@ -22,7 +22,7 @@ TAB_STOPS_MAX = 150
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Stage]:
+def cluster() -> Iterator[Scenario]:
     running = Nodes("studio-cluster", quiet=True)
     try:
         running.start(1, 2, 3, 4)
@@ -33,7 +33,7 @@ def cluster() -> Iterator[Stage]:
 
 
 @pytest.fixture
-def database(cluster: Stage, request: pytest.FixtureRequest) -> Iterator[str]:
+def database(cluster: Scenario, request: pytest.FixtureRequest) -> Iterator[str]:
     """On A and B, with one document."""
     name = request.node.name.removeprefix("test_")[:20]
     cluster.create(1, name, members=["A", "B"])
@@ -44,7 +44,7 @@ def database(cluster: Stage, request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.fixture
-def outsider(cluster: Stage) -> Iterator[str]:
+def outsider(cluster: Scenario) -> Iterator[str]:
     """The address of a node that the test adds to the cluster."""
     yield cluster.url(4)
     for tag, url in cluster.cluster(1)["Topology"]["AllNodes"].items():
@@ -54,7 +54,7 @@ def outsider(cluster: Stage) -> Iterator[str]:
 
 
 @pytest.fixture
-def proxy(cluster: Stage) -> Iterator[str]:
+def proxy(cluster: Scenario) -> Iterator[str]:
     """It serves node C below a path, and nothing else."""
 
     class Forwarder(BaseHTTPRequestHandler):
@@ -84,11 +84,11 @@ def proxy(cluster: Stage) -> Iterator[str]:
     assert strays == []
 
 
-def run_slow_query(cluster: Stage, node: int, database: str) -> None:
+def run_slow_query(cluster: Scenario, node: int, database: str) -> None:
     cluster.ask(node, "POST", f"/databases/{database}/queries", {"Query": SLOW})
 
 
-def make_conflict(cluster: Stage, database: str) -> None:
+def make_conflict(cluster: Scenario, database: str) -> None:
     pause = f"/databases/{database}/admin/replication/pause"
     cluster.ask(1, "POST", pause)
     for node in (1, 2):
@@ -100,7 +100,7 @@ def make_conflict(cluster: Stage, database: str) -> None:
     until(lambda: cluster.ask(1, "GET", f"/databases/{database}/replication/conflicts")["TotalResults"])
 
 
-def test_behind_a_proxy(page: Page, cluster: Stage, database: str, proxy: str, tmp_path: Path) -> None:
+def test_behind_a_proxy(page: Page, cluster: Scenario, database: str, proxy: str, tmp_path: Path) -> None:
     """The browser reaches only C, which does not hold the database, and still sees and steers the other nodes."""
     run_slow_query(cluster, 2, database)
     page.goto(proxy)
@@ -147,7 +147,7 @@ def test_behind_a_proxy(page: Page, cluster: Stage, database: str, proxy: str, t
     expect(row(page, "Backup to Local")).to_contain_text(str(tmp_path))
 
 
-def test_a_backup_of_a_new_database(cluster: Stage, tmp_path: Path) -> None:
+def test_a_backup_of_a_new_database(cluster: Scenario, tmp_path: Path) -> None:
     """Its responsible node learns of the database together with the request, and is still opening it."""
     task = {"FullBackupFrequency": "0 0 1 1 *", "MentorNode": "B", "LocalSettings": {"FolderPath": str(tmp_path)}}
     names = [f"New{number}" for number in range(4)]
@@ -198,7 +198,7 @@ class Keyboard:
         self.uses = 0
 
 
-def test_everyday_jobs(page: Page, cluster: Stage, database: str, outsider: str, tmp_path: Path) -> None:
+def test_everyday_jobs(page: Page, cluster: Scenario, database: str, outsider: str, tmp_path: Path) -> None:
     """Each works by keyboard alone. From the start page it uses as many links and buttons as the manual says."""
     keys, start = Keyboard(page), cluster.url(1)
     card = page.get_by_role("listitem")

@@ -1,4 +1,4 @@
-"""W10, a conflict that is made and resolved by hand, and W11, rules that resolve conflicts.
+"""An operator resolves conflicts in the Studio: by hand, by a script and by rules.
 
 Stopping and starting both nodes takes long, so one split serves several documents.
 """
@@ -12,9 +12,9 @@ from pynori_core.documents import compare_vectors
 
 from tests.studio.administering import fill, main, menu, row
 from tests.studio.conftest import check_accessibility, click, confirm, press, write
-from tests.studio.walking import Person, person, until  # noqa: F401  (a fixture)
-from tests.walk.stage import Stage
-from tests.walk.w09 import CART_SCRIPT, TRIAL, cart, conflict_count, content, line, split, vector
+from tests.studio.operator_session import Person, person, until  # noqa: F401  (a fixture)
+from tests.system.scenarios.conflicts import CART_SCRIPT, TRIAL, cart, conflict_count, content, line, split, vector
+from tests.system.scenarios.scenario import Scenario
 
 MILK, BREAD, EGGS = ("products/2134-B", "Milk"), ("products/9231-C", "Bread"), ("products/8412-B", "Eggs")
 MERGED = {"Name": "Oren Eini", "Items": [line(MILK, 2), line(BREAD, 1), line(EGGS, 2)]}
@@ -33,35 +33,35 @@ def on_both(holds: Callable[[int], object]) -> None:
     until(lambda: holds(1) and holds(2))
 
 
-def name(stage: Stage, node: int, text: str, *ids: str, **more: object) -> None:
+def name(scenario: Scenario, node: int, text: str, *ids: str, **more: object) -> None:
     for id in ids:
-        stage.put(node, TRIAL, id, {"Name": text, **more, "@metadata": {"@collection": id.split("/")[0].title()}})
+        scenario.put(node, TRIAL, id, {"Name": text, **more, "@metadata": {"@collection": id.split("/")[0].title()}})
 
 
-def has_name(stage: Stage, id: str, text: str | None) -> None:
-    on_both(lambda node: stage.field(node, TRIAL, id, "Name") == text)
+def has_name(scenario: Scenario, id: str, text: str | None) -> None:
+    on_both(lambda node: scenario.field(node, TRIAL, id, "Name") == text)
 
 
 def by_hand(me: Person) -> None:
-    """W10, steps 1 to 6."""
-    page, stage = me.page, me.stage
+    """Create a conflict in the editor, and resolve it by writing the merged document."""
+    page, scenario = me.page, me.scenario
     me.enter(1, TRIAL)
     me.put("users/1", "Users", Name="Nobody")
-    has_name(stage, "users/1", "Nobody")
+    has_name(scenario, "users/1", "Nobody")
 
     def rename(node: int, text: str) -> None:
         me.enter(node, TRIAL)
         me.change("users/1", "Users", Name=text)
         menu(page, "Databases")  # an open document is read again, and would get the status 409
 
-    split(stage, TRIAL, lambda: rename(1, "John"), lambda: rename(2, "Doe"))
-    on_both(lambda node: conflict_count(stage, node) == 1)
+    split(scenario, TRIAL, lambda: rename(1, "John"), lambda: rename(2, "Doe"))
+    on_both(lambda node: conflict_count(scenario, node) == 1)
     for node in (1, 2):
         me.enter(node, TRIAL, "Conflicts")
         expect(page.get_by_role("region", name="Conflicts").get_by_role("link")).to_have_text(["users/1"])
         expect(page.get_by_role("link", name="Users 1")).to_have_count(0)
     check_accessibility(page, "conflicts")
-    versions = stage.ask(1, "GET", f"/databases/{TRIAL}/replication/conflicts?docId=users/1")["Results"]
+    versions = scenario.ask(1, "GET", f"/databases/{TRIAL}/replication/conflicts?docId=users/1")["Results"]
 
     click(main(page), "users/1")
     expect(page.get_by_role("region", name="Differences")).to_contain_text(re.compile("John.*Doe"))
@@ -71,31 +71,37 @@ def by_hand(me: Person) -> None:
     press(page, "Resolve and save")
     expect(main(page)).to_contain_text("There are no conflicts")
     expect(page.get_by_role("link", name="Users 1")).to_be_visible()
-    has_name(stage, "users/1", "John Doe")
-    assert {compare_vectors(vector(stage, 1, "users/1"), each["ChangeVector"]) for each in versions} == {"newer"}
+    has_name(scenario, "users/1", "John Doe")
+    assert {compare_vectors(vector(scenario, 1, "users/1"), each["ChangeVector"]) for each in versions} == {"newer"}
 
 
 def without_rules(me: Person) -> None:
-    """W10, step 7, and W11, step 1. The conflicts of carts/1, notes/1 and users/5 stay for the next steps."""
-    page, stage = me.page, me.stage
-    name(stage, 1, "Old", "users/3", "users/4")
-    has_name(stage, "users/4", "Old")
+    """Resolve conflicts by a new write, a deletion and a choice of fields. Equal versions make no conflict.
+
+    The conflicts of carts/1, notes/1 and users/5 stay for `by_script` and `by_rules`.
+    """
+    page, scenario = me.page, me.scenario
+    name(scenario, 1, "Old", "users/3", "users/4")
+    has_name(scenario, "users/4", "Old")
 
     def edit(node: int, text: str, items: list) -> None:
-        name(stage, node, text, "users/1", "users/5", "notes/1")
-        name(stage, node, text, "users/6", Address={"City": f"{text}town", "Zip": 2**62 + node}, **{text: True})
-        name(stage, node, "Same", "users/2")
-        stage.delete(node, TRIAL, "users/3")
-        stage.delete(node, TRIAL, "users/4") if node == 1 else name(stage, node, text, "users/4")
-        cart(stage, node, items)
+        name(scenario, node, text, "users/1", "users/5", "notes/1")
+        name(scenario, node, text, "users/6", Address={"City": f"{text}town", "Zip": 2**62 + node}, **{text: True})
+        name(scenario, node, "Same", "users/2")
+        scenario.delete(node, TRIAL, "users/3")
+        scenario.delete(node, TRIAL, "users/4") if node == 1 else name(scenario, node, text, "users/4")
+        cart(scenario, node, items)
 
     split(
-        stage, TRIAL, lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]), lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)])
+        scenario,
+        TRIAL,
+        lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]),
+        lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)]),
     )
-    on_both(lambda node: conflict_count(stage, node) == 6)
-    name(stage, 1, "John Doe", "users/1")
+    on_both(lambda node: conflict_count(scenario, node) == 6)
+    name(scenario, 1, "John Doe", "users/1")
     for id, text in (("users/1", "John Doe"), ("users/2", "Same"), ("users/3", None)):
-        has_name(stage, id, text)
+        has_name(scenario, id, text)
 
     me.open(1)
     expect(page.get_by_role("region", name="Needs attention")).to_contain_text("conflict")
@@ -106,7 +112,7 @@ def without_rules(me: Person) -> None:
     expect(main(page)).to_contain_text("although one node has deleted it")
     press(page, "Delete the document")
     confirm(page, "Delete the document")
-    has_name(stage, "users/4", None)
+    has_name(scenario, "users/4", None)
 
     click(main(page), "users/6")
     press(page, '"John"')
@@ -114,14 +120,14 @@ def without_rules(me: Person) -> None:
     press(row(page, "Doe").filter(has_text="no such field"), "no such field")
     check_accessibility(page, "conflict")
     press(page, "Resolve and save")
-    has_name(stage, "users/6", "John")
-    merged = stage.get(2, TRIAL, "users/6") or {}
+    has_name(scenario, "users/6", "John")
+    merged = scenario.get(2, TRIAL, "users/6") or {}
     assert (merged["Address"], merged["John"], "Doe" in merged) == ({"City": "Doetown", "Zip": 2**62 + 1}, True, False)
 
 
 def by_script(me: Person) -> None:
-    """W11, steps 3, 5 and 6."""
-    page, stage = me.page, me.stage
+    """Test and save a merge script, and see that a script which throws leaves its conflict open."""
+    page, scenario = me.page, me.scenario
     click(page, "Rules")
     click(page, "New script")
     fill(page, Collection="ShoppingCarts")
@@ -134,9 +140,9 @@ def by_script(me: Person) -> None:
     press(page, "Test")
     expect(page.get_by_role("region", name="JSON")).to_contain_text(re.compile("Milk.*Bread.*Eggs", re.DOTALL))
     check_accessibility(page, "script")
-    assert conflict_count(stage, 1) == 3
+    assert conflict_count(scenario, 1) == 3
     press(page, "Save the script")
-    on_both(lambda node: content(stage, node) == MERGED)
+    on_both(lambda node: content(scenario, node) == MERGED)
 
     click(page, "New script")
     fill(page, Collection="Notes")
@@ -148,34 +154,37 @@ def by_script(me: Person) -> None:
     click(row(page, "undecided"), TRIAL)
     press(row(page, "Notes"), "Delete")
     confirm(page, "Delete")
-    assert conflict_count(stage, 1) == 2
+    assert conflict_count(scenario, 1) == 2
 
 
 def by_rules(me: Person) -> None:
-    """W11, steps 2 to 4."""
-    page, stage = me.page, me.stage
+    """Resolve conflicts by an authoritative node, and then by the latest version."""
+    page, scenario = me.page, me.scenario
     page.get_by_label("Authoritative node, whose version wins").select_option("A")
     press(page, "Save the rules")
-    has_name(stage, "users/5", "John")
+    has_name(scenario, "users/5", "John")
     page.get_by_label("Authoritative node, whose version wins").select_option("None")
     page.get_by_label("Otherwise the latest version wins").check()
     press(page, "Save the rules")
     solver = f"/databases/{TRIAL}/replication/conflicts/solver"
-    on_both(lambda node: stage.ask(node, "GET", solver)["ResolveToLatest"])
+    on_both(lambda node: scenario.ask(node, "GET", solver)["ResolveToLatest"])
 
     def edit(node: int, text: str, items: list) -> None:
-        name(stage, node, text, "users/7")
-        cart(stage, node, items)
+        name(scenario, node, text, "users/7")
+        cart(scenario, node, items)
 
     split(
-        stage, TRIAL, lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]), lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)])
+        scenario,
+        TRIAL,
+        lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]),
+        lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)]),
     )
-    has_name(stage, "users/7", "Doe")
-    on_both(lambda node: content(stage, node) == MERGED)
-    until(lambda: vector(stage, 1, "carts/1") == vector(stage, 2, "carts/1"))
-    settled = vector(stage, 1, "carts/1")
+    has_name(scenario, "users/7", "Doe")
+    on_both(lambda node: content(scenario, node) == MERGED)
+    until(lambda: vector(scenario, 1, "carts/1") == vector(scenario, 2, "carts/1"))
+    settled = vector(scenario, 1, "carts/1")
     me.enter(2, TRIAL, "Conflicts")
     expect(main(page)).to_contain_text("There are no conflicts")
     click(page, "Resolved")
     expect(row(page, "users/7").first).to_be_visible()
-    assert [vector(stage, node, "carts/1") for node in (1, 2)] == [settled] * 2
+    assert [vector(scenario, node, "carts/1") for node in (1, 2)] == [settled] * 2

@@ -24,7 +24,7 @@ from tests.studio.conftest import (
     visit,
     write,
 )
-from tests.walk.stage import Stage
+from tests.system.scenarios.scenario import Scenario
 
 pytestmark = pytest.mark.usefixtures("refusals")
 IDS = [
@@ -39,9 +39,9 @@ IDS = [
 ]
 
 
-def test_browsing(page: Page, stage: Stage, shop: str, refusals: set[int]) -> None:
+def test_browsing(page: Page, scenario: Scenario, shop: str, refusals: set[int]) -> None:
     """From a collection to its last row, its schema, chosen columns, a document and the one that it names."""
-    visit(page, stage.url(1), "databases/documents", database=shop)
+    visit(page, scenario.url(1), "databases/documents", database=shop)
     expect(page.get_by_role("columnheader", name="@content")).to_be_visible()
     check_accessibility(page, "all-documents")
     click(page, "Orders 830")
@@ -61,7 +61,7 @@ def test_browsing(page: Page, stage: Stage, shop: str, refusals: set[int]) -> No
     click(page, "Table")
     page.get_by_role("region", name="Table").evaluate("table => table.scrollTo(0, table.scrollHeight)")
     click(page, "orders/1-A")
-    company = stage.field(1, shop, "orders/1-A", "Company")
+    company = scenario.field(1, shop, "orders/1-A", "Company")
     expect(editor(page)).to_contain_text(company)
     check_accessibility(page, "document")
     click(page, company)
@@ -80,10 +80,10 @@ def test_browsing(page: Page, stage: Stage, shop: str, refusals: set[int]) -> No
     check_accessibility(page, "no-document")
 
 
-def test_editing(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
+def test_editing(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
     """A save keeps digits and order, refuses bad JSON, and merges with a concurrent change; a revision comes back."""
-    stage.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
-    visit(page, stage.url(1), "databases/documents", database=db, withStop="true")
+    scenario.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
+    visit(page, scenario.url(1), "databases/documents", database=db, withStop="true")
     refusals |= {404, 409}  # of the deleted document, and of the concurrent change
     expect(page.get_by_text("There are no documents here")).to_be_visible()
     check_accessibility(page, "no-documents")
@@ -99,14 +99,14 @@ def test_editing(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
     id = page.get_by_role("heading").inner_text()
     expect(editor(page)).to_contain_text("tea")
     write(page, "Document", copied(page, "Copy JSON").replace("tea", "coffee"))
-    stage.put(1, db, id, {**first, "Size": "large"})
+    scenario.put(1, db, id, {**first, "Size": "large"})
     press(page, "Save")
     expect(page.get_by_role("region", name="Concurrent change").locator("del").last).to_contain_text("large")
     check_accessibility(page, "clash")
     press(page, "Merge both changes")
     press(page, "Save")
     expect(page.get_by_text("Not saved")).to_have_count(0)
-    stored = stage.ask(1, "GET", f"/databases/{db}/docs?id={id}")["Results"][0]
+    stored = scenario.ask(1, "GET", f"/databases/{db}/docs?id={id}")["Results"][0]
     del stored["@metadata"]
     assert json.dumps(stored) == json.dumps({"Name": "coffee", "7": LARGE, "Price": 1.0, "Size": "large"})
 
@@ -139,24 +139,24 @@ def test_editing(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
     click(page, id)
     press(page, "Revert")
     confirm(page, "Revert")
-    assert stage.field(1, db, id, "Name") == "tea"
+    assert scenario.field(1, db, id, "Name") == "tea"
     press(page, "Continue test")
     expect(page.get_by_text("The test continues")).to_be_visible()
-    assert stage.get(1, db, "Debug/Done") is not None
+    assert scenario.get(1, db, "Debug/Done") is not None
 
 
-def test_extensions(page: Page, stage: Stage, db: str) -> None:
+def test_extensions(page: Page, scenario: Scenario, db: str) -> None:
     """Attachments are shown and never run; the other extensions change, and a save keeps them."""
-    stage.put(1, db, "notes/1", note(Name="tea"))
+    scenario.put(1, db, "notes/1", note(Name="tea"))
     beats = [
         {"Timestamp": f"2026-01-01T{n // 60:02}:{n % 60:02}:{s}Z", "Values": [n % 90]}
         for n in range(900)
         for s in (10, 20, 30)
     ]
-    stage.ask(1, "POST", f"/databases/{db}/timeseries?docId=notes/1", {"Name": "Tom's", "Appends": beats})
+    scenario.ask(1, "POST", f"/databases/{db}/timeseries?docId=notes/1", {"Name": "Tom's", "Appends": beats})
     names = {"Collection": "Notes", "TimeSeries": "Tom's", "ValueNames": ["Pulse"]}
-    stage.ask(1, "POST", f"/databases/{db}/timeseries/names/config", names)
-    visit(page, stage.url(1), "databases/edit", database=db, id="notes/1", view="Attachments")
+    scenario.ask(1, "POST", f"/databases/{db}/timeseries/names/config", names)
+    visit(page, scenario.url(1), "databases/edit", database=db, id="notes/1", view="Attachments")
     script = "<script>console.log('an attachment ran')</script>"
     picture = f'<svg xmlns="http://www.w3.org/2000/svg" width="90" height="40"><circle r="30"/>{script}</svg>'
     files = [("a.html", "text/html", script), ("b.svg", "image/svg+xml", picture)]
@@ -212,29 +212,29 @@ def test_extensions(page: Page, stage: Stage, db: str) -> None:
     assert page.get_by_role("heading").inner_text() != "notes/1"
 
 
-def test_compare_exchange(page: Page, stage: Stage, db: str) -> None:
+def test_compare_exchange(page: Page, scenario: Scenario, db: str) -> None:
     """A value keeps its digits and gets an expiration; a change that comes second is refused."""
-    visit(page, stage.url(1), "databases/cmpxchg", database=db)
+    visit(page, scenario.url(1), "databases/cmpxchg", database=db)
     press(page, "New value")
     page.get_by_label("Key", exact=True).fill("locks/a")
     write(page, "Value", str(LARGE))
     page.get_by_label("Expires").fill("2100-01-15T12:00")
     confirm(page, "Save")
     press(page, "Edit")
-    (entry,) = stage.ask(1, "GET", f"/databases/{db}/cmpxchg")["Results"]
+    (entry,) = scenario.ask(1, "GET", f"/databases/{db}/cmpxchg")["Results"]
     assert entry["Value"]["Object"] == LARGE and entry["Value"]["@metadata"]["@expires"].startswith("2100-01-1")
-    stage.ask(1, "PUT", f"/databases/{db}/cmpxchg?key=locks/a&index={entry['Index']}", {"Object": "theirs"})
+    scenario.ask(1, "PUT", f"/databases/{db}/cmpxchg?key=locks/a&index={entry['Index']}", {"Object": "theirs"})
     press(page, "Save")
     expect(page.get_by_role("alert")).to_contain_text('now has the value "theirs"')
     check_accessibility(page, "exchange")
 
 
-def test_what_users_wrote(page: Page, stage: Stage, db: str) -> None:
+def test_what_users_wrote(page: Page, scenario: Scenario, db: str) -> None:
     """Text stays text in names, ids, values, addresses, RQL and the shell; a document of 10 MB opens."""
     metadata, id = {"@metadata": {"@collection": MARKUP}}, MARKUP.rstrip("\\")
-    stage.ask(1, "PUT", f"/databases/{db}/docs?id=long", {"Text": ["x" * 100] * 100_000, **metadata})
-    stage.ask(1, "PUT", f"/databases/{db}/docs?id={quote(id)}", {MARKUP: MARKUP, "toString": LARGE, **metadata})
-    visit(page, stage.url(1), "databases/documents", database=db)
+    scenario.ask(1, "PUT", f"/databases/{db}/docs?id=long", {"Text": ["x" * 100] * 100_000, **metadata})
+    scenario.ask(1, "PUT", f"/databases/{db}/docs?id={quote(id)}", {MARKUP: MARKUP, "toString": LARGE, **metadata})
+    visit(page, scenario.url(1), "databases/documents", database=db)
     click(page, "long")
     expect(editor(page)).to_contain_text("x" * 100)
     press(page, "Delete")
@@ -249,13 +249,13 @@ def test_what_users_wrote(page: Page, stage: Stage, db: str) -> None:
     assert (shown[MARKUP], shown["toString"], page.locator("b").count()) == (MARKUP, LARGE, 0)
     write(page, "Document", json.dumps({**shown, "More": MARKUP}))
     subprocess.run(["sh", "-c", copied(page, "Copy as curl")], capture_output=True, check=True)
-    assert stage.ask(1, "GET", f"/databases/{db}/docs?id={quote(id)}")["Results"][0]["More"] == MARKUP
+    assert scenario.ask(1, "GET", f"/databases/{db}/docs?id={quote(id)}")["Results"][0]["More"] == MARKUP
 
 
-def test_awkward_ids(page: Page, stage: Stage, db: str) -> None:
+def test_awkward_ids(page: Page, scenario: Scenario, db: str) -> None:
     """Each is opened from its row, survives a reload, and is saved. A CSV export has no formula."""
-    put_notes(stage, db, [(id, {"Text": "=cmd|' /C calc'!A0"}) for id in IDS])
-    visit(page, stage.url(1), "databases/documents", database=db, collection="notes")
+    put_notes(scenario, db, [(id, {"Text": "=cmd|' /C calc'!A0"}) for id in IDS])
+    visit(page, scenario.url(1), "databases/documents", database=db, collection="notes")
     with page.expect_download() as download:
         click(page, "Export CSV")
     cells = [cell for row in csv.reader(download.value.path().read_text("utf-8-sig").splitlines()[1:]) for cell in row]
@@ -267,17 +267,17 @@ def test_awkward_ids(page: Page, stage: Stage, db: str) -> None:
         write(page, "Document", json.dumps(note(Text=id)))
         press(page, "Save")
         expect(page.get_by_text("Not saved")).to_have_count(0)
-        assert stage.ask(1, "GET", f"/databases/{db}/docs?id={quote(id, safe='')}")["Results"][0]["Text"] == id
+        assert scenario.ask(1, "GET", f"/databases/{db}/docs?id={quote(id, safe='')}")["Results"][0]["Text"] == id
         if "#" in id:
             page.reload()
             expect(editor(page)).to_contain_text(id)
         click(page, f"Notes {len(IDS)}")
 
 
-def test_a_long_table(page: Page, stage: Stage, db: str) -> None:
+def test_a_long_table(page: Page, scenario: Scenario, db: str) -> None:
     """It gains the columns of rows further down, selects ranges, and is where it was after Back."""
-    put_notes(stage, db, [(f"notes/{n}", {"N": n, **({"Rare": "yes"} if n == 5 else {})}) for n in range(1_000)])
-    visit(page, stage.url(1), "databases/documents", database=db, collection="Notes", start="990")
+    put_notes(scenario, db, [(f"notes/{n}", {"N": n, **({"Rare": "yes"} if n == 5 else {})}) for n in range(1_000)])
+    visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes", start="990")
     expect(page.get_by_role("columnheader", name="Rare")).to_be_visible()
     page.get_by_role("link", name="notes/5", exact=True).click()
     expect(editor(page)).to_contain_text("Rare")
@@ -286,7 +286,7 @@ def test_a_long_table(page: Page, stage: Stage, db: str) -> None:
     page.get_by_label("Select notes/2", exact=True).click(modifiers=["Shift"])
     expect(page.get_by_role("group", name="Selection")).to_contain_text("5 documents selected")
     check_accessibility(page, "selection")
-    stage.put(1, db, "notes/new", note())
+    scenario.put(1, db, "notes/new", note())
     expect(page.get_by_role("main")).to_contain_text("1,001 documents")
     click(page, "All documents")
     click(page, "New document")
@@ -294,12 +294,12 @@ def test_a_long_table(page: Page, stage: Stage, db: str) -> None:
     expect(editor(page)).to_contain_text('"@collection": "Users"')
 
 
-def test_the_differences_of_long_documents(page: Page, stage: Stage, db: str) -> None:
+def test_the_differences_of_long_documents(page: Page, scenario: Scenario, db: str) -> None:
     """Changes that lie thousands of lines apart, or far within a line, are all that is marked."""
-    stage.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
+    scenario.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
     numbers, words = list(range(5_000)), "word " * 2_000
-    stage.put(1, db, "notes/1", note(Numbers=numbers, Text=f"{words}old {words}"))
-    stage.put(1, db, "notes/1", note(Numbers=[-1, *numbers[:2_500], *numbers[2_501:]], Text=f"{words}new {words}"))
-    visit(page, stage.url(1), "databases/edit", database=db, id="notes/1", view="Revisions")
+    scenario.put(1, db, "notes/1", note(Numbers=numbers, Text=f"{words}old {words}"))
+    scenario.put(1, db, "notes/1", note(Numbers=[-1, *numbers[:2_500], *numbers[2_501:]], Text=f"{words}new {words}"))
+    visit(page, scenario.url(1), "databases/edit", database=db, id="notes/1", view="Revisions")
     expect(page.locator("del")).to_have_text(["2500,", re.compile("word old word")])
     expect(page.locator("ins")).to_have_text(["-1,", re.compile("word new word")])

@@ -9,22 +9,22 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.e2e.conftest import ROOT
 from tests.studio.conftest import click, confirm, editor, note, press
-from tests.walk.stage import Stage
+from tests.system.e2e.conftest import ROOT
+from tests.system.scenarios.scenario import Scenario
 
 pytestmark = pytest.mark.usefixtures("refusals")
 COUNT_CLICKS = "window.clicks = 0; addEventListener('pointerdown', () => window.clicks++, true)"
 TABS_MAX = 60
 
 
-def prepare(stage: Stage, db: str) -> None:
+def prepare(scenario: Scenario, db: str) -> None:
     """A document with revisions, and an index that is paused and behind."""
-    stage.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
+    scenario.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
     index = {"Name": "Names", "Maps": ["map('Notes', note => ({ Name: note.Name }))"]}
-    stage.ask(1, "PUT", f"/databases/{db}/admin/indexes", {"Indexes": [index]})
-    stage.ask(1, "POST", f"/databases/{db}/admin/indexes/stop?name=Names")
-    stage.put(1, db, "notes/1", note(Name="tea"))
+    scenario.ask(1, "PUT", f"/databases/{db}/admin/indexes", {"Indexes": [index]})
+    scenario.ask(1, "POST", f"/databases/{db}/admin/indexes/stop?name=Names")
+    scenario.put(1, db, "notes/1", note(Name="tea"))
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def pets(tmp_path: Path) -> Path:
     return path
 
 
-def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
+def test_clicks(page: Page, scenario: Scenario, pets: Path) -> None:
     """Each job takes the clicks that the manual states, and no more than in RavenDB's Studio."""
     table = re.findall(r"^\| ([\w ]+) \| (\d+) \| (\d+)", (ROOT / "docs/studio.md").read_text(), re.MULTILINE)
     assert len(table) == 10 and all(int(ours) <= int(theirs) for _, ours, theirs in table)
@@ -41,7 +41,7 @@ def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
 
     @contextmanager
     def job(name: str) -> Iterator[None]:
-        page.goto(stage.url(1))
+        page.goto(scenario.url(1))
         yield
         assert (name, str(page.evaluate("clicks"))) in [row[:2] for row in table]
 
@@ -49,7 +49,7 @@ def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
         press(page, "Create database")
         page.keyboard.type("Mouse")
         confirm(page, "Create")
-    prepare(stage, "Mouse")
+    prepare(scenario, "Mouse")
     card = page.get_by_role("listitem").filter(has_text="Mouse")
     with job("import a CSV file"):
         with page.expect_file_chooser() as chooser:
@@ -65,14 +65,14 @@ def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
         page.keyboard.insert_text(json.dumps(note(Name="coffee")))
         press(page, "Save")
         expect(page.get_by_text("The document is saved")).to_be_visible()
-    assert stage.field(1, "Mouse", "notes/1", "Name") == "coffee"
+    assert scenario.field(1, "Mouse", "notes/1", "Name") == "coffee"
     with job("revert it"):
         click(page, "Mouse")
         click(page, "notes/1")
         click(page, "Revisions")
         press(page, "Revert")
         confirm(page, "Revert")
-    assert stage.field(1, "Mouse", "notes/1", "Name") == "tea"
+    assert scenario.field(1, "Mouse", "notes/1", "Name") == "tea"
     with job("run a query"):
         click(card, "Query")
         expect(editor(page, "RQL")).to_be_focused()
@@ -85,7 +85,7 @@ def test_clicks(page: Page, stage: Stage, pets: Path) -> None:
         expect(page.get_by_label("Why it is stale")).to_contain_text("It is paused")
 
 
-def test_the_keyboard_alone(page: Page, stage: Stage, pets: Path) -> None:
+def test_the_keyboard_alone(page: Page, scenario: Scenario, pets: Path) -> None:
     """Tab reaches every control that the jobs need, and shows where it is."""
     page.add_init_script(COUNT_CLICKS)
     keys = page.keyboard
@@ -110,12 +110,12 @@ def test_the_keyboard_alone(page: Page, stage: Stage, pets: Path) -> None:
         expect(page.get_by_role("listbox").get_by_role("option").first).not_to_contain_text("open this id")
         keys.press("Enter")
 
-    page.goto(stage.url(1))
+    page.goto(scenario.url(1))
     use("button", "Create database")
     expect(page.get_by_label("Name")).to_be_focused()
     keys.type("Keys\n")
     expect(page.get_by_role("button", name="Create database")).to_be_focused()
-    prepare(stage, "Keys")
+    prepare(scenario, "Keys")
     go_to("Keys")
 
     go_to("Import")

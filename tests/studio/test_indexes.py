@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.studio.conftest import MARKUP, check_accessibility, click, confirm, press, visit, write
-from tests.walk.stage import Stage
+from tests.system.scenarios.scenario import Scenario
 
 pytestmark = pytest.mark.usefixtures("refusals")
 BY_CITY = (
@@ -19,13 +19,15 @@ def row(page: Page, text: str) -> Locator:
     return page.get_by_role("row").filter(has_text=text)
 
 
-def test_indexes(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
+def test_indexes(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
     """An index is written, tested and saved; its errors, terms, tree and the reason for staleness are shown."""
     for number, city in enumerate(("Oslo", "Oslo", MARKUP, None), 1):
-        stage.put(1, db, f"users/{number}", {"Address": city and {"City": city}, "@metadata": {"@collection": "Users"}})
+        scenario.put(
+            1, db, f"users/{number}", {"Address": city and {"City": city}, "@metadata": {"@collection": "Users"}}
+        )
     main = page.get_by_role("main")
     refusals |= {400, 500}  # of the map that does not compile
-    visit(page, stage.url(1), "databases/indexes", database=db)
+    visit(page, scenario.url(1), "databases/indexes", database=db)
     expect(main).to_contain_text("This database has no indexes")
     check_accessibility(page, "no-indexes")
     click(page, "New index")
@@ -55,7 +57,7 @@ def test_indexes(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
     expect(page.get_by_label("Groups").get_by_role("link")).to_have_text(["users/2", "users/1"])
     press(page, "Pause")
     expect(main).to_contain_text("paused")
-    stage.put(1, db, "users/5", {"Address": {"City": "Rome"}, "@metadata": {"@collection": "Users"}})
+    scenario.put(1, db, "users/5", {"Address": {"City": "Rome"}, "@metadata": {"@collection": "Users"}})
     expect(page.get_by_label("Why it is stale")).to_contain_text("It is paused on this node")
     check_accessibility(page, "index")
     click(page, "Indexes")
@@ -78,9 +80,11 @@ def test_indexes(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
     expect(main).to_contain_text("This database has no indexes")
 
 
-def test_an_automatic_index(page: Page, stage: Stage, shop: str) -> None:
+def test_an_automatic_index(page: Page, scenario: Scenario, shop: str) -> None:
     """A query leads to its index, whose tree names the documents and whose terms lead back to a query."""
-    visit(page, stage.url(1), "databases/query", database=shop, query="from Products group by Category select count()")
+    visit(
+        page, scenario.url(1), "databases/query", database=shop, query="from Products group by Category select count()"
+    )
     click(page, "Auto/Products")
     click(page, "Map-reduce tree")
     expect(page.get_by_role("region", name="Groups")).to_contain_text("products/1-A")

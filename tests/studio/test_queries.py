@@ -18,18 +18,18 @@ from tests.studio.conftest import (
     visit,
     write,
 )
-from tests.walk.stage import Stage
+from tests.system.scenarios.scenario import Scenario
 
 pytestmark = pytest.mark.usefixtures("refusals")
 
 
-def test_querying(page: Page, stage: Stage, shop: str) -> None:
+def test_querying(page: Page, scenario: Scenario, shop: str) -> None:
     """Completion, every view, paging and export; results survive a reload."""
 
     def found(query: str) -> list[dict[str, Any]]:
-        return stage.ask(1, "POST", f"/databases/{shop}/queries", {"Query": query})["Results"]
+        return scenario.ask(1, "POST", f"/databases/{shop}/queries", {"Query": query})["Results"]
 
-    visit(page, stage.url(1), "databases/query", database=shop)
+    visit(page, scenario.url(1), "databases/query", database=shop)
     expect(editor(page, "RQL")).to_be_focused()
     check_accessibility(page, "query-empty")
     for typed, offered in (("from Comp", "Companies"), (" where Address.Cou", "Address.Country")):
@@ -84,9 +84,9 @@ def test_querying(page: Page, stage: Stage, shop: str) -> None:
     expect(page.get_by_role("region", name="JSON")).to_contain_text('"@collection": "Categories"')
 
 
-def test_errors_and_history(page: Page, stage: Stage, shop: str, refusals: set[int]) -> None:
+def test_errors_and_history(page: Page, scenario: Scenario, shop: str, refusals: set[int]) -> None:
     """An error is marked in place, while typing or after a run. A query with a star outlasts the clearing."""
-    visit(page, stage.url(1), "databases/query", database=shop)
+    visit(page, scenario.url(1), "databases/query", database=shop)
     run_query(page, "from Companies where Address.Country != 'Spain'")
     run_query(page, "from Orders", "{n}")
     expect(page.get_by_role("alert")).to_contain_text("not JSON")
@@ -106,31 +106,31 @@ def test_errors_and_history(page: Page, stage: Stage, shop: str, refusals: set[i
     expect(page.get_by_role("status")).to_contain_text("from Auto/Companies")
 
 
-def test_patching(page: Page, stage: Stage, db: str) -> None:
+def test_patching(page: Page, scenario: Scenario, db: str) -> None:
     """A patch and a deletion show what they would hit, and change nothing before they are confirmed."""
-    stage.put(1, db, "tags/1", {"Name": "hot"})
+    scenario.put(1, db, "tags/1", {"Name": "hot"})
     for number in range(3):
-        stage.put(1, db, f"notes/{number}", note(N=number, Tag="tags/1"))
-    visit(page, stage.url(1), "databases/query", database=db)
+        scenario.put(1, db, f"notes/{number}", note(N=number, Tag="tags/1"))
+    visit(page, scenario.url(1), "databases/query", database=db)
     patch = "declare function twice(x) { return 2 * x }\nfrom Notes as n where n.N > 0 load n.Tag as t"
     run_query(page, f"{patch} update {{ n.N = twice(n.N) + $more; n.Tag = t.Name + '}}' }}", '{"more": 10}')
     expect(page.get_by_role("status")).to_contain_text("It would patch 2 documents")
     page.get_by_label("Tried on").select_option("notes/2")
     expect(page.locator("ins")).to_have_text(['"N": 14,', '"Tag": "hot}",'])
     check_accessibility(page, "patch")
-    assert stage.field(1, db, "notes/2", "N") == 2
+    assert scenario.field(1, db, "notes/2", "N") == 2
     press(page, "Patch these")
     confirm(page, "Patch")
     expect(page.get_by_text("The patch is complete: 2 documents")).to_be_visible()
-    assert stage.field(1, db, "notes/2", "N") == 14
+    assert scenario.field(1, db, "notes/2", "N") == 14
     run_query(page, "from Notes where id() = 'notes/0'")
     press(page, "Delete these")
     expect(page.get_by_role("dialog", name="Delete 1 document of Notes?")).to_be_visible()
     confirm(page, "Delete")
     expect(page.get_by_text("The deletion is complete: 1 document")).to_be_visible()
-    assert stage.get(1, db, "notes/0") is None
+    assert scenario.get(1, db, "notes/0") is None
 
-    put_notes(stage, db, [(f"notes/{number}", {}) for number in range(300)])
+    put_notes(scenario, db, [(f"notes/{number}", {}) for number in range(300)])
     page.route(re.compile("staleTimeout"), lambda route: route.continue_(url=f"{route.request.url}&maxOpsPerSec=1"))
     run_query(page, "from Notes")
     click(page, "Write a patch")
@@ -144,11 +144,11 @@ def test_patching(page: Page, stage: Stage, db: str) -> None:
     expect(page.get_by_text("The patch was cancelled")).to_be_visible()
 
 
-def test_the_mouse_on_results(page: Page, stage: Stage, db: str) -> None:
+def test_the_mouse_on_results(page: Page, scenario: Scenario, db: str) -> None:
     """A column is resized; the map takes every form of location, and zooms; a query that takes long is cancelled."""
     places = [{"lat": "59.9", "lng": "10.7"}, {"type": "Point", "coordinates": [12.5, 41.9]}, "POINT (2.35 48.85)", "x"]
-    put_notes(stage, db, [(f"notes/{number}", {"At": each}) for number, each in enumerate(places)])
-    visit(page, stage.url(1), "databases/query", database=db, query="from Notes")
+    put_notes(scenario, db, [(f"notes/{number}", {"At": each}) for number, each in enumerate(places)])
+    visit(page, scenario.url(1), "databases/query", database=db, query="from Notes")
     title = page.get_by_role("columnheader", name="At", exact=True)
     title.locator(".grip").hover()
     page.mouse.down()

@@ -18,7 +18,7 @@ from tests.studio.conftest import (
     press,
     visit,
 )
-from tests.walk.stage import Stage
+from tests.system.scenarios.scenario import Scenario
 
 pytestmark = pytest.mark.usefixtures("refusals")
 DROP = """async (target, [name, text]) => {
@@ -28,9 +28,9 @@ DROP = """async (target, [name, text]) => {
 }"""
 
 
-def test_the_first_minute(page: Page, stage: Stage, tmp_path: Path) -> None:
+def test_the_first_minute(page: Page, scenario: Scenario, tmp_path: Path) -> None:
     """A dropped file becomes a database, which is exported, imported again, disabled and deleted; the sample loads."""
-    page.goto(stage.url(1))
+    page.goto(scenario.url(1))
     table = f"zip;name;price\n01234;{MARKUP[:6]};1,5\n75001;Ann;2,5\n"
     expect(page.get_by_role("button", name="Create database")).to_be_visible()
     check_accessibility(page, "start")
@@ -44,13 +44,13 @@ def test_the_first_minute(page: Page, stage: Stage, tmp_path: Path) -> None:
     check_accessibility(page, "import")
     press(page, "Import")
     expect(page.get_by_text("Imported 2 documents")).to_be_visible()
-    assert stage.field(1, "People", "people/Ann", "price") == 2.5
+    assert scenario.field(1, "People", "people/Ann", "price") == 2.5
     click(page, "Export")
     check_accessibility(page, "export")
     with page.expect_download() as download:
         press(page, "Export a dump")
     download.value.save_as(dump := tmp_path / "people.ravendbdump")
-    stage.delete(1, "People", "people/Ann")
+    scenario.delete(1, "People", "people/Ann")
     click(page, "Import")
     page.get_by_label("Drop or choose a file").set_input_files(dump)
     expect(page.get_by_role("main")).to_contain_text("The dump has 2 documents")
@@ -68,7 +68,7 @@ def test_the_first_minute(page: Page, stage: Stage, tmp_path: Path) -> None:
     card = page.get_by_role("listitem").filter(has_text="People")
     expect(card).to_contain_text("No backup yet")
     backup = {"BackupType": "Backup", "LocalSettings": {"FolderPath": str(tmp_path)}}
-    stage.ask(1, "POST", "/databases/People/admin/backup", backup)
+    scenario.ask(1, "POST", "/databases/People/admin/backup", backup)
     expect(card).to_contain_text(re.compile("Backed up .* ago"))
     press(card, "Disable")
     confirm(page, "Disable")
@@ -86,14 +86,14 @@ def test_the_first_minute(page: Page, stage: Stage, tmp_path: Path) -> None:
     expect(card).to_have_count(0)
 
 
-def test_workbooks_and_exports(page: Page, stage: Stage, db: str, tmp_path: Path) -> None:
+def test_workbooks_and_exports(page: Page, scenario: Scenario, db: str, tmp_path: Path) -> None:
     """A workbook gets the chosen types; an export keeps its own collections; a row that does not fit is listed."""
     workbook = openpyxl.Workbook()
     for row in (["name", "age"], ["Ann", 7], ["Bo", "unknown"]):
         workbook.active.append(row)
     workbook.save(tmp_path / "pets.xlsx")
     (tmp_path / "export.jsonl").write_text(json.dumps({"@metadata": {"@id": "notes/1", "@collection": "Notes"}}))
-    visit(page, stage.url(1), "databases/import", database=db)
+    visit(page, scenario.url(1), "databases/import", database=db)
     page.get_by_label("Drop or choose a file").set_input_files(tmp_path / "pets.xlsx")
     page.get_by_label("age", exact=True).select_option("number")
     expect(page.get_by_role("region", name="Rejected rows")).to_contain_text("unknown")
@@ -105,7 +105,7 @@ def test_workbooks_and_exports(page: Page, stage: Stage, db: str, tmp_path: Path
     expect(page.get_by_role("link", name="Notes 1")).to_be_visible()
 
 
-def test_files_as_people_save_them(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
+def test_files_as_people_save_them(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
     """Several files are dropped at once. Advice has buttons in the place of flags, and a wrong file says what it is."""
     files = {
         "Preise 2024.csv": "sep=;\r\nName;Preis;Datum\r\nKäse --sheet;1.234,5;24.12.2024\r\n\r\n".encode("cp1252"),
@@ -114,7 +114,7 @@ def test_files_as_people_save_them(page: Page, stage: Stage, db: str, refusals: 
         "paper.pdf": b"%PDF-1.7",
     }
     refusals.add(400)
-    page.goto(stage.url(1))
+    page.goto(scenario.url(1))
     dropped = [{"name": name, "mimeType": "", "buffer": content} for name, content in files.items()]
     page.get_by_label("Drop or choose a file").set_input_files(dropped)
     confirm(page, db)
@@ -138,10 +138,10 @@ def test_files_as_people_save_them(page: Page, stage: Stage, db: str, refusals: 
     check_accessibility(page, "import-broken")
 
 
-def test_a_file_beyond_the_preview(page: Page, stage: Stage, db: str, tmp_path: Path) -> None:
+def test_a_file_beyond_the_preview(page: Page, scenario: Scenario, db: str, tmp_path: Path) -> None:
     """Only its beginning is sent for the preview, and all of it is imported."""
     (tmp_path / "long.csv").write_text("n,text\n" + "".join(f"{n},{'x' * 4_000}\n" for n in range(4_500)))
-    visit(page, stage.url(1), "databases/import", database=db)
+    visit(page, scenario.url(1), "databases/import", database=db)
     page.get_by_label("Drop or choose a file").set_input_files(tmp_path / "long.csv")
     expect(page.get_by_role("main")).to_contain_text("more than")
     press(page, "Import")

@@ -8,7 +8,6 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 import pynori
-from tests.e2e.conftest import ROOT
 from tests.studio.conftest import (
     check_accessibility,
     click,
@@ -18,17 +17,18 @@ from tests.studio.conftest import (
     visit,
     write,
 )
-from tests.walk.stage import Stage
+from tests.system.e2e.conftest import ROOT
+from tests.system.scenarios.scenario import Scenario
 
 VITE_NODE_MIN = (20, 19)
 
 
-def test_a_server_that_goes_away(page: Page, stage: Stage, db: str, refusals: set[int]) -> None:
+def test_a_server_that_goes_away(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
     """The page says so and keeps what was typed. When the server is back, the page goes on without a reload."""
-    stage.put(1, db, "notes/1", note(Name="tea"))
-    visit(page, stage.url(1), "databases/edit", database=db, id="notes/1")
+    scenario.put(1, db, "notes/1", note(Name="tea"))
+    visit(page, scenario.url(1), "databases/edit", database=db, id="notes/1")
     write(page, "Document", json.dumps(note(Name="coffee")))
-    stage.kill(1)
+    scenario.kill(1)
     try:
         press(page, "Save")
         expect(page.get_by_text("This page may be out of date")).to_be_visible()
@@ -37,18 +37,18 @@ def test_a_server_that_goes_away(page: Page, stage: Stage, db: str, refusals: se
         check_accessibility(page, "gone")
     finally:
         refusals.add(503)  # while it starts
-        stage.start(1)
+        scenario.start(1)
     expect(page.get_by_text("This page may be out of date")).to_have_count(0)
     press(page, "Save")
     expect(page.get_by_text("The document is saved")).to_be_visible()
-    assert stage.field(1, db, "notes/1", "Name") == "coffee"
+    assert scenario.field(1, db, "notes/1", "Name") == "coffee"
     refusals.add(404)
-    visit(page, stage.url(1), "databases/documents", database="None")
+    visit(page, scenario.url(1), "databases/documents", database="None")
     expect(page.get_by_role("main")).to_contain_text("There is no database None")
     check_accessibility(page, "no-database")
 
 
-def test_another_site(browser: Browser, stage: Stage, db: str) -> None:
+def test_another_site(browser: Browser, scenario: Scenario, db: str) -> None:
     """A page of another origin writes nothing to a server without TLS, not even by a GET."""
     attempts = """async (url) => {
         const body = JSON.stringify({ Commands: [{ Type: "PUT", Id: "a", Document: {} }] });
@@ -57,12 +57,12 @@ def test_another_site(browser: Browser, stage: Stage, db: str) -> None:
     }"""
     with browser.new_context() as context:
         page = context.new_page()
-        page.goto(f"{stage.url(1).replace('127.0.0.1', 'localhost')}/build/version")
-        page.evaluate(attempts, f"{stage.url(1)}/databases/{db}")
-    assert stage.ask(1, "GET", f"/databases/{db}/collections/stats")["CountOfDocuments"] == 0
+        page.goto(f"{scenario.url(1).replace('127.0.0.1', 'localhost')}/build/version")
+        page.evaluate(attempts, f"{scenario.url(1)}/databases/{db}")
+    assert scenario.ask(1, "GET", f"/databases/{db}/collections/stats")["CountOfDocuments"] == 0
 
 
-def test_below_a_path(page: Page, stage: Stage, db: str) -> None:
+def test_below_a_path(page: Page, scenario: Scenario, db: str) -> None:
     """Behind a proxy that serves the node below a path, every request has that path."""
 
     def forward(route: Route) -> None:
@@ -71,7 +71,7 @@ def test_below_a_path(page: Page, stage: Stage, db: str) -> None:
 
     paths: set[str] = set()
     page.route("**/*", forward)
-    visit(page, f"{stage.url(1)}/proxied", "databases/edit", database=db)
+    visit(page, f"{scenario.url(1)}/proxied", "databases/edit", database=db)
     write(page, "Document", json.dumps(note()))
     press(page, "Save")
     expect(page.get_by_role("link", name="Notes 1")).to_be_visible()

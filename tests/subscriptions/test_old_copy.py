@@ -4,8 +4,8 @@ import contextlib
 import shutil
 
 import pynori
-from tests.e2e.conftest import serve  # noqa: F401
 from tests.etl.conftest import Db, Sqlite
+from tests.system.e2e.conftest import serve  # noqa: F401
 
 
 def write(db, numbers):

@@ -1,6 +1,6 @@
 """Vectors in a group of three real nodes."""
 
-from tests.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
+from tests.system.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
 from tests.waiting import wait_until
 
 

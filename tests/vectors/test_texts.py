@@ -18,7 +18,7 @@ import pynori
 from pynori.errors import OperationFailed, PynoriError
 from pynori.vectors.embedder import Embed, Embedder
 from pynori.vectors.service import EmbeddingService
-from tests.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
+from tests.system.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
 
 MANUAL = (ROOT / "docs" / "vectors.md").read_text(encoding="utf-8")
 NEAREST = "from Notes where vector.search(embedding.text(Text), $text, null, 1)"

@@ -21,10 +21,10 @@ from typing import Any
 
 import uvloop
 
-from tests.faults.tools import ServerProcess
 from tests.http.conftest import Api
 from tests.queries.conftest import Desk
 from tests.queries.oracle.play import Game, rounds_of
+from tests.robustness.faults.tools import ServerProcess
 from tests.soak_seeds import first_seed, move_on
 
 ROUND_TIMEOUT_S = 120

@@ -1,0 +1,12 @@
+"""Histories of the key-value service in virtual time: `ci/soak shards [MINUTES] [--seed N]`.
+
+One process for each processor runs new seeds until the time is over. `--seed N` prints one history line by line.
+"""
+
+import sys
+
+from tests.robustness.simulation.soak import main
+from tests.system.kv_service.world import run
+
+if __name__ == "__main__":
+    sys.exit(main("shards", run, __doc__))

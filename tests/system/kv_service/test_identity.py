@@ -1,0 +1,153 @@
+"""Clients, versions and resume tokens of one cluster are not taken for those of another."""
+
+import asyncio
+import math
+import shutil
+from pathlib import Path
+
+import pytest
+
+from pynori.backup.destinations import Folder
+from pynori.errors import HistoryGone, NodesNotReachable, OperationFailed, Unavailable, VersionMismatch
+from pynori.kv import aconnect
+from pynori.shards.tokens import Tokens
+from tests.system.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
+from tests.system.scenarios.scenario import Refused
+from tests.waiting import until
+
+
+async def put(node: Node, value: bytes, **options) -> tuple[int, int]:
+    result = await outcome_of(lambda done: node.kv.store.put(b"cfg", value, done, 30_000, **options))
+    return result.term, result.index
+
+
+def test_versions_and_tokens_do_not_carry_over_to_a_restored_cluster(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        original, folder = await cluster.add(), Folder(tmp_path / "snapshots")
+        await put(original, b"first")
+        await original.kv.snapshots.take(folder, None, None)
+        versions = [await put(original, b"later") for _ in range(10)]
+        token = (await outcome_of(lambda done: original.kv.store.scan(b"", done, 30_000))).resume
+        assert await outcome_of(lambda done: original.kv.store.watch(b"cfg", done, resume=token)) == []
+
+        restored, *_ = await cluster.of(3)
+        await restored.kv.snapshots.restore(folder, "", None, None, may_replace=False)
+        assert await restored.get([b"cfg"]) == {b"cfg": b"first"}
+        for _ in range(10):
+            assert await put(restored, b"new") > max(versions)
+        with pytest.raises(VersionMismatch):
+            await put(restored, b"blind", if_match=versions[-1])
+        with pytest.raises(HistoryGone, match="of another cluster"):
+            await outcome_of(lambda done: restored.kv.store.watch(b"cfg", done, resume=token))
+
+    run(tmp_path, steps)
+
+
+def test_fencing_tokens_rise_from_a_cluster_to_the_one_that_is_restored_from_it(tmp_path: Path) -> None:
+    async def token_at(node: Node) -> int:
+        async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client, client.lock("lock") as lock:
+            return lock.token
+
+    async def steps(cluster: Cluster) -> None:
+        original, folder = await cluster.add(), Folder(tmp_path / "snapshots")
+        await original.put(KEYS)
+        await original.kv.snapshots.take(folder, None, None)
+        tokens = [await token_at(original) for _ in range(10)]
+        restored = await cluster.add()
+        await restored.kv.snapshots.restore(folder, "", None, None, may_replace=False)
+        tokens += [await token_at(restored) for _ in range(2)]
+        assert tokens == sorted(set(tokens)) and tokens[-1] < 2**53
+
+    run(tmp_path, steps)
+
+
+def test_tokens_name_no_cluster_while_an_older_node_may_get_them() -> None:
+    tokens = Tokens()
+    tokens.identify("a cluster", marks_tokens=False)
+    unmarked = tokens.encode(2, [7])
+    tokens.identify("a cluster", marks_tokens=True)
+    assert unmarked == bytes.fromhex("9301029107") and tokens.decode(unmarked, range(2, 3), 4) == {2: 7}
+
+
+def test_a_client_does_not_follow_its_address_into_another_cluster(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        node = await cluster.add()
+        await node.put(KEYS)
+        async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client:
+            await client.put("balance", "100")
+            await cluster.stop(node)
+            await cluster.start(node)
+            assert (await client.get("balance")).value == b"100"
+            await cluster.stop(node)
+            shutil.rmtree(node.directory)
+            await cluster.start(node)
+            for call in (client.get, lambda key: client.put(key, "7")):
+                with pytest.raises(NodesNotReachable, match="does not belong to the cluster that this client has used"):
+                    await call("balance")
+        assert node.kv.table.layout is None
+        async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client:
+            assert await client.get("balance") is None
+
+    run(tmp_path, steps)
+
+
+def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path) -> None:
+    """Neither the silence of its peers nor a restart makes it a second cluster."""
+
+    async def steps(cluster: Cluster) -> None:
+        first, *others = await cluster.of(3)
+        await first.put(KEYS)
+        await settled(first)
+        await cluster.stop(first)
+        shutil.rmtree(first.directory)
+        await cluster.start(first)
+        marker = first.directory / "Shards" / "claimed"
+        await until(marker.exists)
+        await asyncio.gather(*(cluster.stop(node) for node in others))
+        first.server.claim._dialled_ms = -math.inf  # as after a long silence
+        for _ in range(2):
+            assert "shards-claimed" in first.problems() and not first.kv.is_ready()
+            with pytest.raises(Unavailable, match="may have lost its data directory"):
+                await first.get(KEYS)
+            await cluster.stop(first)
+            await cluster.start(first)
+        await cluster.stop(first)
+        marker.unlink()
+        await cluster.start(first)
+        assert await first.get(KEYS) == {}
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("is_replaced", (False, True))
+def test_an_emptied_member_without_keys_founds_no_cluster(tmp_path: Path, is_replaced: bool) -> None:
+    async def steps(cluster: Cluster) -> None:
+        first, *others = [await cluster.add(node_id=None, rpc_addr=None) for _ in range(3)]
+        for node in others:
+            await first.server.nodes.add(node.server.url)
+        await until(lambda: all(len(node.state.driver.membership.voters) == 3 for node in others))
+        await cluster.stop(first)
+        shutil.rmtree(first.directory)
+        await cluster.start(first)
+        marker = first.directory / "Shards" / "claimed"
+        await until(marker.exists)
+        await asyncio.gather(*(cluster.stop(node) for node in (first, *others)))
+        await cluster.start(first)
+        assert "lost-state" in first.problems()
+        with pytest.raises(OperationFailed, match="Shards/claimed"):
+            await first.server.databases.create({"DatabaseName": "db"}, 1)
+        with pytest.raises(Refused, match="Shards/claimed"):
+            await first.ask("PUT", f"/admin/cluster/node?url={others[0].server.url}")
+        if is_replaced:
+            await cluster.start(*others)
+            await until(lambda: others[0].state.leader_tag and others[0].state.away() == ["A"])
+            await others[0].ask("POST", f"/admin/cluster/node/replace?nodeTag=A&url={first.server.url}")
+            await until(lambda: not marker.exists() and len(first.state.driver.membership.voters) == 3)
+        else:
+            await cluster.stop(first)
+            marker.unlink()
+            await cluster.start(first)
+        await first.server.databases.create({"DatabaseName": "db"}, 1)
+        assert "lost-state" not in first.problems()
+
+    run(tmp_path, steps)

@@ -1,0 +1,304 @@
+"""The key-value service on whole nodes in virtual time: clients use it under faults, then it rests and is judged.
+
+The nodes form their cluster by seeds. Faults are those of `tests/robustness/simulation`; beside them nodes join and
+leave, shards are transferred, and snapshots taken, which count as reads. A seed is a history: two runs of it have the
+same `digest`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import logging
+import random
+import shutil
+import tempfile
+from collections import Counter
+from collections.abc import Coroutine, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from pynori.backup.destinations import Folder
+from pynori.drill.key_clients import Clients, Reply, Request
+from pynori.drill.key_history import violations
+from pynori.drill.keys import contents_of
+from pynori.errors import PynoriError
+from pynori.rpc.messages import ShardInfo, ShardReplica
+from tests.robustness.simulation import world
+from tests.robustness.simulation.faults import Faults
+from tests.robustness.simulation.loop import NodeLoop, Stuck, Time
+from tests.robustness.simulation.network import Network
+from tests.robustness.simulation.plan import FAULTS
+from tests.robustness.simulation.watch import Broken, Watch
+from tests.system.kv_service.simulated_node import KeyValueNode, simulated_shards
+
+
+@dataclass(frozen=True)
+class Plan:
+    machines: int
+    nodes: int  # at the begin
+    shards: int
+    factor: int = 3
+    armed: tuple[str, ...] = ()
+    acts: tuple[str, ...] = ()  # of operators
+    active_s: float = 0.0
+    faults_per_s: float = 1.0
+
+    @classmethod
+    def draw(cls, chance: random.Random) -> Plan:
+        machines = chance.choice((3, 4, 4, 5))
+        armed = tuple(kind for kind in (*FAULTS, "sleep", "sleep") if chance.random() < 0.3) or ("pause", "partition")
+        acts = tuple(act for act in ("resize", "transfer", "snapshot") if chance.random() < 0.6)
+        if "old copy" in armed:
+            armed += ("old copy",) * (1 + len(armed) // 3)  # it takes two strikes
+        factor = 3 if "old copy" in armed else chance.choice((1, 2, 3, 3, 3, 5))
+        nodes, shards = chance.choice((3, machines)), chance.choice((1, 4, 16))
+        return cls(
+            machines, nodes, shards, factor, armed, acts, chance.choice((8.0, 16.0)), chance.choice((0.4, 0.8, 1.5))
+        )
+
+
+class _Faults(Faults):
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._kinds["sleep"] = self._sleep
+
+    def _sleep(self, node: KeyValueNode) -> None:
+        """A node stands still while others may take its leads. It wakes to reads, before it hears from anybody."""
+        free, resume = self._split({node.name}), self._pause(node)
+
+        def wake() -> None:
+            if resume is not None:
+                resume()
+            self._world.read_all(node)
+            self._mend_later(free, (0.5,))
+
+        self._mend_later(wake, (3.0,))
+
+
+class World(world.World):
+    """One run. It takes the passing of time and its checks from the simulation of databases."""
+
+    def __init__(self, seed: int, directory: Path, plan: Plan | None = None, is_traced: bool = False) -> None:
+        self._chance = chance = random.Random(seed)
+        self.plan = plan = plan or Plan.draw(chance)
+        self.time = Time(world._child(chance))
+        self.result = world.Result(seed, plan)
+        self._is_traced, self._hash, self._directory = is_traced, hashlib.blake2b(digest_size=16), directory
+        self.network = Network(self.time, world._child(chance), lambda text: self.note("", text))
+        self.watch = Watch(lambda: self.time.now)
+        self._epochs: dict[str, tuple[int, int]] = {}  # of each node: its raft id and the epoch of its view
+        self.is_quiet = False
+        self.nodes = [
+            KeyValueNode(
+                f"n{number}", directory, self.time, self.network, world._child(chance), self.note, self._look,
+                total_shards=plan.shards, replication_factor=plan.factor, zone=chance.choice((None, "a", "b")),
+                seed_nodes=("n0:8080", "n1:8080", "n2:8080") if number < plan.nodes else None,
+            )
+            for number in range(plan.machines)
+        ]  # fmt: skip
+        self.loop = NodeLoop(self.time, "clients", 1.0, lambda loop: None)
+        self.users = Clients(self._send, lambda: self.time.now, world._child(chance), 6)
+        self.clients = SimpleNamespace(work=SimpleNamespace(forgotten=[]))  # where `Faults` notes old copies
+        self.faults = _Faults(self, world._child(chance))
+        self.cluster = ""
+        self._leaves_until = 0.0
+
+    def members(self) -> list[KeyValueNode]:
+        """Those that run. A spare node is a cluster by itself, which no client knows."""
+        return [node for node in self.nodes if node.is_up and node.server.state.topology_id == self.cluster]
+
+    def _look(self, node: KeyValueNode) -> None:
+        self.watch.look(node)
+        if node.serves:
+            seen = (node.starts, node.server.state.driver.node_id), node.server.kv.table.epoch
+            if (before := self._epochs.get(node.name, seen))[0] == seen[0] and before[1] > seen[1]:
+                self.watch.tell(f"the epoch of {node.name} has fallen from {before[1]} to {seen[1]}")
+            self._epochs[node.name] = seen
+
+    # ---- clients and operators
+
+    async def _send(self, request: Request, node: KeyValueNode | None = None, stale: bool = False) -> Reply | None:
+        timeout_s = 10.0 if node else self._chance.choice((0.1, 0.5, 2.0))
+        if not (node.is_started if node else self.members()):
+            return None
+        node, replied = node or self._chance.choice(self.members()), self.loop.create_future()
+        loop, delay = node.loop, self.network.delay
+
+        def arrive() -> None:
+            if node.is_up and node.server.state.topology_id == self.cluster:
+                node.take(request, 1_000 * timeout_s, reply, stale)
+
+        def reply(given: Reply | None) -> None:
+            self.note(node.name, f"{request} gets {given}")
+            if timeout_s > 2 or self._chance.random() > 0.05:  # else the response is lost
+                self.time.after(delay(), lambda: self.loop.arrive(lambda: replied.done() or replied.set_result(given)))
+
+        self.time.after(delay(), lambda: loop.arrive(arrive))
+        await asyncio.wait([replied], timeout=timeout_s)
+        return replied.result() if replied.done() else None
+
+    def start(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        with self.loop.running():
+            return self.loop.create_task(coroutine)
+
+    def read_all(self, node: KeyValueNode) -> None:
+        for key in self.users.keys:
+            self.start(self.users.perform(Request("get", key), partial(self._send, node=node)))
+
+    def _operate(self) -> None:
+        if members := [node for node in self.members() if node.serves]:
+            act, node = self._chance.choice(self.plan.acts), self._chance.choice(members)
+            node.run(act, self._try(act, node))
+
+    async def _try(self, act: str, node: KeyValueNode) -> None:
+        self.note(node.name, f"is asked to {act}")
+        with contextlib.suppress(PynoriError):
+            if node.serves and await getattr(self, f"_{act}")(node.server) is not False:
+                self.users.counts[act] += act != "snapshot"
+
+    async def _resize(self, server: Any) -> bool:
+        """A spare node joins, or one leaves. Three stay, since with fewer an old copy may take a write with it."""
+        await server.state.driver.read_barrier()
+        nodes = list(server.kv.table.nodes.values())
+        if len(nodes) > 3 and not any(each["leaving"] for each in nodes) and self.time.now > self._leaves_until:
+            self._leaves_until = self.time.now + 6  # by then the proposal is applied, or given up
+            await server.nodes.remove(self._chance.choice(nodes)["tag"])
+            return True
+        spare = [each for each in self.nodes if each.is_up and each not in self.members()]
+        return bool(spare) and bool(await server.nodes.add(self._chance.choice(spare).url))
+
+    async def _transfer(self, server: Any) -> None:
+        shard = self._chance.choice(server.kv.view().shards)
+        nodes = [each.id for each in server.kv.view().nodes]
+        chosen = self._chance.sample(nodes, min(len(nodes), self._chance.choice((1, self.plan.factor))))
+        await server.kv.transfer_shard(ShardInfo(shard.id, [ShardReplica(each, each == chosen[0]) for each in chosen]))
+
+    async def _snapshot(self, server: Any) -> None:
+        begin, folder = self.time.now, Path(tempfile.mkdtemp(dir=self._directory))
+        made = await server.kv.snapshots.take(Folder(folder), None, None)
+        self.users.note_snapshot(begin, contents_of(Path(made.address)))
+
+    # ---- the run
+
+    def run(self) -> world.Result:
+        result = self.result
+        try:
+            self.set_up()
+            self._work()
+            self._quieten()
+            if found := violations(self.users.history):
+                raise Broken(f"not linearizable: {'; '.join(found[:3])}")
+        except (Broken, Stuck) as error:
+            result.failure = f"{type(error).__name__}: {error}"
+            for text in violations(self.users.history)[:1] if "not linearizable" not in result.failure else ():
+                result.failure = f"not linearizable: {text}; and {result.failure}"
+        finally:
+            self.close()
+        result.digest, result.virtual_s = self._hash.hexdigest(), self.time.now
+        result.counts = self.users.counts + Counter({f"fault: {kind}": n for kind, n in self.faults.counts.items()})
+        return result
+
+    def close(self) -> None:
+        for node in self.nodes:
+            node.close()
+        self.loop.end()
+
+    def set_up(self) -> None:
+        for node in self.nodes:
+            node.start()
+        first = self.nodes[: self.plan.nodes]
+
+        def is_formed() -> bool:
+            return all(node.serves and len(node.server.kv.table.nodes) == len(first) for node in first)
+
+        self._until("the cluster is formed", is_formed, 4 * world.SETUP_S)
+        self.cluster = first[0].server.state.topology_id
+
+    def _work(self) -> None:
+        self.note("", f"work begins: {self.plan}")
+        end = self.time.now + self.plan.active_s
+        self._working = [self.start(self.users.work(0.08)) for _ in range(5)]
+        self._again(2.0, end, lambda: self.read_all(self._chance.choice(self.nodes)))  # they wait for no write
+        self._again(self.plan.faults_per_s, end, self.faults.strike)
+        if self.plan.acts:
+            self._again(0.7, end, self._operate)
+        self._go_on(end)
+
+    def _quieten(self) -> None:
+        self.note("", "quiet")
+        self.is_quiet = self.users.is_stopping = True
+        self.faults.mend_all()
+        for node in self.nodes:
+            node.storage.slow_factor = 1.0
+            node.want_up()
+        self.network.wake()
+        began = self.time.now
+        self._finish("the clients are done", self._working)
+        self._until("all is well", lambda: not any(self._not_well()), 2 * world.QUIET_S, lambda: list(self._not_well()))
+        self.result.healed_s = self.time.now - began
+        reads = [(node, Request("get", key)) for node in self.members() for key in self.users.keys]
+        tasks = [self.start(self.users.perform(request, partial(self._send, node=node))) for node, request in reads]
+        last = self._finish("the last reads", tasks)
+        self._go_on(self.time.now + 5)
+        stale = self._finish(
+            "the stale reads", [self.start(self._send(request, node, True)) for node, request in reads]
+        )
+        has_unanswered = bool(self.users.counts["without response"])
+        for (node, request), read, local in zip(reads, last, stale, strict=True):
+            if read is None or (read != local and not has_unanswered):
+                raise Broken(f"in quiet {node.name} has {read} for {request.key!r}, and its own replica {local}")
+
+    def _finish(self, what: str, tasks: list[asyncio.Task[Any]]) -> list[Any]:
+        self._until(what, lambda: all(task.done() for task in tasks), world.QUIET_S)
+        return [task.result() for task in tasks]
+
+    def _not_well(self) -> Iterator[str]:
+        members = self.members()
+        if down := [node.name for node in self.nodes if not node.is_up or (node in members and not node.serves)]:
+            yield f"{down} do not serve"
+            return
+        view = members[0].server.kv.view()
+        if [(each.id, each.role) for each in sorted(view.nodes, key=lambda each: each.id)] != [
+            (each.name, "follower") for each in members
+        ]:
+            yield f"the view has {view.nodes}"
+        for node in members:
+            kv, statuses = node.server.kv, node.host.status()
+            if kv.view() != view or kv.table.misplaced() or not kv.is_ready():
+                yield f"{node.name} has epoch {kv.table.epoch} of {view.epoch}, and {kv.table.misplaced()} to move"
+            for each in statuses:
+                entry = kv.table.started.get(each.shard, {"replicas": ()})
+                is_placed = set(each.voters) == set(entry["replicas"]) and kv.hosting().node_id in each.voters
+                if not is_placed or each.learners or each.is_in_doubt or not each.has_quorum:
+                    yield f"{node.name} has {each}, and the table {entry}"
+                elif each.is_leader and entry["leader"] != each.leader and each.term >= entry["term"]:
+                    yield f"the view does not know that {node.name} leads shard {each.shard}"
+
+
+@contextlib.contextmanager
+def made(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Iterator[World]:
+    """A world that has not begun. Errors that its nodes log are findings."""
+    directory = Path(tempfile.mkdtemp(prefix="pynori-shards-", dir="/dev/shm" if Path("/dev/shm").is_dir() else None))
+    logger = logging.getLogger("pynori")
+    level = logger.level
+    with simulated_shards(random.Random(-seed)):
+        found = World(seed, directory, plan, is_traced)
+        logger.addHandler(lines := world._Lines(found))
+        logger.setLevel(logging.INFO if is_traced else logging.ERROR)
+        try:
+            yield found
+        finally:
+            logger.removeHandler(lines)
+            logger.setLevel(level)
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> world.Result:
+    """The history of a seed."""
+    with made(seed, plan, is_traced) as found:
+        return found.run()

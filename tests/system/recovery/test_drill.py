@@ -1,0 +1,57 @@
+"""`pynori drill` passes on a sound cluster, fails when writes are lost, and repeats its faults by a seed."""
+
+import contextlib
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from pynori.cli.drill import FAULTS
+from pynori.drill.faults import Faults, plan
+from pynori.drill.run import Drill, memory_growth
+from pynori.drill.workload import Round
+from pynori.limits import MIB
+from tests.system.scenarios.scenario import ROOT
+
+
+def test_a_drill_passes_and_leaves_only_its_record(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "pynori", "drill", "--seed", "3", "--fault", "partition", "--directory", tmp_path]
+    environment = os.environ | {"XDG_STATE_HOME": str(tmp_path)}
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=600)
+    assert done.returncode == 0, done.stdout + done.stderr
+    passed = {line.split()[1] for line in done.stdout.splitlines() if line.startswith("ok ")}
+    assert passed == {"nodes", "documents", "subscriptions", "keys"}
+    record = json.loads((tmp_path / "pynori" / "last-drill.json").read_text())
+    assert (record["passed"], record["seed"], record["faults"]) == (True, 3, ["partition"])
+    assert [each.name for each in tmp_path.iterdir()] == ["pynori"]
+
+
+def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
+    @contextlib.contextmanager
+    def forget(self, fault):
+        nodes = self._nodes
+        with self._freeze(fault):
+            copy = shutil.copytree(nodes.directory(1), tmp_path / "copy")
+        yield
+        nodes.require("clients write", lambda: nodes.ask(1, "GET", "/databases/drill/stats")["CountOfDocuments"] > 60)
+        nodes.kill(1)
+        shutil.rmtree(nodes.directory(1))
+        copy.rename(nodes.directory(1))
+        nodes.start(1)
+
+    monkeypatch.setattr(Faults, "_kill", forget)
+    outcome = Drill(1, 0, 1, ["kill"], ["documents", "keys"], False, print).run(tmp_path)
+    assert {"documents", "keys"} <= {workload for workload, _ in outcome.problems}, outcome.problems
+
+
+def test_a_seed_decides_the_faults() -> None:
+    first, again, other = (plan(FAULTS, (1, 2, 3), Round(seed, 1).chance("faults")) for seed in (1, 1, 2))
+    assert first == again != other and sorted(each.kind for each in first) == sorted(FAULTS)
+
+
+def test_only_lasting_growth_of_memory_counts() -> None:
+    warming, leaking = [50, 90, 120, 125, 300, 125, 130, 128, 131], range(100, 460, 40)
+    found = memory_growth({node: [each * MIB for each in sizes] for node, sizes in ((1, warming), (2, leaking))})
+    assert found == ["node 2 has grown from 260 MB to 380 MB"]

@@ -1,1 +1,0 @@
-"""Walkthroughs: each runs real servers step by step and compares what it sees with what was expected."""
