@@ -24,7 +24,7 @@ from pathlib import Path
 from beside_ravendb import Server, bulk_body, settle
 from cities import install_packages
 from harness import ROOT, processor_seconds
-from replay import Figures, Replay
+from replay import COLUMNS, Figures, Replay
 from sessions import READS, WRITES, Place, recorded
 
 DATABASE = "Places"
@@ -68,7 +68,11 @@ def turn(servers: list[Server], server: Server, load: Replay, seconds: float, ra
 def print_row(name: str, figures: list[Figures]) -> tuple[float, float]:
     own, peer = figures[0], figures[-1]
     ratios = own.rate / peer.rate, peer.cpu_us / own.cpu_us
-    cells = [name, *map(str, figures), *(f"{each:.1f}" for each in ratios if len(figures) > 1)]
+    cells = [name]
+    for server_figures in figures:
+        cells += server_figures.cells()
+    if len(figures) > 1:
+        cells += [f"{ratio:.1f}" for ratio in ratios]
     print("|", " | ".join(cells), "|", flush=True)
     return ratios
 
@@ -101,7 +105,7 @@ def main() -> None:
             servers.append(Server(options.ravendb, folder / "peer", stack))
         for server in servers:
             prepare(server, places, drawn)
-        print(f"{len(places):,} cities: Pynori, RavenDB, ratio of throughput, ratio of CPU time", flush=True)
+        print(f"{len(places):,} cities: {COLUMNS} of each server; ratios of throughput and of CPU time", flush=True)
         ratios = []
         for name, workload in (READS | WRITES).items():
             if any(word in name for word in options.words):

@@ -223,7 +223,7 @@ def time_load(
         ceiling = [start_ceiling(len(servers[0].call(*requests[0])), folder, stack)] if name == "GET" else []
         _, *rounds = [[turn(server) for server in (*servers, *ceiling)] for _ in range(options.rounds + 1)]
     medians = [[statistics.median(each) for each in zip(*own, strict=True)] for own in zip(*rounds, strict=True)]
-    cells = [f"{rate:,.0f}/s, {late_ms:.1f} ms, {cost_us:,.0f} µs" for rate, late_ms, cost_us in medians]
+    cells = [f"{rate:,.0f} | {late_ms:.1f} | {cost_us:,.0f}" for rate, late_ms, cost_us in medians]
     peer = len(servers) - 1
     print_row(name, cells[: peer + 1], medians[0][0] / medians[peer][0])
     if ceiling:
@@ -252,7 +252,7 @@ def main() -> None:
         servers = [Server([sys.executable, "-m", "pynori", "serve", "--log-level=warn"], Path(folder, "own"), stack)]
         if options.ravendb:
             servers.append(Server(options.ravendb, Path(folder, "peer"), stack))
-        print(f"{len(places):,} places: Pynori, RavenDB, ratio")
+        print(f"{len(places):,} places: Pynori, RavenDB, ratio. Loads have requests a second, p99 ms and CPU µs")
         time_steps(servers, places, options.rounds, is_chosen)
         workloads = loads(places)
         for server in servers:

@@ -81,10 +81,11 @@ def main() -> None:
             on_all = {name: measure(server, Replay(folder, zip(sent[name])), options.seconds, True) for name in sent}
         with contextlib.ExitStack() as stack:
             server = Server(["taskset", "-c", str(min(os.sched_getaffinity(0))), *serve], folder / "data", stack)
-            print(f"| workload | one core | {len(os.sched_getaffinity(0))} cores | gain | loop |")
+            cores = f"{len(os.sched_getaffinity(0))} cores"
+            print(f"| workload | 1 core, req/s | 1 core, CPU µs | {cores}, req/s | {cores}, CPU µs | gain | loop |")
             for name, (rate, cpu_us, share) in on_all.items():
                 one, one_us, _ = measure(server, Replay(folder, zip(sent[name])), options.seconds, False)
-                cells = f"{one:,.0f}/s, {one_us:,.0f} µs", f"{rate:,.0f}/s, {cpu_us:,.0f} µs", f"{rate / one:.1f}"
+                cells = f"{one:,.0f}", f"{one_us:,.0f}", f"{rate:,.0f}", f"{cpu_us:,.0f}", f"{rate / one:.1f}"
                 print("|", " | ".join((name, *cells, f"{share:.0%}")), "|", flush=True)
 
 

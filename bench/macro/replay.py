@@ -13,6 +13,7 @@ from harness import HERE, processor_seconds
 
 CONNECTIONS = 64
 CONTINUES = 1 << 31
+COLUMNS = "requests a second, mean ms, p99 ms, CPU µs"
 Operation = Sequence[bytes]  # requests that one connection sends one after the other
 
 
@@ -24,6 +25,10 @@ class Figures(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.rate:,.0f}/s, {self.mean_ms:.1f} ms, {self.p99_ms:.1f} ms, {self.cpu_us:,.0f} µs"
+
+    def cells(self) -> list[str]:
+        """Return the figures as cells of a table, in the order of `COLUMNS`."""
+        return [f"{self.rate:,.0f}", f"{self.mean_ms:.1f}", f"{self.p99_ms:.1f}", f"{self.cpu_us:,.0f}"]
 
     @classmethod
     def median(cls, rounds: Iterable[Figures]) -> Figures:

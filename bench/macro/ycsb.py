@@ -28,7 +28,7 @@ import bson
 import pymongo
 from beside_ravendb import Server, settle
 from harness import free_port, spawned
-from replay import Figures, Operation, Replay, http_request
+from replay import COLUMNS, Figures, Operation, Replay, http_request
 
 FIELDS = 10
 SCAN_MAX = 100
@@ -154,8 +154,10 @@ def measure(servers: list[Any], letter: str, folder: Path, options: argparse.Nam
 
     _, *rounds = [[turn(each) for each in servers] for _ in range(options.rounds + 1)]
     own, *peers = (Figures.median(each) for each in zip(*rounds, strict=True))
-    cells = [f"{letter}: {MIXES[letter][0]}", own, *peers, *(f"{own.rate / each.rate:.1f}" for each in peers)]
-    print("|", " | ".join(map(str, cells)), "|", flush=True)
+    print("|", " | ".join([f"{letter}: {MIXES[letter][0]}", "Pynori", *own.cells(), ""]), "|", flush=True)
+    for server, peer in zip(servers[1:], peers, strict=True):
+        name = "MongoDB" if isinstance(server, MongoDb) else "RavenDB"
+        print("|", " | ".join(["", name, *peer.cells(), f"{own.rate / peer.rate:.1f}"]), "|", flush=True)
 
 
 def main() -> None:
@@ -181,7 +183,7 @@ def main() -> None:
             records = {key(n): record(dice) for n in range(start, min(start + LOAD_RECORDS, options.records))}
             for server in servers:
                 server.fill(records)
-        print(f"{options.records:,} records: Pynori, its peers, and Pynori's throughput divided by theirs", flush=True)
+        print(f"{options.records:,} records: {COLUMNS}, Pynori's throughput divided by this one", flush=True)
         for letter in options.letters:
             measure(servers, letter.upper(), folder, options)
 
