@@ -1,8 +1,8 @@
 // The box in the head that finds a page, a database, a collection or a document by the beginning of its id.
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { type JsonObject, metadata } from "./json";
-import { PAGES, isOfDatabase } from "./pages";
-import { KnownCollections, documentLink } from "./parts/basics";
+import { isOfDatabase, PAGES } from "./pages";
+import { documentLink, KnownCollections } from "./parts/basics";
 import { go, link } from "./route";
 import { databasePath, useAnswer } from "./server";
 import { may } from "./session";
@@ -15,26 +15,44 @@ type Option = [title: string, kind: string, address: string];
 
 function useOptions(typed: string, database: string, databases: string[]): Option[] {
   const known = useContext(KnownCollections);
-  const path = databasePath(database, "docs", { startsWith: typed.slice(0, ID_LENGTH_MAX), metadataOnly: true, pageSize: IDS_SHOWN });
+  const path = databasePath(database, "docs", {
+    startsWith: typed.slice(0, ID_LENGTH_MAX),
+    metadataOnly: true,
+    pageSize: IDS_SHOWN,
+  });
   const found = useAnswer<{ Results: JsonObject[] }>(typed && known ? { path } : undefined).value?.Results ?? [];
   const wanted = typed.toLowerCase();
   const named: Option[] = [
-    ...PAGES.filter((each) => each.title && may(each.needs) && (database || !isOfDatabase(each)))
-      .map((each): Option => [each.title!, "page", link(each.page, isOfDatabase(each) ? { database } : {})]),
-    ...Object.keys(known?.Collections ?? {}).map((collection): Option => [collection, "collection", link("databases/documents", { database, collection })]),
+    ...PAGES.filter((each) => each.title && may(each.needs) && (database || !isOfDatabase(each))).map(
+      (each): Option => [each.title!, "page", link(each.page, isOfDatabase(each) ? { database } : {})],
+    ),
+    ...Object.keys(known?.Collections ?? {}).map(
+      (collection): Option => [collection, "collection", link("databases/documents", { database, collection })],
+    ),
     ...databases.map((name): Option => [name, "database", link("databases/documents", { database: name })]),
   ];
   const place = ([title]: Option) => title.toLowerCase().indexOf(wanted);
   const ids = found.map((each) => metadata(each, "@id")).filter((each) => each.toLowerCase().startsWith(wanted));
   const isListed = ids.some((each) => each.toLowerCase() === wanted);
   return [
-    ...named.filter((each) => place(each) >= 0).sort((one, other) => place(one) - place(other)).slice(0, NAMES_SHOWN),
+    ...named
+      .filter((each) => place(each) >= 0)
+      .sort((one, other) => place(one) - place(other))
+      .slice(0, NAMES_SHOWN),
     ...ids.map((id): Option => [id, "document", documentLink(id)]),
     ...(database && !isListed ? [[typed, "open this id", documentLink(typed)] as Option] : []),
   ];
 }
 
-export function Search({ database, databases, onFocus }: { database: string; databases: string[]; onFocus: () => void }) {
+export function Search({
+  database,
+  databases,
+  onFocus,
+}: {
+  database: string;
+  databases: string[];
+  onFocus: () => void;
+}) {
   const input = useRef<HTMLInputElement>(null);
   const [{ text, active }, setState] = useState({ text: "", active: 0 });
   const found = useOptions(text.trim(), database, databases);
@@ -54,7 +72,7 @@ export function Search({ database, databases, onFocus }: { database: string; dat
   function onKeyDown(event: KeyboardEvent) {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step && options.length) setState({ text, active: (chosen + step + options.length) % options.length });
-    else if (event.key === "Enter" && !event.isComposing && options[chosen]) (clear(), go(options[chosen][2]));
+    else if (event.key === "Enter" && !event.isComposing && options[chosen]) clear(), go(options[chosen][2]);
     else if (event.key === "Escape") clear();
     else return;
     event.preventDefault();
@@ -63,13 +81,35 @@ export function Search({ database, databases, onFocus }: { database: string; dat
   return (
     <div class="search" role="search">
       <input
-        ref={input} role="combobox" aria-label="Go to" placeholder={database ? "Go to id or page (Ctrl+K)" : "Go to (Ctrl+K)"} spellcheck={false}
-        aria-expanded={options.length > 0} aria-controls="found" aria-activedescendant={options.length ? `found-${chosen}` : undefined} autocomplete="off"
-        value={text} onInput={(event) => setState({ text: event.currentTarget.value, active: 0 })} onKeyDown={onKeyDown} onFocus={onFocus} onBlur={clear}
+        ref={input}
+        role="combobox"
+        aria-label="Go to"
+        placeholder={database ? "Go to id or page (Ctrl+K)" : "Go to (Ctrl+K)"}
+        spellcheck={false}
+        aria-expanded={options.length > 0}
+        aria-controls="found"
+        aria-activedescendant={options.length ? `found-${chosen}` : undefined}
+        autocomplete="off"
+        value={text}
+        onInput={(event) => setState({ text: event.currentTarget.value, active: 0 })}
+        onKeyDown={onKeyDown}
+        onFocus={onFocus}
+        onBlur={clear}
       />
-      <div id="found" role="listbox" aria-label="Matches" hidden={!options.length} onMouseDown={(event) => event.preventDefault()}>
+      <div
+        id="found"
+        role="listbox"
+        aria-label="Matches"
+        hidden={!options.length}
+        onMouseDown={(event) => event.preventDefault()}
+      >
         {options.map(([title, kind, address], index) => (
-          <div id={`found-${index}`} role="option" aria-selected={index === chosen} onClick={() => (clear(), go(address))}>
+          <div
+            id={`found-${index}`}
+            role="option"
+            aria-selected={index === chosen}
+            onClick={() => (clear(), go(address))}
+          >
             <bdi>{title}</bdi> <small class="quiet">{kind}</small>
           </div>
         ))}

@@ -1,5 +1,5 @@
 // The fields that some documents have: the schema view, the choice of columns and completion are made of them.
-import { type Json, type JsonObject, isNumber, isObject } from "./json";
+import { isNumber, isObject, type Json, type JsonObject } from "./json";
 
 const FIELDS_MAX = 500;
 const DEPTH_MAX = 6;
@@ -16,8 +16,15 @@ export interface FieldFacts {
 }
 
 const typeOf = (value: Json) =>
-  value === null ? "null" : Array.isArray(value) ? "array" : isNumber(value) ? "number"
-    : typeof value === "string" && TIMESTAMP.test(value) ? "timestamp" : typeof value;
+  value === null
+    ? "null"
+    : Array.isArray(value)
+      ? "array"
+      : isNumber(value)
+        ? "number"
+        : typeof value === "string" && TIMESTAMP.test(value)
+          ? "timestamp"
+          : typeof value;
 
 export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldFacts[] {
   const found = new Map<string, FieldFacts>();
@@ -27,8 +34,10 @@ export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldFa
     found.set(path, facts);
     facts.holders.add(document);
     facts.types.set(typeOf(value), (facts.types.get(typeOf(value)) ?? 0) + 1);
-    if (Array.isArray(value)) value.slice(0, ITEMS_MAX).forEach((each) => visit(document, `${path}[]`, each, depth + 1));
-    else if (isObject(value)) Object.entries(value).forEach(([name, each]) => visit(document, `${path}.${name}`, each, depth + 1));
+    if (Array.isArray(value))
+      value.slice(0, ITEMS_MAX).forEach((each) => visit(document, `${path}[]`, each, depth + 1));
+    else if (isObject(value))
+      Object.entries(value).forEach(([name, each]) => visit(document, `${path}.${name}`, each, depth + 1));
     else if (value !== null) facts.values.push(value);
   }
   for (const document of documents) {

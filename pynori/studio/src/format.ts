@@ -21,7 +21,14 @@ export const queryOf = (collection?: string) => `from ${collection ? quoted(coll
 export const fieldName = (path: string) => (/^[\p{L}_][\p{L}\w.[\]()]*$/u.test(path) ? path : quoted(path));
 
 export function duration(ms: number): string {
-  const [unit, length] = ([["d", 864e5], ["h", 36e5], ["min", 6e4], ["s", 1e3]] as const).find(([, each]) => ms >= each) ?? ["ms", 1];
+  const [unit, length] = (
+    [
+      ["d", 864e5],
+      ["h", 36e5],
+      ["min", 6e4],
+      ["s", 1e3],
+    ] as const
+  ).find(([, each]) => ms >= each) ?? ["ms", 1];
   return `${(ms / length).toLocaleString("en", { maximumFractionDigits: ms / length < 10 ? 1 : 0 })} ${unit}`;
 }
 
@@ -29,4 +36,5 @@ export function duration(ms: number): string {
 export const dateOf = (utc: string) => new Date(/(Z|[+-]\d\d:\d\d)$/.test(utc) ? utc : `${utc}Z`);
 
 /** Milliseconds since 1970 as an input of local time takes them. */
-export const localOf = (ms: number) => (Number.isNaN(ms) ? "" : new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19));
+export const localOf = (ms: number) =>
+  Number.isNaN(ms) ? "" : new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);

@@ -3,7 +3,7 @@ import { effect } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { isConnected } from "./connection";
 import { count, counted } from "./format";
-import { PAGES, type PageEntry, isOfDatabase } from "./pages";
+import { isOfDatabase, PAGES, type PageEntry } from "./pages";
 import { Action, History } from "./parts/actions";
 import { go, link, linkWithin, route } from "./route";
 import { Search } from "./Search";
@@ -35,7 +35,13 @@ function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: st
     <>
       {entries.map(({ page, title }) => (
         <a href={link(page, { database })} aria-current={page === (entry?.under ?? entry?.page)}>
-          {title}{page === "databases/conflicts" && conflicts ? <> <span class="badge warning">{count(conflicts)}</span></> : null}
+          {title}
+          {page === "databases/conflicts" && conflicts ? (
+            <>
+              {" "}
+              <span class="badge warning">{count(conflicts)}</span>
+            </>
+          ) : null}
         </a>
       ))}
     </>
@@ -43,10 +49,18 @@ function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: st
 }
 
 function DatabaseChoice({ entry, database, names }: { entry?: PageEntry; database: string; names: string[] }) {
-  const page = entry?.title ? entry.page : entry?.under ?? "databases/documents";
+  const page = entry?.title ? entry.page : (entry?.under ?? "databases/documents");
   return (
-    <select aria-label="Database" value={database} onChange={(event) => go(link(page, { database: event.currentTarget.value }))}>
-      {[...new Set([...names, database])].map((name) => <option key={name} value={name}>{name}</option>)}
+    <select
+      aria-label="Database"
+      value={database}
+      onChange={(event) => go(link(page, { database: event.currentTarget.value }))}
+    >
+      {[...new Set([...names, database])].map((name) => (
+        <option key={name} value={name}>
+          {name}
+        </option>
+      ))}
     </select>
   );
 }
@@ -57,12 +71,21 @@ export function Head({ entry, database }: { entry?: PageEntry; database: string 
   const names = useAnswer<{ Databases: string[] }>(call, undefined, searches).value?.Databases ?? [];
   return (
     <header class="bar">
-      <button type="button" class="skip" onClick={() => document.querySelector("main")!.focus()}>Skip to the content</button>
-      <a class="brand" href="#databases"><img src="icon.svg" alt="" width="26" height="26" />Pynori</a>
-      <nav class="tabs grow" aria-label="Server"><Menu entry={entry} /></nav>
+      <button type="button" class="skip" onClick={() => document.querySelector("main")!.focus()}>
+        Skip to the content
+      </button>
+      <a class="brand" href="#databases">
+        <img src="icon.svg" alt="" width="26" height="26" />
+        Pynori
+      </a>
+      <nav class="tabs grow" aria-label="Server">
+        <Menu entry={entry} />
+      </nav>
       {database && <DatabaseChoice entry={entry} database={database} names={names} />}
       <Search database={database} databases={names} onFocus={() => setSearches(searches + 1)} />
-      <button type="button" onClick={refresh}>Refresh</button>
+      <button type="button" onClick={refresh}>
+        Refresh
+      </button>
     </header>
   );
 }
@@ -70,10 +93,13 @@ export function Head({ entry, database }: { entry?: PageEntry; database: string 
 export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collections }) {
   const { page, given } = route.value;
   const isInternal = (name: string) => Number(name.startsWith("@"));
-  const collections = Object.entries(known?.Collections ?? {}).sort(([one], [other]) => isInternal(one) - isInternal(other) || one.localeCompare(other));
+  const collections = Object.entries(known?.Collections ?? {}).sort(
+    ([one], [other]) => isInternal(one) - isInternal(other) || one.localeCompare(other),
+  );
   const item = (title: string, documents?: number, collection?: string) => (
     <a
-      href={linkWithin("databases/documents", { collection })} title={title}
+      href={linkWithin("databases/documents", { collection })}
+      title={title}
       aria-current={page === "databases/documents" && given.collection === collection}
     >
       <bdi>{title}</bdi> <span class="quiet">{documents !== undefined && count(documents)}</span>
@@ -81,7 +107,9 @@ export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collectio
   );
   return (
     <nav class="sidebar" aria-label="Database">
-      <div class="pages"><Menu entry={entry} database={given.database} conflicts={known?.CountOfConflicts} /></div>
+      <div class="pages">
+        <Menu entry={entry} database={given.database} conflicts={known?.CountOfConflicts} />
+      </div>
       <div class="collections">
         {item("All documents", known?.CountOfDocuments)}
         {collections.map(([name, documents]) => item(name, documents, name))}
@@ -104,8 +132,14 @@ function ContinueTest() {
 /** The start page lists them. */
 function AlertCount() {
   const call = may("server") && route.value.page !== "databases" ? { path: "alerts" } : undefined;
-  const alerts = useAnswer<{ Alerts: { Severity: string }[] }>(call, ALERTS_POLL_MS).value?.Alerts.filter((each) => each.Severity !== "hint");
-  return alerts?.length ? <a class="badge warning" href="#databases">{counted(alerts.length, "alert")}</a> : null;
+  const alerts = useAnswer<{ Alerts: { Severity: string }[] }>(call, ALERTS_POLL_MS).value?.Alerts.filter(
+    (each) => each.Severity !== "hint",
+  );
+  return alerts?.length ? (
+    <a class="badge warning" href="#databases">
+      {counted(alerts.length, "alert")}
+    </a>
+  ) : null;
 }
 
 export function Foot({ version }: { version?: string }) {
@@ -113,21 +147,40 @@ export function Foot({ version }: { version?: string }) {
   const links = { Health: "health", ...(may("operator") ? { Metrics: "metrics" } : {}), Routes: "debug/routes" };
   return (
     <footer class="bar quiet">
-      {!isConnected.value ? <span class="badge warning">Not connected</span> : node && (
-        <span class={node.problems.length ? "badge warning" : "badge"}>Node {node.node_tag} is {node.status}</span>
+      {!isConnected.value ? (
+        <span class="badge warning">Not connected</span>
+      ) : (
+        node && (
+          <span class={node.problems.length ? "badge warning" : "badge"}>
+            Node {node.node_tag} is {node.status}
+          </span>
+        )
       )}
       <AlertCount />
       <ContinueTest />
-      <span class="problems">{node?.problems.length ? <a href="#server" title={node.problems.join("\n")}>{node.problems.join(" · ")}</a> : null}</span>
+      <span class="problems">
+        {node?.problems.length ? (
+          <a href="#server" title={node.problems.join("\n")}>
+            {node.problems.join(" · ")}
+          </a>
+        ) : null}
+      </span>
       <History />
       {node && Object.entries(links).map(([title, path]) => <a href={urlOf(path)}>{title}</a>)}
-      {caller.value && <span>Certificate <bdi>{caller.value.Name}</bdi>, valid until {caller.value.NotAfter.slice(0, 10)}</span>}
+      {caller.value && (
+        <span>
+          Certificate <bdi>{caller.value.Name}</bdi>, valid until {caller.value.NotAfter.slice(0, 10)}
+        </span>
+      )}
       <select aria-label="Theme" value={theme.value} onChange={(event) => (theme.value = event.currentTarget.value)}>
         <option value="system">System theme</option>
         <option value="light">Light</option>
         <option value="dark">Dark</option>
       </select>
-      <span>Pynori {version}{!may("server") && " · read-only"}</span>
+      <span>
+        Pynori {version}
+        {!may("server") && " · read-only"}
+      </span>
     </footer>
   );
 }

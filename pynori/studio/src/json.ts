@@ -12,7 +12,8 @@ export type JsonObject = { [name: string]: Json };
 
 export function parse(text: string): unknown {
   return JSON.parse(text, (_, value, context?: { source: string }) =>
-    typeof value === "number" && context && String(value) !== context.source ? new Digits(context.source) : value);
+    typeof value === "number" && context && String(value) !== context.source ? new Digits(context.source) : value,
+  );
 }
 
 /** For figures: only a whole number that no double holds, such as an id, becomes Digits. */
@@ -20,7 +21,9 @@ export function parseFigures(text: string): unknown {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
   return JSON.parse(text, (_, value, context?: { source: string }) =>
     typeof value === "number" && context && /^-?\d+$/.test(context.source) && !Number.isSafeInteger(value)
-      ? new Digits(context.source) : value);
+      ? new Digits(context.source)
+      : value,
+  );
 }
 
 export const isNumber = (value: Json | undefined) => typeof value === "number" || value instanceof Digits;
@@ -53,8 +56,9 @@ export function spell(value: Json, indent?: string): string {
   const inner = indent === undefined || (isList && value.every(isNumber)) ? undefined : `${indent}  `;
   const parts = isList
     ? value.map((each) => spell(each, inner))
-    : Object.entries(value).filter(([, each]) => each !== undefined)
-      .map(([name, each]) => `${JSON.stringify(name)}: ${spell(each, inner)}`);
+    : Object.entries(value)
+        .filter(([, each]) => each !== undefined)
+        .map(([name, each]) => `${JSON.stringify(name)}: ${spell(each, inner)}`);
   const body = inner && parts.length ? `\n${inner}${parts.join(`,\n${inner}`)}\n${indent}` : parts.join(", ");
   return isList ? `[${body}]` : `{${body}}`;
 }

@@ -29,7 +29,7 @@ function tokenEnd(text: string, start: number): number {
 
 /** Calls `visit` for each token, until it returns true. */
 function scan(text: string, visit: (token: string, start: number) => boolean | void): void {
-  for (let start = 0; start < text.length;) {
+  for (let start = 0; start < text.length; ) {
     if (" \t\r\n".includes(text[start])) start++;
     else {
       const end = tokenEnd(text, start);
@@ -101,7 +101,9 @@ export function itemsOf(text: string): string[] {
 /** The members of a valid object, each value as its text. */
 export function membersOf(text = "{}"): Map<string, string> {
   const items = itemsOf(text);
-  return new Map(items.flatMap((each, index) => (index % 2 ? [] : [[JSON.parse(each), items[index + 1]] as [string, string]])));
+  return new Map(
+    items.flatMap((each, index) => (index % 2 ? [] : [[JSON.parse(each), items[index + 1]] as [string, string]])),
+  );
 }
 
 export const objectOf = (members: Iterable<[string, string]>) =>

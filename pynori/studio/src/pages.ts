@@ -18,23 +18,55 @@ export interface PageEntry {
 export const isOfDatabase = (entry: PageEntry) => entry.page.startsWith("databases/");
 
 /** Whether it reads the database's data on this node. The other pages work from any node. */
-export const needsInstance = ({ page }: PageEntry) => /^databases\/(documents|edit|query|import|export|conflicts|deleted|indexes|cmpxchg)/.test(page);
+export const needsInstance = ({ page }: PageEntry) =>
+  /^databases\/(documents|edit|query|import|export|conflicts|deleted|indexes|cmpxchg)/.test(page);
 
 const isOfIndexes = ({ page }: PageEntry) => page.startsWith("databases/indexes");
 
 export const PAGES: PageEntry[] = [
   { page: "databases", title: "Databases", needs: "read", load: async () => Databases },
-  { page: "databases/documents", needs: "read", load: async () => (await import("./pages/documents/Documents")).Documents },
+  {
+    page: "databases/documents",
+    needs: "read",
+    load: async () => (await import("./pages/documents/Documents")).Documents,
+  },
   { page: "databases/edit", needs: "read", load: async () => (await import("./pages/documents/Document")).Document },
-  { page: "databases/query", title: "Query", needs: "read", load: async () => (await import("./pages/query/Query")).Query },
+  {
+    page: "databases/query",
+    title: "Query",
+    needs: "read",
+    load: async () => (await import("./pages/query/Query")).Query,
+  },
   ...ADMINISTRATION.filter(isOfIndexes),
-  { page: "databases/import", title: "Import", needs: "write", load: async () => (await import("./pages/start/Import")).Import },
-  { page: "databases/export", title: "Export", needs: "server", load: async () => (await import("./pages/start/Export")).Export },
-  { page: "databases/conflicts", title: "Conflicts", needs: "server", load: async () => (await import("./pages/conflicts/Conflicts")).Conflicts },
-  { page: "databases/deleted", title: "Deleted", needs: "server", load: async () => (await import("./pages/documents/Revisions")).Deleted },
+  {
+    page: "databases/import",
+    title: "Import",
+    needs: "write",
+    load: async () => (await import("./pages/start/Import")).Import,
+  },
+  {
+    page: "databases/export",
+    title: "Export",
+    needs: "server",
+    load: async () => (await import("./pages/start/Export")).Export,
+  },
+  {
+    page: "databases/conflicts",
+    title: "Conflicts",
+    needs: "server",
+    load: async () => (await import("./pages/conflicts/Conflicts")).Conflicts,
+  },
+  {
+    page: "databases/deleted",
+    title: "Deleted",
+    needs: "server",
+    load: async () => (await import("./pages/documents/Revisions")).Deleted,
+  },
   ...ADMINISTRATION.filter((each) => !isOfIndexes(each)),
   {
-    page: "databases/cmpxchg", title: "Compare-exchange", needs: "server",
+    page: "databases/cmpxchg",
+    title: "Compare-exchange",
+    needs: "server",
     load: async () => (await import("./pages/documents/CompareExchange")).CompareExchange,
   },
 ];

@@ -24,7 +24,8 @@ const subjectOf = ({ page, given }: ReturnType<typeof read>) =>
 addEventListener("beforeunload", (event) => unsaved.isThere && event.preventDefault());
 addEventListener("hashchange", (event) => {
   if (JSON.stringify(read()) === JSON.stringify(route.value)) return;
-  if (unsaved.isThere && subjectOf(read()) !== subjectOf(route.value) && !confirm("Discard the unsaved changes?")) history.pushState(null, "", event.oldURL);
+  if (unsaved.isThere && subjectOf(read()) !== subjectOf(route.value) && !confirm("Discard the unsaved changes?"))
+    history.pushState(null, "", event.oldURL);
   else route.value = read();
 });
 

@@ -37,8 +37,9 @@ export interface Database {
   BackupInfo?: { LastBackup: string } | null;
   DocumentsCount?: number;
   TotalSize?: { SizeInBytes: number };
-  NodesTopology?: Partial<Record<"Members" | "Promotables" | "Rehabs", { NodeTag: string; NodeUrl?: string }[]>>
-    & { Status?: Record<string, { LastStatus: string }> };
+  NodesTopology?: Partial<Record<"Members" | "Promotables" | "Rehabs", { NodeTag: string; NodeUrl?: string }[]>> & {
+    Status?: Record<string, { LastStatus: string }>;
+  };
 }
 
 export interface Collections {
@@ -66,7 +67,8 @@ type Given = Record<string, Scalar | Scalar[] | undefined>;
 /** A path with a query string. A list repeats its name. */
 export function pathOf(path: string, given: Given = {}): string {
   const query = Object.entries(given)
-    .flatMap(([name, value]) => [value ?? []].flat().map((each) => `${name}=${encodeURIComponent(each)}`)).join("&");
+    .flatMap(([name, value]) => [value ?? []].flat().map((each) => `${name}=${encodeURIComponent(each)}`))
+    .join("&");
   return `${path}${query && "?"}${query}`;
 }
 
@@ -90,7 +92,12 @@ export function asCurl(call: Call): string {
   for (const [name, value] of Object.entries(call.headers ?? {})) words.push("-H", shellWord(`${name}: ${value}`));
   if (body instanceof FormData) {
     body.forEach((value, name) =>
-      words.push(typeof value === "string" ? `--form-string ${shellWord(`${name}=${value}`)}` : `-F ${shellWord(`${name}=${file(value)}`)}`));
+      words.push(
+        typeof value === "string"
+          ? `--form-string ${shellWord(`${name}=${value}`)}`
+          : `-F ${shellWord(`${name}=${file(value)}`)}`,
+      ),
+    );
   } else if (body instanceof Blob) words.push("--data-binary", shellWord(file(body)));
   else if (body) words.push("--data-raw", shellWord(body));
   return words.join(" ");
@@ -111,16 +118,22 @@ export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answe
   }
   try {
     const response = await fetch(urlOf(call.path), {
-      method: methodOf(call), body: bodyOf(call), headers: call.headers, signal: abort, cache: "no-store",
+      method: methodOf(call),
+      body: bodyOf(call),
+      headers: call.headers,
+      signal: abort,
+      cache: "no-store",
     });
     status = response.status;
     const { headers } = response;
-    if (response.ok || status === call.alsoAnswers) return { status, headers, value: (await valueOf(response, call.as)) as Value };
+    if (response.ok || status === call.alsoAnswers)
+      return { status, headers, value: (await valueOf(response, call.as)) as Value };
     const refusal: { Message?: string } | null = await response.json().catch(() => null);
     if (!refusal && GATEWAY_STATUSES.includes(status)) return gone();
     return { status, headers, error: refusal?.Message || `The server responded with status ${status}.` };
   } catch {
-    if (status && !GATEWAY_STATUSES.includes(status)) return { status, error: `The response, with status ${status}, cannot be read.` };
+    if (status && !GATEWAY_STATUSES.includes(status))
+      return { status, error: `The response, with status ${status}, cannot be read.` };
     return gone();
   }
 }
@@ -148,7 +161,10 @@ export function useAnswer<Value>(call: Call | undefined, everyMs?: number, versi
         early.delete(key);
         const answer = await (sent ?? ask<Value>(call!, controller.signal));
         if (controller.signal.aborted) return;
-        setLast((before) => ({ key, answer: answer.isGone && before?.key === key ? { ...before.answer, ...answer } : answer }));
+        setLast((before) => ({
+          key,
+          answer: answer.isGone && before?.key === key ? { ...before.answer, ...answer } : answer,
+        }));
       }
       if (everyMs) timer = setTimeout(poll, everyMs, false);
     }

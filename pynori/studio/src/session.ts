@@ -31,7 +31,9 @@ export function may(need: Need, database = route.value.given.database): boolean 
   if (isEmbedded.value) return need === "read";
   if (!caller.value || need === "read" || need === "server") return true;
   if (!isTenant()) return need !== "clusterAdmin" || caller.value.SecurityClearance !== "Operator";
-  const held = Object.entries(caller.value.Permissions ?? {}).find(([name]) => name.toLowerCase() === database?.toLowerCase())?.[1];
+  const held = Object.entries(caller.value.Permissions ?? {}).find(
+    ([name]) => name.toLowerCase() === database?.toLowerCase(),
+  )?.[1];
   return need === "write" ? held === "ReadWrite" || held === "Admin" : need === "admin" && held === "Admin";
 }
 

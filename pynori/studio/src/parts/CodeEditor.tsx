@@ -1,6 +1,13 @@
 // The editor of JSON, JavaScript and RQL. It is in a shadow root, where CodeMirror styles it by a constructed style
 // sheet: the page's Content-Security-Policy refuses the style element that it would add otherwise.
-import { type CompletionSource, acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap, closeCompletion } from "@codemirror/autocomplete";
+import {
+  acceptCompletion,
+  autocompletion,
+  type CompletionSource,
+  closeBrackets,
+  closeBracketsKeymap,
+  closeCompletion,
+} from "@codemirror/autocomplete";
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { bracketMatching, foldGutter, foldKeymap, foldService } from "@codemirror/language";
 import { linter, setDiagnostics } from "@codemirror/lint";
@@ -8,8 +15,8 @@ import { searchKeymap } from "@codemirror/search";
 import { EditorState, type Extension } from "@codemirror/state";
 import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { type Mark, jsonProblem } from "../jsonText";
-import { type Language, highlighting } from "./languages";
+import { jsonProblem, type Mark } from "../jsonText";
+import { highlighting, type Language } from "./languages";
 
 export interface EditorProps {
   label: string;
@@ -40,7 +47,10 @@ const THEME = EditorView.theme({
   ".cm-foldPlaceholder": { background: "var(--hover)", color: "var(--quiet)", border: "0", padding: "0 6px" },
   ".cm-placeholder": { color: "var(--quiet)" },
   ".cm-tooltip, .cm-panels": { background: "var(--surface)", color: "var(--text)", border: "1px solid var(--line)" },
-  ".cm-tooltip.cm-tooltip-autocomplete > ul > li[aria-selected]": { background: "var(--accent)", color: "var(--surface)" },
+  ".cm-tooltip.cm-tooltip-autocomplete > ul > li[aria-selected]": {
+    background: "var(--accent)",
+    color: "var(--surface)",
+  },
   ".cm-textfield, .cm-button": { background: "var(--surface)", color: "var(--text)", font: "inherit" },
 });
 
@@ -49,8 +59,10 @@ const TYPING_OVER = EditorView.domEventHandlers({
   beforeinput({ inputType, data }, view) {
     const { from, to } = view.state.selection.main;
     if (inputType !== "insertText" || data === null || from === to || view.state.readOnly) return false;
-    const typed = () => view.state.update(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
-    if (!view.state.facet(EditorView.inputHandler).some((handle) => handle(view, from, to, data, typed))) view.dispatch(typed());
+    const typed = () =>
+      view.state.update(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+    if (!view.state.facet(EditorView.inputHandler).some((handle) => handle(view, from, to, data, typed)))
+      view.dispatch(typed());
     return true;
   },
 });
@@ -58,23 +70,33 @@ const TYPING_OVER = EditorView.domEventHandlers({
 const FOLD_LINES_MAX = 20_000; // that are searched for the end of an object or array
 
 // A line that opens a bracket folds up to the next one that is indented no deeper.
-const FOLDING = [foldGutter(), foldService.of(({ doc }, start, end) => {
-  const { text, number } = doc.lineAt(start);
-  if (!"[{".includes(text.at(-1) ?? "-")) return null;
-  const depth = text.search(/\S/);
-  let from = end + 1;
-  for (const line of doc.iterLines(number + 1, Math.min(doc.lines, number + FOLD_LINES_MAX) + 1)) {
-    const indent = line.search(/\S/);
-    if (indent >= 0 && indent <= depth) return "]}".includes(line[indent]) ? { from: end, to: from + indent } : null;
-    from += line.length + 1;
-  }
-  return null;
-})];
+const FOLDING = [
+  foldGutter(),
+  foldService.of(({ doc }, start, end) => {
+    const { text, number } = doc.lineAt(start);
+    if (!"[{".includes(text.at(-1) ?? "-")) return null;
+    const depth = text.search(/\S/);
+    let from = end + 1;
+    for (const line of doc.iterLines(number + 1, Math.min(doc.lines, number + FOLD_LINES_MAX) + 1)) {
+      const indent = line.search(/\S/);
+      if (indent >= 0 && indent <= depth) return "]}".includes(line[indent]) ? { from: end, to: from + indent } : null;
+      from += line.length + 1;
+    }
+    return null;
+  }),
+];
 
-const diagnosticsOf = (mark: Mark | undefined, length: number) => (!mark ? [] : [{
-  from: Math.max(0, Math.min(mark.from, length - 1)), to: Math.min(mark.to ?? mark.from + 1, length),
-  severity: "error" as const, message: mark.message,
-}]);
+const diagnosticsOf = (mark: Mark | undefined, length: number) =>
+  !mark
+    ? []
+    : [
+        {
+          from: Math.max(0, Math.min(mark.from, length - 1)),
+          to: Math.min(mark.to ?? mark.from + 1, length),
+          severity: "error" as const,
+          message: mark.message,
+        },
+      ];
 
 function extensionsOf(now: { current: EditorProps }, onText: (text: string) => void): Extension[] {
   const { label, language, onChange, complete } = now.current;
@@ -85,16 +107,34 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
     return context.view?.hasFocus ? found : null;
   };
   return [
-    THEME, TYPING_OVER, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
-    now.current.fills ? FOLDING : [], placeholder(now.current.placeholder ?? ""),
+    THEME,
+    TYPING_OVER,
+    lineNumbers(),
+    history(),
+    bracketMatching(),
+    closeBrackets(),
+    highlighting(language),
+    EditorView.lineWrapping,
+    now.current.fills ? FOLDING : [],
+    placeholder(now.current.placeholder ?? ""),
     EditorState.readOnly.of(!onChange),
     EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
     complete ? autocompletion({ override: [offer], icons: false }) : [],
-    language !== "json" || !onChange ? [] : linter(({ state: { doc } }) =>
-      diagnosticsOf(doc.length ? jsonProblem(doc.toString()) : undefined, doc.length), { delay: 300 }),
+    language !== "json" || !onChange
+      ? []
+      : linter(
+          ({ state: { doc } }) => diagnosticsOf(doc.length ? jsonProblem(doc.toString()) : undefined, doc.length),
+          { delay: 300 },
+        ),
     keymap.of([
-      { key: "Mod-Enter", run: submit }, { key: "Mod-s", run: submit }, { key: "Tab", run: acceptCompletion },
-      ...closeBracketsKeymap, ...defaultKeymap, ...historyKeymap, ...searchKeymap, ...foldKeymap,
+      { key: "Mod-Enter", run: submit },
+      { key: "Mod-s", run: submit },
+      { key: "Tab", run: acceptCompletion },
+      ...closeBracketsKeymap,
+      ...defaultKeymap,
+      ...historyKeymap,
+      ...searchKeymap,
+      ...foldKeymap,
     ]),
     EditorView.updateListener.of((update) => update.docChanged && onText(update.state.doc.toString())),
   ];
@@ -110,7 +150,10 @@ export function CodeEditor(props: EditorProps) {
 
   useLayoutEffect(() => {
     const root = host.current!.shadowRoot ?? host.current!.attachShadow({ mode: "open" });
-    const extensions = extensionsOf(now, (text) => text !== shown.current && now.current.onChange?.((shown.current = text)));
+    const extensions = extensionsOf(
+      now,
+      (text) => text !== shown.current && now.current.onChange?.((shown.current = text)),
+    );
     view.current = new EditorView({ doc: (shown.current = value), extensions, root, parent: root });
     if (props.takesFocus && document.activeElement?.matches("main, body")) view.current.focus();
     return () => view.current!.destroy();
@@ -125,7 +168,9 @@ export function CodeEditor(props: EditorProps) {
     while (from < shortest && before[from] === value[from]) from++;
     while (from + tail < shortest && before[before.length - 1 - tail] === value[value.length - 1 - tail]) tail++;
     shown.current = value;
-    view.current!.dispatch({ changes: { from, to: before.length - tail, insert: value.slice(from, value.length - tail) } });
+    view.current!.dispatch({
+      changes: { from, to: before.length - tail, insert: value.slice(from, value.length - tail) },
+    });
   }, [value]);
 
   useLayoutEffect(() => {

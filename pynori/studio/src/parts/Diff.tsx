@@ -37,7 +37,8 @@ function aligned(before: string[], after: string[]): Row[] {
   const rows: Row[] = [];
   let [left, right] = [0, 0];
   for (const [leftStart, rightStart, length] of [...commonRuns(before, after), [before.length, after.length, 0]]) {
-    while (left < leftStart || right < rightStart) rows.push([left < leftStart ? before[left++] : undefined, right < rightStart ? after[right++] : undefined]);
+    while (left < leftStart || right < rightStart)
+      rows.push([left < leftStart ? before[left++] : undefined, right < rightStart ? after[right++] : undefined]);
     while (left < leftStart + length) rows.push([before[left++], after[right++]]);
   }
   return rows;
@@ -72,22 +73,85 @@ function Changed({ line, other }: { line: string; other?: string }) {
   let [head, tail] = [0, 0];
   while (head < shortest && mine[head] === theirs[head]) head++;
   while (head + tail < shortest && mine.at(-1 - tail) === theirs.at(-1 - tail)) tail++;
-  const [start, middle, end] = [mine.slice(0, head), mine.slice(head, mine.length - tail), mine.slice(mine.length - tail)].map((each) => each.join(""));
-  return <>{start.length > AROUND_LENGTH ? `…${start.slice(-AROUND_LENGTH)}` : start}<mark>{cut(middle)}</mark>{cut(end, AROUND_LENGTH)}</>;
+  const [start, middle, end] = [
+    mine.slice(0, head),
+    mine.slice(head, mine.length - tail),
+    mine.slice(mine.length - tail),
+  ].map((each) => each.join(""));
+  return (
+    <>
+      {start.length > AROUND_LENGTH ? `…${start.slice(-AROUND_LENGTH)}` : start}
+      <mark>{cut(middle)}</mark>
+      {cut(end, AROUND_LENGTH)}
+    </>
+  );
 }
 
-export function Diff({ before, after, titles = ["Before", "After"] }: { before: string; after: string; titles?: [string, string] }) {
+export function Diff({
+  before,
+  after,
+  titles = ["Before", "After"],
+}: {
+  before: string;
+  after: string;
+  titles?: [string, string];
+}) {
   const rows = useMemo(() => rowsOf(before, after), [before, after]);
-  if (before === after) return <p class="note">{titles[0]} and {titles[1].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())} are the same.</p>;
+  if (before === after)
+    return (
+      <p class="note">
+        {titles[0]} and {titles[1].replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase())} are the same.
+      </p>
+    );
   return (
     <section class="panel diff" tabIndex={0} aria-label={`Differences: ${titles.join(", ")}`}>
       <table>
-        <thead><tr>{titles.map((each) => <th scope="col">{each}</th>)}</tr></thead>
+        <thead>
+          <tr>
+            {titles.map((each) => (
+              <th scope="col">{each}</th>
+            ))}
+          </tr>
+        </thead>
         <tbody>
-          {rows.map((row) => typeof row === "number" ? <tr><td colSpan={2} class="quiet gap">{counted(row, "equal line")}</td></tr>
-            : row[0] === row[1] ? <tr><td>{cut(row[0])}</td><td>{cut(row[1])}</td></tr>
-            : <tr><td>{row[0] !== undefined && <del><Changed line={row[0]} other={row[1]} /></del>}</td><td>{row[1] !== undefined && <ins><Changed line={row[1]} other={row[0]} /></ins>}</td></tr>)}
-          {rows.length >= ROWS_MAX && <tr><td colSpan={2} class="quiet gap">Further differences are not shown.</td></tr>}
+          {rows.map((row) =>
+            typeof row === "number" ? (
+              <tr>
+                <td colSpan={2} class="quiet gap">
+                  {counted(row, "equal line")}
+                </td>
+              </tr>
+            ) : row[0] === row[1] ? (
+              <tr>
+                <td>{cut(row[0])}</td>
+                <td>{cut(row[1])}</td>
+              </tr>
+            ) : (
+              <tr>
+                <td>
+                  {row[0] !== undefined && (
+                    <del>
+                      <Changed line={row[0]} other={row[1]} />
+                    </del>
+                  )}
+                </td>
+                <td>
+                  {row[1] !== undefined && (
+                    <ins>
+                      <Changed line={row[1]} other={row[0]} />
+                    </ins>
+                  )}
+                </td>
+              </tr>
+            ),
+          )}
+          {rows.length >= ROWS_MAX && (
+            <tr>
+              <td colSpan={2} class="quiet gap">
+                Further differences are not shown.
+              </td>
+            </tr>
+          )}
         </tbody>
       </table>
     </section>

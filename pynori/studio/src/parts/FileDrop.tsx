@@ -20,13 +20,18 @@ export function FileDrop({ onFiles, many, isSmall, children }: Props) {
       if (event.type === "drop") take(event.dataTransfer.files);
     }
     const controller = new AbortController();
-    for (const type of ["dragover", "dragleave", "drop"] as const) addEventListener(type, onDrag, { signal: controller.signal });
+    for (const type of ["dragover", "dragleave", "drop"] as const)
+      addEventListener(type, onDrag, { signal: controller.signal });
     return () => controller.abort();
   });
   return (
     <label class={`drop ${isOver ? "over" : ""} ${isSmall ? "small" : ""}`}>
       {children}
-      <input type="file" multiple={many} onChange={({ currentTarget }) => (take(currentTarget.files), (currentTarget.value = ""))} />
+      <input
+        type="file"
+        multiple={many}
+        onChange={({ currentTarget }) => (take(currentTarget.files), (currentTarget.value = ""))}
+      />
     </label>
   );
 }

@@ -27,11 +27,24 @@ const plain = (value: number) => value.toLocaleString("en", { maximumSignificant
 function tickText(ms: number, stepMs: number): string {
   const date = new Date(ms);
   if (stepMs >= 28 * 864e5) return date.toLocaleDateString(undefined, { month: "short", year: "numeric" });
-  if (stepMs >= 864e5 || date.toTimeString().startsWith("00:00:00")) return date.toLocaleDateString(undefined, { month: "short", day: "numeric" });
-  return date.toTimeString().slice(0, stepMs < 60_000 ? 8 : 5) + (stepMs < 1_000 ? `.${`${date.getMilliseconds()}`.padStart(3, "0")}` : "");
+  if (stepMs >= 864e5 || date.toTimeString().startsWith("00:00:00"))
+    return date.toLocaleDateString(undefined, { month: "short", day: "numeric" });
+  return (
+    date.toTimeString().slice(0, stepMs < 60_000 ? 8 : 5) +
+    (stepMs < 1_000 ? `.${`${date.getMilliseconds()}`.padStart(3, "0")}` : "")
+  );
 }
 
-export function LineChart({ label, x, xLabel, series, format = plain, height = 180, fromZero = true, onZoom }: ChartProps) {
+export function LineChart({
+  label,
+  x,
+  xLabel,
+  series,
+  format = plain,
+  height = 180,
+  fromZero = true,
+  onZoom,
+}: ChartProps) {
   const host = useRef<HTMLDivElement>(null);
   const plot = useRef<Plot>();
   const zoomed = useRef(onZoom);
@@ -41,20 +54,53 @@ export function LineChart({ label, x, xLabel, series, format = plain, height = 1
     const element = host.current!;
     const lines = { stroke: "#8883", width: 1 };
     const axis = { stroke: () => getComputedStyle(element).color, grid: lines, ticks: lines };
-    const made = (plot.current = new Plot({
-      width: element.clientWidth, height, ms: 1,
-      scales: {
-        x: { time: !xLabel },
-        y: fromZero ? { range: (_, least, most) => [Math.min(0, least), most > 0 ? most * 1.08 : 1] } : {},
+    const made = (plot.current = new Plot(
+      {
+        width: element.clientWidth,
+        height,
+        ms: 1,
+        scales: {
+          x: { time: !xLabel },
+          y: fromZero ? { range: (_, least, most) => [Math.min(0, least), most > 0 ? most * 1.08 : 1] } : {},
+        },
+        hooks: {
+          setSelect: [
+            (self) =>
+              self.select.width > 0 &&
+              zoomed.current?.(
+                self.posToVal(self.select.left, "x"),
+                self.posToVal(self.select.left + self.select.width, "x"),
+              ),
+          ],
+        },
+        axes: [
+          {
+            ...axis,
+            size: 32,
+            space: 80,
+            ...(!xLabel && { values: (_, ticks, _axis, _space, step) => ticks.map((each) => tickText(each, step)) }),
+          },
+          { ...axis, size: 68, values: (_, ticks) => ticks.map((each) => format(each)) },
+        ],
+        series: [
+          { label: xLabel ?? "Time" },
+          ...series.map(
+            (each, index): Plot.Series => ({
+              label: each.label,
+              stroke: COLOURS[index % COLOURS.length],
+              dash: DASHES[index % DASHES.length],
+              width: 1.5,
+              value: (_, value) => (value == null ? "–" : format(value)),
+            }),
+          ),
+        ],
       },
-      hooks: { setSelect: [(self) => self.select.width > 0 && zoomed.current?.(self.posToVal(self.select.left, "x"), self.posToVal(self.select.left + self.select.width, "x"))] },
-      axes: [{ ...axis, size: 32, space: 80, ...(!xLabel && { values: (_, ticks, _axis, _space, step) => ticks.map((each) => tickText(each, step)) }) }, { ...axis, size: 68, values: (_, ticks) => ticks.map((each) => format(each)) }],
-      series: [{ label: xLabel ?? "Time" }, ...series.map((each, index): Plot.Series => ({
-        label: each.label, stroke: COLOURS[index % COLOURS.length], dash: DASHES[index % DASHES.length], width: 1.5,
-        value: (_, value) => (value == null ? "–" : format(value)),
-      }))],
-    }, data, element));
-    const observer = new ResizeObserver(() => requestAnimationFrame(() => made.setSize({ width: element.clientWidth, height })));
+      data,
+      element,
+    ));
+    const observer = new ResizeObserver(() =>
+      requestAnimationFrame(() => made.setSize({ width: element.clientWidth, height })),
+    );
     observer.observe(element);
     return () => {
       observer.disconnect();

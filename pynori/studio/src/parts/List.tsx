@@ -24,24 +24,44 @@ export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>)
   const [order, setOrder] = useState<{ title: string; sign: number }>();
   if (!rows.length && children) return <>{children}</>;
   const by = columns.find((each) => each.title === order?.title)?.sort;
-  const sorted = by ? rows.toSorted((one, other) => order!.sign * (by(one) < by(other) ? -1 : Number(by(one) > by(other)))) : rows;
+  const sorted = by
+    ? rows.toSorted((one, other) => order!.sign * (by(one) < by(other) ? -1 : Number(by(one) > by(other))))
+    : rows;
 
   function head({ title, kind, sort }: ListColumn<Row>) {
     const sign = order?.title === title ? order.sign : 0;
     return (
       <th scope="col" class={kind} aria-sort={sign ? (sign > 0 ? "ascending" : "descending") : undefined}>
-        {sort ? <button type="button" onClick={() => setOrder({ title, sign: -sign || (kind === "number" ? -1 : 1) })}>{title}</button> : title}
+        {sort ? (
+          <button type="button" onClick={() => setOrder({ title, sign: -sign || (kind === "number" ? -1 : 1) })}>
+            {title}
+          </button>
+        ) : (
+          title
+        )}
       </th>
     );
   }
 
   return (
-    <section class={columns.some((each) => each.kind === "actions") ? "panel list stacking" : "panel list"} tabIndex={0} aria-label={label}>
+    <section
+      class={columns.some((each) => each.kind === "actions") ? "panel list stacking" : "panel list"}
+      tabIndex={0}
+      aria-label={label}
+    >
       <table>
-        <thead><tr>{columns.map(head)}</tr></thead>
+        <thead>
+          <tr>{columns.map(head)}</tr>
+        </thead>
         <tbody>
           {sorted.map((row, index) => (
-            <tr key={keyOf?.(row) ?? index}>{columns.map((each) => <td class={each.kind} data-title={each.title}>{each.cell(row)}</td>)}</tr>
+            <tr key={keyOf?.(row) ?? index}>
+              {columns.map((each) => (
+                <td class={each.kind} data-title={each.title}>
+                  {each.cell(row)}
+                </td>
+              ))}
+            </tr>
           ))}
         </tbody>
       </table>

@@ -45,16 +45,39 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
     refresh();
     onEnd?.(value);
   }, [value?.Status]);
-  if (ended?.Status === "Faulted") return <Problem error={`${label} failed: ${ended.Result?.Message ?? ended.Result?.Error}`} />;
-  if (ended?.Status === "Canceled") return <p class="note" role="status">{label} was cancelled. What it had done is kept.</p>;
-  if (status === 404 && hasBegun.current) return <Problem error={`${label} is no longer known to this node, which may have been restarted. What it had done is kept.`} />;
-  if (ended) return <div class="note" role="status">{children?.(ended.Result!) ?? `${label} is complete.`}</div>;
+  if (ended?.Status === "Faulted")
+    return <Problem error={`${label} failed: ${ended.Result?.Message ?? ended.Result?.Error}`} />;
+  if (ended?.Status === "Canceled")
+    return (
+      <p class="note" role="status">
+        {label} was cancelled. What it had done is kept.
+      </p>
+    );
+  if (status === 404 && hasBegun.current)
+    return (
+      <Problem
+        error={`${label} is no longer known to this node, which may have been restarted. What it had done is kept.`}
+      />
+    );
+  if (ended)
+    return (
+      <div class="note" role="status">
+        {children?.(ended.Result!) ?? `${label} is complete.`}
+      </div>
+    );
   const { BytesRead, BytesTotal, Processed = BytesRead, Total = BytesTotal, Message } = value?.Progress ?? {};
   return (
     <div class="bar note">
       <span>{label}</span>
-      {Total ? <progress class="grow" aria-label={label} max={Total} value={Processed} /> : <progress class="grow" aria-label={label} />}
-      <span class="quiet">{(status !== 404 && error) || (Total ? [Processed ?? 0, Total].map(BytesTotal ? size : count).join(" of ") : Message)}</span>
+      {Total ? (
+        <progress class="grow" aria-label={label} max={Total} value={Processed} />
+      ) : (
+        <progress class="grow" aria-label={label} />
+      )}
+      <span class="quiet">
+        {(status !== 404 && error) ||
+          (Total ? [Processed ?? 0, Total].map(BytesTotal ? size : count).join(" of ") : Message)}
+      </span>
       <Action label="Cancel" call={{ method: "POST", path: kill }} done="The operation was asked to stop." />
     </div>
   );
@@ -64,11 +87,14 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
 function Followed<Result>(props: Props<Result>) {
   const hasEnded = useRef(false);
   useEffect(() => {
-    const place = () => JSON.stringify([route.value.page, ...["database", "collection", "query"].map((name) => route.value.given[name])]);
+    const place = () =>
+      JSON.stringify([route.value.page, ...["database", "collection", "query"].map((name) => route.value.given[name])]);
     const [begun, key] = [place(), `${props.database} ${props.id}`];
-    const onEnd = ({ Status }: OperationState<Result>) => Status !== "Faulted" && setTimeout(dropBackground, ENDED_SHOWN_MS, key);
+    const onEnd = ({ Status }: OperationState<Result>) =>
+      Status !== "Faulted" && setTimeout(dropBackground, ENDED_SHOWN_MS, key);
     const moved = <Watched id={props.id} database={props.database} label={props.label} onEnd={onEnd} />;
-    return () => void (hasEnded.current || place() === begun || (background.value = { ...background.value, [key]: moved }));
+    return () =>
+      void (hasEnded.current || place() === begun || (background.value = { ...background.value, [key]: moved }));
   }, []);
   return <Watched {...props} onEnd={(state) => ((hasEnded.current = true), props.onEnd?.(state))} />;
 }

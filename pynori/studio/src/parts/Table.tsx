@@ -1,8 +1,8 @@
 // Documents as a table: a column for each property. Only the rows around those in sight are drawn.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { counted } from "../format";
-import { type Json, type JsonObject, isNumber, metadata, valueAt } from "../json";
-import { Moment, documentLink, useIsId } from "./basics";
+import { isNumber, type Json, type JsonObject, metadata, valueAt } from "../json";
+import { documentLink, Moment, useIsId } from "./basics";
 import { type Column, columnsOf, fitted, textOf } from "./columns";
 
 const ROW_HEIGHT = 34; // pixels, as in studio.css
@@ -17,16 +17,27 @@ function windowOf(total: number, top: number, view: number) {
   const inSight = Math.floor((top + skipped) / ROW_HEIGHT / SPARE_ROWS) * SPARE_ROWS; // in steps, so that most frames change no row
   const first = Math.min(total, Math.max(Math.ceil(skipped / ROW_HEIGHT), inSight - SPARE_ROWS));
   const above = first * ROW_HEIGHT - skipped;
-  const length = Math.min(Math.ceil(view / ROW_HEIGHT) + 3 * SPARE_ROWS, total - first, Math.round((height - above) / ROW_HEIGHT));
+  const length = Math.min(
+    Math.ceil(view / ROW_HEIGHT) + 3 * SPARE_ROWS,
+    total - first,
+    Math.round((height - above) / ROW_HEIGHT),
+  );
   return { first, length, above, below: height - above - length * ROW_HEIGHT };
 }
 
 /** Dragging it makes its column wider or narrower. */
 function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
   function onMove({ currentTarget, pointerId, clientX }: PointerEvent & { currentTarget: HTMLElement }) {
-    if (currentTarget.hasPointerCapture(pointerId)) onWidth(Math.max(48, clientX - currentTarget.parentElement!.getBoundingClientRect().left));
+    if (currentTarget.hasPointerCapture(pointerId))
+      onWidth(Math.max(48, clientX - currentTarget.parentElement!.getBoundingClientRect().left));
   }
-  return <span class="grip" onPointerDown={(event) => (event.preventDefault(), event.currentTarget.setPointerCapture(event.pointerId))} onPointerMove={onMove} />;
+  return (
+    <span
+      class="grip"
+      onPointerDown={(event) => (event.preventDefault(), event.currentTarget.setPointerCapture(event.pointerId))}
+      onPointerMove={onMove}
+    />
+  );
 }
 
 type IsId = (text: string) => boolean;
@@ -37,10 +48,23 @@ function cell({ kind, of }: Column, row: JsonObject, isId?: IsId) {
   const text = textOf(value);
   if (typeof value !== "string") {
     const isQuiet = typeof value === "object" && !isNumber(value);
-    return <td class={`${kind ?? ""} ${isQuiet ? "quiet" : ""}`} title={text}>{text}</td>;
+    return (
+      <td class={`${kind ?? ""} ${isQuiet ? "quiet" : ""}`} title={text}>
+        {text}
+      </td>
+    );
   }
-  if (kind === "moment") return <td class="quiet"><Moment utc={value} /></td>;
-  return <td class={kind} title={text}>{isId && (kind === "id" || isId(value)) ? <a href={documentLink(value)}>{text}</a> : text}</td>;
+  if (kind === "moment")
+    return (
+      <td class="quiet">
+        <Moment utc={value} />
+      </td>
+    );
+  return (
+    <td class={kind} title={text}>
+      {isId && (kind === "id" || isId(value)) ? <a href={documentLink(value)}>{text}</a> : text}
+    </td>
+  );
 }
 
 /** Scrolling draws only the rows that come into sight. */
@@ -52,7 +76,11 @@ interface Props {
   rows: JsonObject[];
   /** Rows that are fetched when they come into sight. The table opens at the row `start`, and tells which is at its top. */
   source?: {
-    total: number; at: (index: number) => JsonObject | undefined; onSight: (first: number, end: number) => void; start: number; onTop: (index: number) => void;
+    total: number;
+    at: (index: number) => JsonObject | undefined;
+    onSight: (first: number, end: number) => void;
+    start: number;
+    onTop: (index: number) => void;
   };
   /** Titles of columns, or paths such as Address.City. */
   chosen?: string[];
@@ -61,16 +89,24 @@ interface Props {
   /** For rows that are all there are. */
   isSortable?: boolean;
   /** `all` is what the box in the head selects. */
-  selection?: { all: JsonObject[]; has: (row: JsonObject) => boolean; set: (rows: JsonObject[], isSelected: boolean) => void };
+  selection?: {
+    all: JsonObject[];
+    has: (row: JsonObject) => boolean;
+    set: (rows: JsonObject[], isSelected: boolean) => void;
+  };
 }
 
 function useColumns({ rows, chosen, isMixed }: Props) {
   const all = useMemo(() => {
     const found = columnsOf(rows, isMixed);
-    const named = (title: string): Column => found.find((each) => each.title === title) ?? { title, of: (row) => valueAt(row, title) };
+    const named = (title: string): Column =>
+      found.find((each) => each.title === title) ?? { title, of: (row) => valueAt(row, title) };
     return chosen ? [...found.filter((each) => each.kind === "id"), ...chosen.map(named)] : found;
   }, [rows, isMixed, JSON.stringify(chosen)]);
-  return { columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitted(each, rows)), [all]), leftOut: all.length - COLUMNS_MAX };
+  return {
+    columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitted(each, rows)), [all]),
+    leftOut: all.length - COLUMNS_MAX,
+  };
 }
 
 const COLLATOR = new Intl.Collator(undefined, { numeric: true });
@@ -80,18 +116,46 @@ function useSorted(rows: JsonObject[], columns: Column[]) {
   const [order, setOrder] = useState<{ title: string; sign: number }>();
   const sorted = useMemo(() => {
     const of = columns.find((each) => each.title === order?.title)?.of;
-    const compare = (one?: Json, other?: Json) => (one == null || other == null ? Number(one == null) - Number(other == null)
-      : order!.sign * (isNumber(one) && isNumber(other) ? Number(`${one}`) - Number(`${other}`) : COLLATOR.compare(textOf(one), textOf(other))));
+    const compare = (one?: Json, other?: Json) =>
+      one == null || other == null
+        ? Number(one == null) - Number(other == null)
+        : order!.sign *
+          (isNumber(one) && isNumber(other)
+            ? Number(`${one}`) - Number(`${other}`)
+            : COLLATOR.compare(textOf(one), textOf(other)));
     return of ? rows.toSorted((one, other) => compare(of(one), of(other))) : rows;
   }, [rows, columns, order]);
   const signOf = (title: string) => (order?.title === title ? order.sign : 0);
-  return { sorted, signOf, turn: (title: string) => setOrder(signOf(title) < 0 ? undefined : { title, sign: signOf(title) ? -1 : 1 }) };
+  return {
+    sorted,
+    signOf,
+    turn: (title: string) => setOrder(signOf(title) < 0 ? undefined : { title, sign: signOf(title) ? -1 : 1 }),
+  };
 }
 
-function Titles({ columns, sorting, onWidth }: { columns: Column[]; sorting?: ReturnType<typeof useSorted>; onWidth: (title: string, pixels: number) => void }) {
+function Titles({
+  columns,
+  sorting,
+  onWidth,
+}: {
+  columns: Column[];
+  sorting?: ReturnType<typeof useSorted>;
+  onWidth: (title: string, pixels: number) => void;
+}) {
   return columns.map(({ title, kind }) => (
-    <th scope="col" class={kind} title={title} aria-sort={!sorting?.signOf(title) ? undefined : sorting.signOf(title) > 0 ? "ascending" : "descending"}>
-      {sorting ? <button type="button" onClick={() => sorting.turn(title)}>{title || '""'}</button> : title || '""'}
+    <th
+      scope="col"
+      class={kind}
+      title={title}
+      aria-sort={!sorting?.signOf(title) ? undefined : sorting.signOf(title) > 0 ? "ascending" : "descending"}
+    >
+      {sorting ? (
+        <button type="button" onClick={() => sorting.turn(title)}>
+          {title || '""'}
+        </button>
+      ) : (
+        title || '""'
+      )}
       <Grip onWidth={(pixels) => onWidth(title, pixels)} />
     </th>
   ));
@@ -109,7 +173,8 @@ export function Table(props: Props) {
   const { first, length, above, below } = windowOf(total, top, view);
   const at = (index: number) => (source ? source.at(index) : sorting.sorted[index]);
   useEffect(() => source?.onSight(first, first + length), [first, length]);
-  const rowsByPixel = () => (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
+  const rowsByPixel = () =>
+    (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
   useLayoutEffect(() => void (panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel()), []);
   const isId = useIsId();
   const gap = (height: number) => height >= 1 && <tr aria-hidden style={{ height: `${height}px` }} />;
@@ -123,17 +188,25 @@ export function Table(props: Props) {
   function rangeTo(index: number, { shiftKey }: MouseEvent): JsonObject[] {
     const from = shiftKey ? anchor.current : index;
     anchor.current = index;
-    return Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step)).filter((each) => each !== undefined);
+    return Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step)).filter(
+      (each) => each !== undefined,
+    );
   }
 
-  const tick = (label: string, own: JsonObject[], index?: number) => selection && (
-    <td class="tick">
-      <input
-        type="checkbox" aria-label={label} title={index === undefined ? label : undefined} checked={own.every(selection.has)}
-        onClick={(event) => selection.set(index === undefined ? own : rangeTo(index, event), event.currentTarget.checked)}
-      />
-    </td>
-  );
+  const tick = (label: string, own: JsonObject[], index?: number) =>
+    selection && (
+      <td class="tick">
+        <input
+          type="checkbox"
+          aria-label={label}
+          title={index === undefined ? label : undefined}
+          checked={own.every(selection.has)}
+          onClick={(event) =>
+            selection.set(index === undefined ? own : rangeTo(index, event), event.currentTarget.checked)
+          }
+        />
+      </td>
+    );
 
   return (
     <>
@@ -141,12 +214,22 @@ export function Table(props: Props) {
         <table aria-rowcount={total + 1}>
           <colgroup>
             {selection && <col style={{ width: "36px" }} />}
-            {columns.map((each) => <col style={{ width: widths.has(each.title) ? `${widths.get(each.title)}px` : `${each.width}ch` }} />)}
+            {columns.map((each) => (
+              <col style={{ width: widths.has(each.title) ? `${widths.get(each.title)}px` : `${each.width}ch` }} />
+            ))}
           </colgroup>
           <thead>
             <tr>
-              {selection && tick(`Select ${selection.all.length < total ? "the first" : "all"} ${counted(selection.all.length, "document")}`, selection.all)}
-              <Titles columns={columns} sorting={props.isSortable ? sorting : undefined} onWidth={(title, pixels) => setWidths(new Map(widths).set(title, pixels))} />
+              {selection &&
+                tick(
+                  `Select ${selection.all.length < total ? "the first" : "all"} ${counted(selection.all.length, "document")}`,
+                  selection.all,
+                )}
+              <Titles
+                columns={columns}
+                sorting={props.isSortable ? sorting : undefined}
+                onWidth={(title, pixels) => setWidths(new Map(widths).set(title, pixels))}
+              />
               <td />
             </tr>
           </thead>
@@ -154,15 +237,28 @@ export function Table(props: Props) {
             {gap(above)}
             {Array.from({ length }, (_, step) => [at(first + step), first + step] as const).map(([row, index]) => (
               <tr key={index} aria-rowindex={index + 2}>
-                {row ? <>{tick(`Select ${metadata(row, "@id")}`, [row], index)}<Cells columns={columns} row={row} isId={hasLinks ? isId : undefined} /><td /></>
-                  : <td class="quiet" colSpan={columns.length + (selection ? 2 : 1)}>…</td>}
+                {row ? (
+                  <>
+                    {tick(`Select ${metadata(row, "@id")}`, [row], index)}
+                    <Cells columns={columns} row={row} isId={hasLinks ? isId : undefined} />
+                    <td />
+                  </>
+                ) : (
+                  <td class="quiet" colSpan={columns.length + (selection ? 2 : 1)}>
+                    …
+                  </td>
+                )}
               </tr>
             ))}
             {gap(below)}
           </tbody>
         </table>
       </section>
-      {leftOut > 0 && <p class="quiet">{counted(leftOut, "more column")} cannot be shown here.{selection && " Choose among them with Columns."}</p>}
+      {leftOut > 0 && (
+        <p class="quiet">
+          {counted(leftOut, "more column")} cannot be shown here.{selection && " Choose among them with Columns."}
+        </p>
+      )}
     </>
   );
 }

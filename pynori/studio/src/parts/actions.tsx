@@ -2,8 +2,8 @@
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { type Answer, type Call, asCurl, ask, refresh } from "../server";
-import { type Need, may } from "../session";
+import { type Answer, asCurl, ask, type Call, refresh } from "../server";
+import { may, type Need } from "../session";
 import { Copy, Problem } from "./basics";
 
 const HISTORY_MAX = 50;
@@ -46,14 +46,18 @@ export function Notices() {
       {Object.entries(background.value).map(([key, operation]) => (
         <div key={key} class="bar">
           <div class="grow">{operation}</div>
-          <button type="button" aria-label="Hide the operation" onClick={() => dropBackground(key)}>×</button>
+          <button type="button" aria-label="Hide the operation" onClick={() => dropBackground(key)}>
+            ×
+          </button>
         </div>
       ))}
       {shown && (
         <div class={shown.error ? "bar error" : "bar"} role={shown.error ? "alert" : undefined}>
           <span class="grow">{shown.text}</span>
           <Copy label="Copy as curl" text={shown.curl} />
-          <button type="button" aria-label="Dismiss the notice" onClick={() => (notice.value = undefined)}>×</button>
+          <button type="button" aria-label="Dismiss the notice" onClick={() => (notice.value = undefined)}>
+            ×
+          </button>
         </div>
       )}
     </aside>
@@ -65,12 +69,17 @@ export function History() {
   if (!performed.value.length) return null;
   return (
     <>
-      <button type="button" onClick={() => setOpen(true)}>Recent actions</button>
+      <button type="button" onClick={() => setOpen(true)}>
+        Recent actions
+      </button>
       {isOpen && (
         <Dialog title="Recent actions" isWide onClose={() => setOpen(false)}>
           {performed.value.map(({ label, curl, error }) => (
             <div class="stack">
-              <div class="bar"><strong class="grow">{label}</strong><Copy label="Copy as curl" text={curl} /></div>
+              <div class="bar">
+                <strong class="grow">{label}</strong>
+                <Copy label="Copy as curl" text={curl} />
+              </div>
               <pre class="quiet">{curl.length > 400 ? `${curl.slice(0, 400)}…` : curl}</pre>
               {error && <pre class="error">{error}</pre>}
             </div>
@@ -88,15 +97,21 @@ export function Dialog(props: { title: string; isWide?: boolean; onClose: () => 
   useLayoutEffect(() => {
     const element = dialog.current!;
     element.showModal();
-    const form = element.querySelector<HTMLElement>("input:not([type=checkbox]), select, textarea") ?? element.querySelector<HTMLElement>("input, button.primary");
+    const form =
+      element.querySelector<HTMLElement>("input:not([type=checkbox]), select, textarea") ??
+      element.querySelector<HTMLElement>("input, button.primary");
     form?.focus();
     return () => element.close(); // gives the focus back
   }, []);
   return (
     <dialog ref={dialog} class={props.isWide ? "wide" : ""} aria-labelledby={id} onClose={props.onClose}>
       <div class="bar">
-        <h2 id={id} class="grow">{props.title}</h2>
-        <button type="button" aria-label="Close" onClick={props.onClose}>×</button>
+        <h2 id={id} class="grow">
+          {props.title}
+        </h2>
+        <button type="button" aria-label="Close" onClick={props.onClose}>
+          ×
+        </button>
       </div>
       {props.children}
     </dialog>
@@ -122,23 +137,48 @@ export function Field(props: Omit<FieldSpec, "name"> & { name?: string; onChange
   const { name, label, type = "text", value = "", options, hint, placeholder, required, onChange } = props;
   const id = useId();
   const shared = {
-    id, name, required, "aria-describedby": hint ? `${id}-hint` : undefined,
+    id,
+    name,
+    required,
+    "aria-describedby": hint ? `${id}-hint` : undefined,
     onInput: (event: Event) => {
       const input = event.currentTarget as HTMLInputElement;
       onChange(type === "checkbox" ? (input.checked ? "true" : "") : input.value);
     },
   };
-  const typed = { ...shared, value, placeholder, spellcheck: false, autocomplete: "off", autocapitalize: "off" as const };
+  const typed = {
+    ...shared,
+    value,
+    placeholder,
+    spellcheck: false,
+    autocomplete: "off",
+    autocapitalize: "off" as const,
+  };
   return (
     <div class={type === "checkbox" ? "field check" : "field"}>
       <label for={id}>{label}</label>
       {options ? (
         <select {...shared} value={value}>
-          {options.map((each) => (typeof each === "string" ? <option value={each}>{each}</option> : <option value={each[0]}>{each[1]}</option>))}
+          {options.map((each) =>
+            typeof each === "string" ? (
+              <option value={each}>{each}</option>
+            ) : (
+              <option value={each[0]}>{each[1]}</option>
+            ),
+          )}
         </select>
-      ) : type === "checkbox" ? <input {...shared} type="checkbox" checked={Boolean(value)} />
-        : type === "textarea" ? <textarea {...typed} rows={5} /> : <input {...typed} type={type} step="any" />}
-      {hint && <small id={`${id}-hint`} class="quiet">{hint}</small>}
+      ) : type === "checkbox" ? (
+        <input {...shared} type="checkbox" checked={Boolean(value)} />
+      ) : type === "textarea" ? (
+        <textarea {...typed} rows={5} />
+      ) : (
+        <input {...typed} type={type} step="any" />
+      )}
+      {hint && (
+        <small id={`${id}-hint`} class="quiet">
+          {hint}
+        </small>
+      )}
     </div>
   );
 }
@@ -195,16 +235,31 @@ export function Form<Value>(props: FormProps<Value>) {
   return (
     <form class="stack" onSubmit={submit}>
       {fields.map((each) => (
-        <Field key={each.name} {...each} value={values[each.name]} onChange={(value) => setChanged((last) => ({ ...last, [each.name]: value }))} />
+        <Field
+          key={each.name}
+          {...each}
+          value={values[each.name]}
+          onChange={(value) => setChanged((last) => ({ ...last, [each.name]: value }))}
+        />
       ))}
       {typeof children === "function" ? children(values) : children}
-      {typeToConfirm !== undefined && <Field label={`Type ${typeToConfirm} to confirm`} value={typed} onChange={setTyped} />}
+      {typeToConfirm !== undefined && (
+        <Field label={`Type ${typeToConfirm} to confirm`} value={typed} onChange={setTyped} />
+      )}
       <Problem error={state.error} />
       <div class="bar">
-        <button class={kind} disabled={isHeld}>{label}</button>
+        <button class={kind} disabled={isHeld}>
+          {label}
+        </button>
         {props.buttons}
         <span class="grow" />
-        <Copy label="Copy as curl" text={() => { const request = made(); return request && asCurl(request); }} />
+        <Copy
+          label="Copy as curl"
+          text={() => {
+            const request = made();
+            return request && asCurl(request);
+          }}
+        />
       </div>
     </form>
   );
@@ -247,7 +302,9 @@ export function Action<Value>(props: ActionProps<Value>) {
 
   return (
     <>
-      <button type="button" class={props.kind} disabled={props.disabled} aria-busy={isActive && !asks} onClick={start}>{label}</button>
+      <button type="button" class={props.kind} disabled={props.disabled} aria-busy={isActive && !asks} onClick={start}>
+        {label}
+      </button>
       {isActive && asks && (
         <Dialog title={title ?? label} isWide={props.isWide} onClose={() => setActive(false)}>
           <Form {...props} label={props.submit ?? label} done={done} onDone={finish} />

@@ -4,8 +4,8 @@ import { useContext, useEffect, useLayoutEffect, useMemo, useState } from "preac
 import { isConnected } from "../connection";
 import { dateOf } from "../format";
 import { linkWith, linkWithin, paging, route } from "../route";
-import { nodeTag } from "../session";
 import type { Answer, Collections } from "../server";
+import { nodeTag } from "../session";
 
 export const KnownCollections = createContext<Collections | undefined>(undefined);
 
@@ -27,12 +27,26 @@ export function Heading({ title, note, children }: { title: string; note?: strin
 /** What stands in the place of an answer that has no value. */
 export function Pending({ answer }: { answer: Answer<unknown> }) {
   if (answer.isGone && !isConnected.value) return <p class="quiet">Waiting for the server …</p>;
-  if (answer.error) return <pre class="error" role="alert">{answer.error}</pre>;
-  return <p class="quiet waiting" aria-busy>Loading …</p>;
+  if (answer.error)
+    return (
+      <pre class="error" role="alert">
+        {answer.error}
+      </pre>
+    );
+  return (
+    <p class="quiet waiting" aria-busy>
+      Loading …
+    </p>
+  );
 }
 
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
-  return <div class="empty"><h2>{title}</h2>{children}</div>;
+  return (
+    <div class="empty">
+      <h2>{title}</h2>
+      {children}
+    </div>
+  );
 }
 
 export function Copy({ label, text: given }: { label: string; text: string | (() => string | undefined) }) {
@@ -48,7 +62,11 @@ export function Copy({ label, text: given }: { label: string; text: string | (()
       prompt(label, text); // a page without TLS has a clipboard only on localhost
     }
   }
-  return <button type="button" onClick={copy}>{isCopied ? "Copied" : label}</button>;
+  return (
+    <button type="button" onClick={copy}>
+      {isCopied ? "Copied" : label}
+    </button>
+  );
 }
 
 let momentFormat: Intl.DateTimeFormat | undefined; // making one takes longer than drawing a row
@@ -56,7 +74,11 @@ let momentFormat: Intl.DateTimeFormat | undefined; // making one takes longer th
 export function Moment({ utc }: { utc: string }) {
   const date = dateOf(utc);
   momentFormat ??= new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
-  return <time dateTime={utc} title={utc}>{Number.isNaN(+date) ? utc : momentFormat.format(date)}</time>;
+  return (
+    <time dateTime={utc} title={utc}>
+      {Number.isNaN(+date) ? utc : momentFormat.format(date)}
+    </time>
+  );
 }
 
 export const documentLink = (id: string) => linkWithin("databases/edit", { id });
@@ -70,7 +92,12 @@ export function useIsId(): (text: string) => boolean {
   }, [names.join("/")]);
 }
 
-export const Problem = ({ error }: { error?: string }) => (error ? <pre class="error" role="alert">{error}</pre> : null);
+export const Problem = ({ error }: { error?: string }) =>
+  error ? (
+    <pre class="error" role="alert">
+      {error}
+    </pre>
+  ) : null;
 
 /** The chosen one of `names`: the address has it in `argument`, and the first is the default. */
 export const chosenTab = (names: readonly string[], argument = "view") =>
@@ -90,26 +117,53 @@ export function Tabs({ names, argument = "view", label = "View", counts = {}, ke
   return (
     <nav class="tabs" aria-label={label}>
       {names.map((each) => (
-        <a href={linkWith({ [argument]: each, start: keepsPage ? route.value.given.start : "" })} aria-current={each === chosen}>
-          {each}{counts[each] ? <> <span class="badge plain">{counts[each]}</span></> : null}
+        <a
+          href={linkWith({ [argument]: each, start: keepsPage ? route.value.given.start : "" })}
+          aria-current={each === chosen}
+        >
+          {each}
+          {counts[each] ? (
+            <>
+              {" "}
+              <span class="badge plain">{counts[each]}</span>
+            </>
+          ) : null}
         </a>
       ))}
     </nav>
   );
 }
 
-export const Reload = () => <div><button type="button" onClick={() => location.reload()}>Reload the page</button></div>;
+export const Reload = () => (
+  <div>
+    <button type="button" onClick={() => location.reload()}>
+      Reload the page
+    </button>
+  </div>
+);
 
 /** A component whose code is fetched when it is first drawn, or by `preload`. */
 export function lazy<Props extends object>(load: () => Promise<ComponentType<Props>>) {
   let Loaded: ComponentType<Props> | undefined;
-  const preload = async () => Boolean(Loaded) || load().then((found) => Boolean(Loaded = found), () => false);
+  const preload = async () =>
+    Boolean(Loaded) ||
+    load().then(
+      (found) => Boolean((Loaded = found)),
+      () => false,
+    );
   function Lazy(props: Props) {
     const [hasLoaded, setLoaded] = useState<boolean>();
     useLayoutEffect(() => void (Loaded || preload().then(setLoaded)), []);
     if (Loaded) return <Loaded {...props} />;
     // A browser does not try a module again that it has failed to fetch.
-    return hasLoaded === false ? <><p class="note">This part of the Studio could not be loaded.</p><Reload /></> : <Pending answer={{}} />;
+    return hasLoaded === false ? (
+      <>
+        <p class="note">This part of the Studio could not be loaded.</p>
+        <Reload />
+      </>
+    ) : (
+      <Pending answer={{}} />
+    );
   }
   return Object.assign(Lazy, { preload });
 }
@@ -123,7 +177,13 @@ export function download(name: string, content: BlobPart | BlobPart[]): void {
 
 /** A change vector: a badge for each of its entries. */
 export const Vector = ({ text }: { text: string }) => (
-  <>{text.split(/, */).map((each) => <span class="badge" title={each}>{each.split("-")[0]}</span>)}</>
+  <>
+    {text.split(/, */).map((each) => (
+      <span class="badge" title={each}>
+        {each.split("-")[0]}
+      </span>
+    ))}
+  </>
 );
 
 /** Links to the rows before and after those from the address's `start`. */
@@ -132,8 +192,16 @@ export function Pager({ size, hasMore }: { size: number; hasMore: boolean }) {
   if (!start && !hasMore) return null;
   return (
     <div class="bar">
-      {start > 0 && <a class="button" href={linkWith({ start: `${Math.max(0, start - size)}` })}>Previous</a>}
-      {hasMore && <a class="button" href={linkWith({ start: `${start + size}` })}>Next</a>}
+      {start > 0 && (
+        <a class="button" href={linkWith({ start: `${Math.max(0, start - size)}` })}>
+          Previous
+        </a>
+      )}
+      {hasMore && (
+        <a class="button" href={linkWith({ start: `${start + size}` })}>
+          Next
+        </a>
+      )}
     </div>
   );
 }

@@ -1,5 +1,5 @@
 // The columns that a table of documents has, and the text of their cells.
-import { type Json, type JsonObject, isNumber, member, metadata, spell } from "../json";
+import { isNumber, type Json, type JsonObject, member, metadata, spell } from "../json";
 
 const FITTED_ROWS = 100;
 const CELL_LENGTH_MAX = 300;
@@ -21,7 +21,8 @@ function scoreOf(row: JsonObject): number | undefined {
 }
 
 export function textOf(value: Json | undefined): string {
-  const text = value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
+  const text =
+    value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
   return (text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text).replace(/\r?\n|\r/g, " ↵ ");
 }
 
@@ -45,11 +46,21 @@ export function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
 
 /** A column with the width and alignment that its first values ask for. */
 export function fitted(column: Column, rows: JsonObject[]): Column & { width: number } {
-  const values = rows.map(column.of).filter((each) => each != null).slice(0, FITTED_ROWS);
+  const values = rows
+    .map(column.of)
+    .filter((each) => each != null)
+    .slice(0, FITTED_ROWS);
   const longest = Math.max(4, column.title.length + 2, ...values.map((each) => textOf(each).length));
   const kind = column.kind ?? (values.length && values.every(isNumber) ? "number" : undefined);
-  return { ...column, kind, width: kind === "moment" ? 28 : Math.min(longest, column === CONTENT ? CONTENT_WIDTH_MAX : WIDTH_MAX) + 4 };
+  return {
+    ...column,
+    kind,
+    width: kind === "moment" ? 28 : Math.min(longest, column === CONTENT ? CONTENT_WIDTH_MAX : WIDTH_MAX) + 4,
+  };
 }
 
 /** The names of the columns that a table of these rows has by itself. */
-export const titlesOf = (rows: JsonObject[], isMixed?: boolean) => columnsOf(rows, isMixed).map((each) => each.title).filter((each) => each !== "@id");
+export const titlesOf = (rows: JsonObject[], isMixed?: boolean) =>
+  columnsOf(rows, isMixed)
+    .map((each) => each.title)
+    .filter((each) => each !== "@id");

@@ -4,16 +4,25 @@ import { tags } from "@lezer/highlight";
 
 export type Language = "json" | "javascript" | "rql" | "text";
 
-const JAVASCRIPT = "break|case|catch|const|continue|default|delete|do|else|for|function|if|in|let|new|of|return|switch|this|throw|try|typeof|var|while";
-const RQL = "all|and|as|asc|between|by|declare|desc|distinct|filter|from|group|include|index|limit|load|not|offset|or|order|select|update|where";
-const KEYWORDS = { json: /^$/, text: /^$/, javascript: new RegExp(`^(${JAVASCRIPT})$`), rql: new RegExp(`^(${JAVASCRIPT}|${RQL})$`) };
+const JAVASCRIPT =
+  "break|case|catch|const|continue|default|delete|do|else|for|function|if|in|let|new|of|return|switch|this|throw|try|typeof|var|while";
+const RQL =
+  "all|and|as|asc|between|by|declare|desc|distinct|filter|from|group|include|index|limit|load|not|offset|or|order|select|update|where";
+const KEYWORDS = {
+  json: /^$/,
+  text: /^$/,
+  javascript: new RegExp(`^(${JAVASCRIPT})$`),
+  rql: new RegExp(`^(${JAVASCRIPT}|${RQL})$`),
+};
 
-const COLOURS = syntaxHighlighting(HighlightStyle.define([
-  { tag: tags.keyword, color: "var(--accent)", fontWeight: "600" },
-  { tag: tags.string, color: "var(--string)" },
-  { tag: [tags.number, tags.atom], color: "var(--literal)" },
-  { tag: tags.comment, color: "var(--quiet)" },
-]));
+const COLOURS = syntaxHighlighting(
+  HighlightStyle.define([
+    { tag: tags.keyword, color: "var(--accent)", fontWeight: "600" },
+    { tag: tags.string, color: "var(--string)" },
+    { tag: [tags.number, tags.atom], color: "var(--literal)" },
+    { tag: tags.comment, color: "var(--quiet)" },
+  ]),
+);
 
 function token(stream: StringStream, state: { isInComment: boolean }, language: Language): string | null {
   if (state.isInComment || stream.match("/*")) {
@@ -34,7 +43,13 @@ function token(stream: StringStream, state: { isInComment: boolean }, language: 
   return null;
 }
 
-export const highlighting = (language: Language) => language === "text" ? [] : [
-  StreamLanguage.define({ startState: () => ({ isInComment: false }), token: (stream, state) => token(stream, state, language) }),
-  COLOURS,
-];
+export const highlighting = (language: Language) =>
+  language === "text"
+    ? []
+    : [
+        StreamLanguage.define({
+          startState: () => ({ isInComment: false }),
+          token: (stream, state) => token(stream, state, language),
+        }),
+        COLOURS,
+      ];

@@ -2,29 +2,48 @@
 import { useState } from "preact/hooks";
 import { count } from "../../format";
 import { Dialog, Form } from "../../parts/actions";
-import { Empty, Heading, Moment, Tabs, chosenTab } from "../../parts/basics";
+import { chosenTab, Empty, Heading, Moment, Tabs } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { link, route } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, Loaded, NodeChoice, POLL_MS, type Topology, post, useTopology } from "../operations/shared";
+import { Badge, Facts, Loaded, NodeChoice, POLL_MS, post, type Topology, useTopology } from "../operations/shared";
 import { Decisions } from "./Decisions";
 import { type GroupInfo, nodesOf } from "./groups";
 import { AddNode, Nodes } from "./Nodes";
 
 /** Shows what a balancing would move, and then starts it. */
 function Balancing({ onClose }: { onClose: () => void }) {
-  const answer = useAnswer<{ Moves: { Database: string; From?: string; To: string }[] }>(post("admin/cluster/spread?dry-run=true"));
+  const answer = useAnswer<{ Moves: { Database: string; From?: string; To: string }[] }>(
+    post("admin/cluster/spread?dry-run=true"),
+  );
   return (
     <Dialog title="Balance the databases over the nodes" onClose={onClose}>
-      <Loaded answer={answer}>{({ Moves: moves }) => (moves.length ? (
-        <Form label="Start" call={post("admin/cluster/spread")} done="The databases are being moved." onDone={onClose}>
-          <List label="Moves" rows={moves} columns={[
-            { title: "Database", cell: (each) => each.Database }, { title: "From", cell: (each) => each.From ?? "a missing copy" }, { title: "To", cell: (each) => each.To },
-          ]} />
-          <p class="quiet">The old copy is deleted when the new one has everything.</p>
-        </Form>
-      ) : <p>They are balanced, and none lacks a copy.</p>)}</Loaded>
+      <Loaded answer={answer}>
+        {({ Moves: moves }) =>
+          moves.length ? (
+            <Form
+              label="Start"
+              call={post("admin/cluster/spread")}
+              done="The databases are being moved."
+              onDone={onClose}
+            >
+              <List
+                label="Moves"
+                rows={moves}
+                columns={[
+                  { title: "Database", cell: (each) => each.Database },
+                  { title: "From", cell: (each) => each.From ?? "a missing copy" },
+                  { title: "To", cell: (each) => each.To },
+                ]}
+              />
+              <p class="quiet">The old copy is deleted when the new one has everything.</p>
+            </Form>
+          ) : (
+            <p>They are balanced, and none lacks a copy.</p>
+          )
+        }
+      </Loaded>
     </Dialog>
   );
 }
@@ -36,19 +55,48 @@ function Groups({ cluster }: { cluster: Topology }) {
   function cell(database: GroupInfo, tag: string) {
     const role = nodesOf(database).find((each) => each.NodeTag === tag)?.role;
     const isDown = cluster.Status[tag]?.Connected === false;
-    return role && <Badge text={`${role.toLowerCase()}${isDown ? ", unreachable" : ""}`} isBad={role === "Rehab" || isDown} isPlain={role === "Promotable"} />;
+    return (
+      role && (
+        <Badge
+          text={`${role.toLowerCase()}${isDown ? ", unreachable" : ""}`}
+          isBad={role === "Rehab" || isDown}
+          isPlain={role === "Promotable"}
+        />
+      )
+    );
   }
   return (
-    <Loaded answer={answer}>{({ Databases: rows }) => (
-      <>
-        <List label="Database groups" rows={rows} columns={[
-          { title: "Database", cell: (each) => <a href={link("databases/group", { database: each.Name })}>{each.Name}</a> },
-          ...tags.map((tag) => ({ title: `Node ${tag}`, cell: (each: GroupInfo) => cell(each, tag) })),
-        ]}><Empty title="The cluster has no databases"><p><a href={link("databases", {})}>Create one</a>.</p></Empty></List>
-        {rows.length > 0 && tags.length > 1 && may("operator") && <div class="bar"><button type="button" onClick={() => setBalancing(true)}>Balance</button></div>}
-        {isBalancing && <Balancing onClose={() => setBalancing(false)} />}
-      </>
-    )}</Loaded>
+    <Loaded answer={answer}>
+      {({ Databases: rows }) => (
+        <>
+          <List
+            label="Database groups"
+            rows={rows}
+            columns={[
+              {
+                title: "Database",
+                cell: (each) => <a href={link("databases/group", { database: each.Name })}>{each.Name}</a>,
+              },
+              ...tags.map((tag) => ({ title: `Node ${tag}`, cell: (each: GroupInfo) => cell(each, tag) })),
+            ]}
+          >
+            <Empty title="The cluster has no databases">
+              <p>
+                <a href={link("databases", {})}>Create one</a>.
+              </p>
+            </Empty>
+          </List>
+          {rows.length > 0 && tags.length > 1 && may("operator") && (
+            <div class="bar">
+              <button type="button" onClick={() => setBalancing(true)}>
+                Balance
+              </button>
+            </div>
+          )}
+          {isBalancing && <Balancing onClose={() => setBalancing(false)} />}
+        </>
+      )}
+    </Loaded>
   );
 }
 
@@ -65,21 +113,49 @@ function RaftLog() {
   const answer = useAnswer<Raft>({ path: pathOf("admin/monitoring/raft", { node: route.value.given.node }) }, POLL_MS);
   return (
     <>
-      <div class="bar"><NodeChoice /></div>
-      <Loaded answer={answer}>{(raft) => (
-        <>
-          <Facts facts={{ Role: raft.Role, Term: raft.Term, Committed: count(raft.CommitIndex), Applied: count(raft.AppliedIndex) }} />
-          <div class="columns">
-            <List label="Latest entries" rows={raft.Entries.toReversed()} columns={[
-              { title: "Entry", kind: "number", cell: (each) => each.Index }, { title: "Term", kind: "number", cell: (each) => each.Term },
-              { title: "Command", cell: (each) => <>{each.Command} {!each.IsCommitted && <Badge text="not committed" isBad />}</> },
-            ]} />
-            <List label="Elections" rows={raft.Events.toReversed()} columns={[
-              { title: "Time", cell: (each) => <Moment utc={each.Time} /> }, { title: "Event", kind: "wrap", cell: (each) => each.Text },
-            ]} />
-          </div>
-        </>
-      )}</Loaded>
+      <div class="bar">
+        <NodeChoice />
+      </div>
+      <Loaded answer={answer}>
+        {(raft) => (
+          <>
+            <Facts
+              facts={{
+                Role: raft.Role,
+                Term: raft.Term,
+                Committed: count(raft.CommitIndex),
+                Applied: count(raft.AppliedIndex),
+              }}
+            />
+            <div class="columns">
+              <List
+                label="Latest entries"
+                rows={raft.Entries.toReversed()}
+                columns={[
+                  { title: "Entry", kind: "number", cell: (each) => each.Index },
+                  { title: "Term", kind: "number", cell: (each) => each.Term },
+                  {
+                    title: "Command",
+                    cell: (each) => (
+                      <>
+                        {each.Command} {!each.IsCommitted && <Badge text="not committed" isBad />}
+                      </>
+                    ),
+                  },
+                ]}
+              />
+              <List
+                label="Elections"
+                rows={raft.Events.toReversed()}
+                columns={[
+                  { title: "Time", cell: (each) => <Moment utc={each.Time} /> },
+                  { title: "Event", kind: "wrap", cell: (each) => each.Text },
+                ]}
+              />
+            </div>
+          </>
+        )}
+      </Loaded>
     </>
   );
 }
@@ -90,10 +166,18 @@ export function Cluster() {
   const view = chosenTab(names);
   return (
     <>
-      <Heading title="Cluster"><AddNode /></Heading>
+      <Heading title="Cluster">
+        <AddNode />
+      </Heading>
       <Tabs names={names} />
-      {view === "Supervisor" ? <Decisions /> : view === "Raft log" ? <RaftLog /> : (
-        <Loaded answer={answer}>{(cluster) => (view === "Nodes" ? <Nodes cluster={cluster} /> : <Groups cluster={cluster} />)}</Loaded>
+      {view === "Supervisor" ? (
+        <Decisions />
+      ) : view === "Raft log" ? (
+        <RaftLog />
+      ) : (
+        <Loaded answer={answer}>
+          {(cluster) => (view === "Nodes" ? <Nodes cluster={cluster} /> : <Groups cluster={cluster} />)}
+        </Loaded>
       )}
     </>
   );

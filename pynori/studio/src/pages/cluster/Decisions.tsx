@@ -16,20 +16,48 @@ interface Log {
 export function Decisions({ database }: { database?: string }) {
   const answer = useAnswer<Log>({ path: "admin/cluster/observer/decisions" }, POLL_MS);
   return (
-    <Loaded answer={answer}>{({ Suspended: isSuspended, ObserverLog: log }) => (
-      <>
-        <div class="bar">
-          <h2>Decisions of the supervisor</h2>
-          <span class="grow">{isSuspended && <Badge text="suspended: no node is promoted, demoted or replaced" isBad />}</span>
-          {(!database || isSuspended) && <Action label={isSuspended ? "Resume" : "Suspend"} call={post(pathOf("admin/cluster/observer/suspend", { value: !isSuspended }))}
-            done={`The supervisor ${isSuspended ? "continues" : "is suspended"}.`} />}
-        </div>
-        <List label="Decisions" rows={log.filter((each) => !database || each.Database.toLowerCase() === database.toLowerCase()).toReversed()} columns={[
-          { title: "Time", cell: (each) => <Moment utc={each.Date} /> },
-          ...(database ? [] : [{ title: "Database", cell: (each: Decision) => <a href={link("databases/group", { database: each.Database })}>{each.Database}</a> }]),
-          { title: "Decision and reason", kind: "wrap", cell: (each) => each.Message },
-        ]}><Empty title="No decisions yet"><p>The supervisor promotes nodes that have caught up, and demotes nodes that fail.</p></Empty></List>
-      </>
-    )}</Loaded>
+    <Loaded answer={answer}>
+      {({ Suspended: isSuspended, ObserverLog: log }) => (
+        <>
+          <div class="bar">
+            <h2>Decisions of the supervisor</h2>
+            <span class="grow">
+              {isSuspended && <Badge text="suspended: no node is promoted, demoted or replaced" isBad />}
+            </span>
+            {(!database || isSuspended) && (
+              <Action
+                label={isSuspended ? "Resume" : "Suspend"}
+                call={post(pathOf("admin/cluster/observer/suspend", { value: !isSuspended }))}
+                done={`The supervisor ${isSuspended ? "continues" : "is suspended"}.`}
+              />
+            )}
+          </div>
+          <List
+            label="Decisions"
+            rows={log
+              .filter((each) => !database || each.Database.toLowerCase() === database.toLowerCase())
+              .toReversed()}
+            columns={[
+              { title: "Time", cell: (each) => <Moment utc={each.Date} /> },
+              ...(database
+                ? []
+                : [
+                    {
+                      title: "Database",
+                      cell: (each: Decision) => (
+                        <a href={link("databases/group", { database: each.Database })}>{each.Database}</a>
+                      ),
+                    },
+                  ]),
+              { title: "Decision and reason", kind: "wrap", cell: (each) => each.Message },
+            ]}
+          >
+            <Empty title="No decisions yet">
+              <p>The supervisor promotes nodes that have caught up, and demotes nodes that fail.</p>
+            </Empty>
+          </List>
+        </>
+      )}
+    </Loaded>
   );
 }

@@ -13,33 +13,70 @@ import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
 
 const WAITS: Record<string, string> = {
-  WaitingForFirstPromotion: "it is being prepared", DatabaseNotLoaded: "the database is not open there", WaitingForMentor: "its mentor does not respond",
-  ChangeVectorNotMerged: "it is catching up", IndexNotUpToDate: "its indexes are catching up",
+  WaitingForFirstPromotion: "it is being prepared",
+  DatabaseNotLoaded: "the database is not open there",
+  WaitingForMentor: "its mentor does not respond",
+  ChangeVectorNotMerged: "it is catching up",
+  IndexNotUpToDate: "its indexes are catching up",
 };
 
 function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo; node: GroupNode }) {
   const { Name: name, NodesTopology: topology } = group;
   const members = topology.Members.map((each) => each.NodeTag);
   const place = members.indexOf(tag);
-  const order = { MembersOrder: members.toSpliced(place, 1).toSpliced(place - 1, 0, tag), Fixed: Boolean(topology.PriorityOrder?.length) };
+  const order = {
+    MembersOrder: members.toSpliced(place, 1).toSpliced(place - 1, 0, tag),
+    Fixed: Boolean(topology.PriorityOrder?.length),
+  };
   return (
     <>
-      {place > 0 && <Action label="Move up" needs="operator" call={post(pathOf("admin/databases/reorder", { name }), order)} />}
+      {place > 0 && (
+        <Action label="Move up" needs="operator" call={post(pathOf("admin/databases/reorder", { name }), order)} />
+      )}
       {role !== "Member" && (
-        <Action label="Promote" needs="operator" title={`Make node ${tag} a member now?`} call={post(pathOf("admin/databases/promote", { name, node: tag }))}>
-          <p>It has not caught up, so clients may read old data from it. The supervisor promotes it by itself once it has.</p>
+        <Action
+          label="Promote"
+          needs="operator"
+          title={`Make node ${tag} a member now?`}
+          call={post(pathOf("admin/databases/promote", { name, node: tag }))}
+        >
+          <p>
+            It has not caught up, so clients may read old data from it. The supervisor promotes it by itself once it
+            has.
+          </p>
         </Action>
       )}
       {nodesOf(group).length > 1 && (
-        <Action label="Remove" kind="danger" needs="operator" title={`Remove ${name} from node ${tag}?`}
-          fields={[{ name: "hard", type: "checkbox", label: `Delete its files on node ${tag}` }, { name: "force", type: "checkbox", label: `Give up writes that only node ${tag} has` }]}
+        <Action
+          label="Remove"
+          kind="danger"
+          needs="operator"
+          title={`Remove ${name} from node ${tag}?`}
+          fields={[
+            { name: "hard", type: "checkbox", label: `Delete its files on node ${tag}` },
+            { name: "force", type: "checkbox", label: `Give up writes that only node ${tag} has` },
+          ]}
           call={({ hard, force }) => ({
-            method: "DELETE", path: "admin/databases",
-            body: { DatabaseNames: [name], FromNodes: [tag], HardDelete: Boolean(hard), Force: Boolean(force), KeepDatabase: true },
-          })}>
+            method: "DELETE",
+            path: "admin/databases",
+            body: {
+              DatabaseNames: [name],
+              FromNodes: [tag],
+              HardDelete: Boolean(hard),
+              Force: Boolean(force),
+              KeepDatabase: true,
+            },
+          })}
+        >
           <p>The instance is removed once another member has all its writes.</p>
-          {group.NodesTopology.Status[tag].LastStatus === "NotResponding" && <p class="error">Node {tag} does not respond. Writes that it has not sent will be missing from the database.</p>}
-          {members.length === 1 && place === 0 && <p class="error">Node {tag} is the only member. It stays until another node is a member.</p>}
+          {group.NodesTopology.Status[tag].LastStatus === "NotResponding" && (
+            <p class="error">
+              Node {tag} does not respond. Writes that it has not sent will be missing from the database.
+            </p>
+          )}
+          {members.length === 1 && place === 0 && (
+            <p class="error">Node {tag} is the only member. It stays until another node is a member.</p>
+          )}
         </Action>
       )}
     </>
@@ -48,28 +85,73 @@ function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo
 
 function Options({ group: { Name: name, NodesTopology: topology } }: { group: GroupInfo }) {
   const isPaused = topology.PausedReplication.length > 0;
-  const order = (Fixed: boolean) => post(pathOf("admin/databases/reorder", { name }), { MembersOrder: topology.Members.map((each) => each.NodeTag), Fixed });
+  const order = (Fixed: boolean) =>
+    post(pathOf("admin/databases/reorder", { name }), {
+      MembersOrder: topology.Members.map((each) => each.NodeTag),
+      Fixed,
+    });
   const isFixed = Boolean(topology.PriorityOrder?.length);
   const isDynamic = topology.DynamicNodesDistribution;
   return (
     <section class="box" aria-label="Options of the group">
       <div class="bar">
-        <span class="grow">{isDynamic ? "A node that stays unreachable is replaced by a copy on another one." : "A node that stays unreachable is not replaced."}</span>
-        <Action label={isDynamic ? "Never replace" : "Replace automatically"} needs="operator" done="The option was changed."
-          call={post(pathOf("admin/databases/dynamic-node-distribution", { name, enabled: !isDynamic }))} />
-      </div>
-      <div class="bar">
-        <span class="grow">{isFixed ? `The order ${topology.PriorityOrder!.join(", ")} is restored after a failure.` : "A member that has failed comes back as the last one."}</span>
-        <Action label={isFixed ? "Release the order" : "Keep this order"} needs="operator" done="The option was changed." call={order(!isFixed)} />
+        <span class="grow">
+          {isDynamic
+            ? "A node that stays unreachable is replaced by a copy on another one."
+            : "A node that stays unreachable is not replaced."}
+        </span>
+        <Action
+          label={isDynamic ? "Never replace" : "Replace automatically"}
+          needs="operator"
+          done="The option was changed."
+          call={post(pathOf("admin/databases/dynamic-node-distribution", { name, enabled: !isDynamic }))}
+        />
       </div>
       <div class="bar">
         <span class="grow">
-          {isPaused ? <><Badge text="paused" isBad /> Replication is paused for {topology.PausedReplication.includes("*") ? "all nodes" : `node ${topology.PausedReplication.join(", ")}`}.</> : "Replication is on."}
+          {isFixed
+            ? `The order ${topology.PriorityOrder!.join(", ")} is restored after a failure.`
+            : "A member that has failed comes back as the last one."}
         </span>
-        {isPaused ? <Action label="Resume replication" needs="operator" call={post(databasePath(name, "admin/replication/pause", { value: false }))} /> : (
-          <Action label="Pause replication" needs="operator" title={`Pause the replication of ${name}?`}
-            fields={[{ name: "node", label: "To and from", options: [["", "All nodes"], ...Object.keys(topology.Status).toSorted()] }]}
-            call={({ node }) => post(databasePath(name, "admin/replication/pause", { node: node || undefined }))}>
+        <Action
+          label={isFixed ? "Release the order" : "Keep this order"}
+          needs="operator"
+          done="The option was changed."
+          call={order(!isFixed)}
+        />
+      </div>
+      <div class="bar">
+        <span class="grow">
+          {isPaused ? (
+            <>
+              <Badge text="paused" isBad /> Replication is paused for{" "}
+              {topology.PausedReplication.includes("*") ? "all nodes" : `node ${topology.PausedReplication.join(", ")}`}
+              .
+            </>
+          ) : (
+            "Replication is on."
+          )}
+        </span>
+        {isPaused ? (
+          <Action
+            label="Resume replication"
+            needs="operator"
+            call={post(databasePath(name, "admin/replication/pause", { value: false }))}
+          />
+        ) : (
+          <Action
+            label="Pause replication"
+            needs="operator"
+            title={`Pause the replication of ${name}?`}
+            fields={[
+              {
+                name: "node",
+                label: "To and from",
+                options: [["", "All nodes"], ...Object.keys(topology.Status).toSorted()],
+              },
+            ]}
+            call={({ node }) => post(databasePath(name, "admin/replication/pause", { node: node || undefined }))}
+          >
             <p>Nodes still take writes, which may then be in conflict.</p>
           </Action>
         )}
@@ -78,11 +160,23 @@ function Options({ group: { Name: name, NodesTopology: topology } }: { group: Gr
   );
 }
 
-function Topology({ group, instances, isDown }: { group: GroupInfo; instances: Instance[]; isDown: (tag: string) => boolean }) {
+function Topology({
+  group,
+  instances,
+  isDown,
+}: {
+  group: GroupInfo;
+  instances: Instance[];
+  isDown: (tag: string) => boolean;
+}) {
   const nodes = nodesOf(group);
   const instanceOf = (node: GroupNode) => instances.find((each) => each.Tag === node.NodeTag);
-  const tasks = useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(group.Name, "tasks") }, POLL_MS).value?.OngoingTasks ?? [];
-  const tasksOf = (tag: string) => tasks.filter((each) => each.ResponsibleNode.NodeTag === tag && each.TaskState !== "Disabled").map((each) => each.TaskName);
+  const tasks =
+    useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(group.Name, "tasks") }, POLL_MS).value?.OngoingTasks ?? [];
+  const tasksOf = (tag: string) =>
+    tasks
+      .filter((each) => each.ResponsibleNode.NodeTag === tag && each.TaskState !== "Disabled")
+      .map((each) => each.TaskName);
   const most = Math.max(...instances.map((each) => each.Documents ?? 0));
   const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((each) => ({ from, ...each })));
   function state(node: GroupNode) {
@@ -92,8 +186,17 @@ function Topology({ group, instances, isDown }: { group: GroupInfo; instances: I
     return (
       <>
         {isDown(node.NodeTag) && <Badge text="unreachable" isBad />} {reason ?? WAITS[status]}
-        {node.role === "Rehab" && reason && !isDown(node.NodeTag) && WAITS[status] && <small>Now: {WAITS[status]}</small>}
-        {documents != null && <small>{node.role !== "Member" && most > 0 && <progress aria-label={`Progress of node ${node.NodeTag}`} max={most} value={documents} />} {counted(documents, "document")}</small>}
+        {node.role === "Rehab" && reason && !isDown(node.NodeTag) && WAITS[status] && (
+          <small>Now: {WAITS[status]}</small>
+        )}
+        {documents != null && (
+          <small>
+            {node.role !== "Member" && most > 0 && (
+              <progress aria-label={`Progress of node ${node.NodeTag}`} max={most} value={documents} />
+            )}{" "}
+            {counted(documents, "document")}
+          </small>
+        )}
         {node.role !== "Member" && node.ResponsibleNode && <small>Fed by node {node.ResponsibleNode}</small>}
         {stale.length > 0 && <small>Stale indexes: {stale.join(", ")}</small>}
         {tasksOf(node.NodeTag).length > 0 && <small>Tasks: {tasksOf(node.NodeTag).join(", ")}</small>}
@@ -102,20 +205,77 @@ function Topology({ group, instances, isDown }: { group: GroupInfo; instances: I
   }
   return (
     <>
-      <List label="Nodes of the group" rows={nodes} keyOf={(each) => each.NodeTag} columns={[
-        { title: "Node", cell: (each) => <NodeLink tag={each.NodeTag} url={each.NodeUrl} hash={link("databases/group", { database: group.Name })}>Node {each.NodeTag}</NodeLink> },
-        { title: "Role", cell: ({ role }) => <Badge text={role.toLowerCase()} isBad={role === "Rehab"} isPlain={role === "Promotable"} /> },
-        { title: "State", kind: "wrap", cell: state },
-        ...(nodes.length > 1 && may("operator") ? [{ title: "Actions", kind: "actions" as const, cell: (each: GroupNode) => <NodeButtons group={group} node={each} /> }] : []),
-      ]} />
+      <List
+        label="Nodes of the group"
+        rows={nodes}
+        keyOf={(each) => each.NodeTag}
+        columns={[
+          {
+            title: "Node",
+            cell: (each) => (
+              <NodeLink tag={each.NodeTag} url={each.NodeUrl} hash={link("databases/group", { database: group.Name })}>
+                Node {each.NodeTag}
+              </NodeLink>
+            ),
+          },
+          {
+            title: "Role",
+            cell: ({ role }) => (
+              <Badge text={role.toLowerCase()} isBad={role === "Rehab"} isPlain={role === "Promotable"} />
+            ),
+          },
+          { title: "State", kind: "wrap", cell: state },
+          ...(nodes.length > 1 && may("operator")
+            ? [
+                {
+                  title: "Actions",
+                  kind: "actions" as const,
+                  cell: (each: GroupNode) => <NodeButtons group={group} node={each} />,
+                },
+              ]
+            : []),
+        ]}
+      />
       <div class="columns links">
         <GroupGraph nodes={nodes} instances={instances} isDown={isDown} tasksOf={tasksOf} />
         {links.length > 0 && (
-          <List label="Replication links" rows={links.toSorted((one, other) => Number(one.IsConnected) - Number(other.IsConnected) || one.from.localeCompare(other.from))} columns={[
-            { title: "Link", kind: "wrap", cell: (each) => <>{each.from} → {each.To}{each.Failure && <small>{each.Failure}</small>}</> },
-            { title: "State", cell: (each) => <Badge text={each.IsConnected ? "connected" : "disconnected"} isBad={!each.IsConnected} /> },
-            { title: "Lag", kind: "number", cell: (each) => (each.LagEtags ? <>{counted(each.LagEtags, "etag")}<small>{seconds(each.LagSeconds)}</small></> : "none") },
-          ]} />
+          <List
+            label="Replication links"
+            rows={links.toSorted(
+              (one, other) => Number(one.IsConnected) - Number(other.IsConnected) || one.from.localeCompare(other.from),
+            )}
+            columns={[
+              {
+                title: "Link",
+                kind: "wrap",
+                cell: (each) => (
+                  <>
+                    {each.from} → {each.To}
+                    {each.Failure && <small>{each.Failure}</small>}
+                  </>
+                ),
+              },
+              {
+                title: "State",
+                cell: (each) => (
+                  <Badge text={each.IsConnected ? "connected" : "disconnected"} isBad={!each.IsConnected} />
+                ),
+              },
+              {
+                title: "Lag",
+                kind: "number",
+                cell: (each) =>
+                  each.LagEtags ? (
+                    <>
+                      {counted(each.LagEtags, "etag")}
+                      <small>{seconds(each.LagSeconds)}</small>
+                    </>
+                  ) : (
+                    "none"
+                  ),
+              },
+            ]}
+          />
         )}
       </div>
       {nodes.length > 1 && <Options group={group} />}
@@ -125,27 +285,47 @@ function Topology({ group, instances, isDown }: { group: GroupInfo; instances: I
 
 export function Group({ database }: { database: string }) {
   const answer = useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }, 1_000);
-  const instances = useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value?.Nodes ?? [];
+  const instances =
+    useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value?.Nodes ?? [];
   const cluster = useTopology(POLL_MS).value;
   const group = answer.value;
-  const free = Object.keys(cluster?.Topology.AllNodes ?? {}).filter((tag) => group && !(tag in group.NodesTopology.Status)).toSorted();
+  const free = Object.keys(cluster?.Topology.AllNodes ?? {})
+    .filter((tag) => group && !(tag in group.NodesTopology.Status))
+    .toSorted();
   const isDown = (tag: string) => cluster?.Status[tag]?.Connected === false;
   return (
     <>
       <Heading title="Group" note="The nodes that hold this database. Clients prefer the first member.">
         {free.length > 0 && (
-          <Action label="Add node" kind="primary" needs="operator" title={`Add a node to ${database}`} done="The node was added to the group."
-            fields={[{ name: "node", label: "Node", options: free.map((tag) => [tag, isDown(tag) ? `${tag} (unreachable)` : tag] as const) }]}
-            call={({ node }) => ({ method: "PUT", path: pathOf("admin/databases/node", { name: database, node }) })}>
+          <Action
+            label="Add node"
+            kind="primary"
+            needs="operator"
+            title={`Add a node to ${database}`}
+            done="The node was added to the group."
+            fields={[
+              {
+                name: "node",
+                label: "Node",
+                options: free.map((tag) => [tag, isDown(tag) ? `${tag} (unreachable)` : tag] as const),
+              },
+            ]}
+            call={({ node }) => ({ method: "PUT", path: pathOf("admin/databases/node", { name: database, node }) })}
+          >
             <p class="quiet">It is a promotable until it has all documents and has indexed them.</p>
           </Action>
         )}
       </Heading>
       {group && cluster && !free.length && nodesOf(group).length < 2 && may("clusterAdmin") && (
-        <p class="note">The database has no replica. <a href={link("cluster", {})}>Add a node to the cluster</a>, then add it here.</p>
+        <p class="note">
+          The database has no replica. <a href={link("cluster", {})}>Add a node to the cluster</a>, then add it here.
+        </p>
       )}
       {cluster && !cluster.Leader && cluster.CurrentState !== "Passive" && (
-        <p class="error">The <a href={link("cluster", {})}>cluster</a> has no leader, so the roles below cannot change. The nodes that run still read and write.</p>
+        <p class="error">
+          The <a href={link("cluster", {})}>cluster</a> has no leader, so the roles below cannot change. The nodes that
+          run still read and write.
+        </p>
       )}
       <Loaded answer={answer}>{(loaded) => <Topology group={loaded} instances={instances} isDown={isDown} />}</Loaded>
       {may("operator") && <Decisions database={database} />}

@@ -16,16 +16,36 @@ interface Props {
 export function GroupGraph({ nodes, instances, isDown, tasksOf }: Props) {
   const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((link) => ({ from, link })));
   const keyOf = (link: Link) => (link.IsInternal ? link.To : `task ${link.To}`);
-  const inside = nodes.toSorted((one, other) => one.NodeTag.localeCompare(other.NodeTag)).map(({ NodeTag: tag, role }) => ({
-    key: tag, tag, kind: isDown(tag) ? `${role} down` : role,
-    captions: [`${role.toLowerCase()}${isDown(tag) ? ", unreachable" : ""}`, ...(tasksOf(tag).length ? [counted(tasksOf(tag).length, "task")] : [])],
-  }));
-  const outside = [...new Set(links.filter((each) => !each.link.IsInternal).map((each) => each.link.To))].map((name) => {
-    const short = name.replace(/^External Replication to /, "");
-    return { key: `task ${name}`, captions: [short.length > NAME_LENGTH_MAX ? `${short.slice(0, NAME_LENGTH_MAX)}…` : short] };
-  });
+  const inside = nodes
+    .toSorted((one, other) => one.NodeTag.localeCompare(other.NodeTag))
+    .map(({ NodeTag: tag, role }) => ({
+      key: tag,
+      tag,
+      kind: isDown(tag) ? `${role} down` : role,
+      captions: [
+        `${role.toLowerCase()}${isDown(tag) ? ", unreachable" : ""}`,
+        ...(tasksOf(tag).length ? [counted(tasksOf(tag).length, "task")] : []),
+      ],
+    }));
+  const outside = [...new Set(links.filter((each) => !each.link.IsInternal).map((each) => each.link.To))].map(
+    (name) => {
+      const short = name.replace(/^External Replication to /, "");
+      return {
+        key: `task ${name}`,
+        captions: [short.length > NAME_LENGTH_MAX ? `${short.slice(0, NAME_LENGTH_MAX)}…` : short],
+      };
+    },
+  );
   return (
-    <Ring label={`Group: ${nodes.map((each) => `${each.NodeTag} ${each.role.toLowerCase()}`).join(", ")}`} spots={[...inside, ...outside]}
-      edges={links.map(({ from, link }) => ({ from, to: keyOf(link), isDown: !link.IsConnected, text: link.LagEtags ? `${count(link.LagEtags)} behind` : "" }))} />
+    <Ring
+      label={`Group: ${nodes.map((each) => `${each.NodeTag} ${each.role.toLowerCase()}`).join(", ")}`}
+      spots={[...inside, ...outside]}
+      edges={links.map(({ from, link }) => ({
+        from,
+        to: keyOf(link),
+        isDown: !link.IsConnected,
+        text: link.LagEtags ? `${count(link.LagEtags)} behind` : "",
+      }))}
+    />
   );
 }

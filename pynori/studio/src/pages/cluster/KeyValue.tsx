@@ -2,13 +2,13 @@
 import { useState } from "preact/hooks";
 import { count } from "../../format";
 import { Action, type Values } from "../../parts/actions";
-import { Empty, Heading, Tabs, chosenTab } from "../../parts/basics";
+import { chosenTab, Empty, Heading, Tabs } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { linkWith, route } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, Loaded, POLL_MS, checkbox, post } from "../operations/shared";
+import { Badge, checkbox, Facts, Loaded, POLL_MS, post } from "../operations/shared";
 import { Keys } from "./Keys";
 import { Snapshots } from "./Snapshots";
 
@@ -25,7 +25,16 @@ interface Placement {
   TotalShards: number;
   ReplicationFactor: number;
   ShardsToMove: number;
-  Nodes: { Name: string; Tag: string; Address: string; Zone?: string; State: string; IsLeaving: boolean; Replicas: number; Leads: number }[];
+  Nodes: {
+    Name: string;
+    Tag: string;
+    Address: string;
+    Zone?: string;
+    State: string;
+    IsLeaving: boolean;
+    Replicas: number;
+    Leads: number;
+  }[];
   Shards: Shard[];
 }
 
@@ -36,11 +45,27 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
     <section class="box chosen-shard" aria-label={`Shard ${shard.Id}`}>
       <div class="bar">
         <h2>Shard {shard.Id}</h2>
-        <span class="grow">Leader: {shard.Leader ?? "none"}. Replicas: {shard.Replicas.join(", ")}.{shard.MovingTo?.length ? ` Moving to ${shard.MovingTo.join(", ")}.` : ""}</span>
-        <Action<Started> label="Move" title={`Move shard ${shard.Id}`} done="The transfer has started." onDone={setStarted} fields={[
-          ...names.map((each) => ({ name: `on ${each}`, label: `A replica on ${each}`, ...checkbox(shard.Replicas.includes(each)) })),
-          { name: "leader", label: "Leader", value: "", options: [["", "Any of them"], ...names] },
-        ]} call={(values) => post("admin/shards/transfer", { Shard: shard.Id, Replicas: chosen(values), Leader: values.leader || null })} />
+        <span class="grow">
+          Leader: {shard.Leader ?? "none"}. Replicas: {shard.Replicas.join(", ")}.
+          {shard.MovingTo?.length ? ` Moving to ${shard.MovingTo.join(", ")}.` : ""}
+        </span>
+        <Action<Started>
+          label="Move"
+          title={`Move shard ${shard.Id}`}
+          done="The transfer has started."
+          onDone={setStarted}
+          fields={[
+            ...names.map((each) => ({
+              name: `on ${each}`,
+              label: `A replica on ${each}`,
+              ...checkbox(shard.Replicas.includes(each)),
+            })),
+            { name: "leader", label: "Leader", value: "", options: [["", "Any of them"], ...names] },
+          ]}
+          call={(values) =>
+            post("admin/shards/transfer", { Shard: shard.Id, Replicas: chosen(values), Leader: values.leader || null })
+          }
+        />
       </div>
       {started && <Operation id={started.OperationId} label="The transfer" />}
     </section>
@@ -50,33 +75,93 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
 function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { placement: Placement }) {
   const chosen = shards.find((each) => String(each.Id) === route.value.given.shard);
   const indexOf = (name?: string) => nodes.findIndex((each) => each.Name === name);
-  const colour = (name?: string) => ({ background: indexOf(name) < 0 ? "var(--warning-ground)" : `hsl(${HUES[indexOf(name) % HUES.length]} 60% 50% / .25)` });
+  const colour = (name?: string) => ({
+    background: indexOf(name) < 0 ? "var(--warning-ground)" : `hsl(${HUES[indexOf(name) % HUES.length]} 60% 50% / .25)`,
+  });
   return (
     <>
-      <Facts facts={{ Shards: count(totals.TotalShards), "In use": count(shards.length), "Replication factor": totals.ReplicationFactor, "To be moved": count(totals.ShardsToMove) }} />
-      <List label="Nodes of the key-value service" rows={nodes} columns={[
-        { title: "Node", cell: (each) => <span class="badge" style={{ ...colour(each.Name), color: "var(--text)" }}>{each.Tag}</span> },
-        { title: "Name", cell: (each) => each.Name }, { title: "Address", cell: (each) => each.Address }, { title: "Zone", cell: (each) => each.Zone },
-        { title: "State", cell: (each) => <Badge text={each.IsLeaving ? `${each.State}, leaving` : each.State} isBad={each.IsLeaving || each.State.toLowerCase() !== "alive"} /> },
-        { title: "Replicas", kind: "number", cell: (each) => count(each.Replicas) }, { title: "Leads", kind: "number", cell: (each) => count(each.Leads) },
-        { title: "Actions", kind: "actions", cell: (each) => each.IsLeaving && <Action label="Keep" needs="clusterAdmin" call={post(pathOf("admin/cluster/node/keep", { nodeTag: each.Tag }))} /> },
-      ]} />
+      <Facts
+        facts={{
+          Shards: count(totals.TotalShards),
+          "In use": count(shards.length),
+          "Replication factor": totals.ReplicationFactor,
+          "To be moved": count(totals.ShardsToMove),
+        }}
+      />
+      <List
+        label="Nodes of the key-value service"
+        rows={nodes}
+        columns={[
+          {
+            title: "Node",
+            cell: (each) => (
+              <span class="badge" style={{ ...colour(each.Name), color: "var(--text)" }}>
+                {each.Tag}
+              </span>
+            ),
+          },
+          { title: "Name", cell: (each) => each.Name },
+          { title: "Address", cell: (each) => each.Address },
+          { title: "Zone", cell: (each) => each.Zone },
+          {
+            title: "State",
+            cell: (each) => (
+              <Badge
+                text={each.IsLeaving ? `${each.State}, leaving` : each.State}
+                isBad={each.IsLeaving || each.State.toLowerCase() !== "alive"}
+              />
+            ),
+          },
+          { title: "Replicas", kind: "number", cell: (each) => count(each.Replicas) },
+          { title: "Leads", kind: "number", cell: (each) => count(each.Leads) },
+          {
+            title: "Actions",
+            kind: "actions",
+            cell: (each) =>
+              each.IsLeaving && (
+                <Action
+                  label="Keep"
+                  needs="clusterAdmin"
+                  call={post(pathOf("admin/cluster/node/keep", { nodeTag: each.Tag }))}
+                />
+              ),
+          },
+        ]}
+      />
       {chosen && <ShardDetails key={chosen.Id} shard={chosen} names={nodes.map((each) => each.Name)} />}
       {shards.length ? (
         <nav class="shards" aria-label="Shards and their leaders">
           {shards.map((each) => (
-            <a key={each.Id} href={linkWith({ shard: String(each.Id) })} style={colour(each.Leader)} aria-current={each === chosen} title={`Replicas: ${each.Replicas.join(", ")}`}>
-              <span>{each.Id}</span> <strong>{nodes[indexOf(each.Leader)]?.Tag ?? "no leader"}{each.MovingTo?.length ? " →" : ""}</strong>
+            <a
+              key={each.Id}
+              href={linkWith({ shard: String(each.Id) })}
+              style={colour(each.Leader)}
+              aria-current={each === chosen}
+              title={`Replicas: ${each.Replicas.join(", ")}`}
+            >
+              <span>{each.Id}</span>{" "}
+              <strong>
+                {nodes[indexOf(each.Leader)]?.Tag ?? "no leader"}
+                {each.MovingTo?.length ? " →" : ""}
+              </strong>
             </a>
           ))}
         </nav>
-      ) : <Empty title="No shard is in use"><p>A shard starts with its first key. <a href={linkWith({ view: "Keys" })}>Store one</a>.</p></Empty>}
+      ) : (
+        <Empty title="No shard is in use">
+          <p>
+            A shard starts with its first key. <a href={linkWith({ view: "Keys" })}>Store one</a>.
+          </p>
+        </Empty>
+      )}
     </>
   );
 }
 
 const Shards = () => (
-  <Loaded answer={useAnswer<Placement>({ path: "admin/shards" }, POLL_MS)}>{(placement) => <ShardMap placement={placement} />}</Loaded>
+  <Loaded answer={useAnswer<Placement>({ path: "admin/shards" }, POLL_MS)}>
+    {(placement) => <ShardMap placement={placement} />}
+  </Loaded>
 );
 
 export function KeyValue() {
@@ -86,9 +171,22 @@ export function KeyValue() {
   return (
     <>
       <Heading title="Key-value service" />
-      <Loaded answer={node}>{({ HasKeyValueService: isRunning }) => (isRunning ? <><Tabs names={names} /><View /></> : (
-        <Empty title="This node does not run the key-value service"><p>Start it with <code>pynori serve --rpc-addr 127.0.0.1:6000</code>.</p></Empty>
-      ))}</Loaded>
+      <Loaded answer={node}>
+        {({ HasKeyValueService: isRunning }) =>
+          isRunning ? (
+            <>
+              <Tabs names={names} />
+              <View />
+            </>
+          ) : (
+            <Empty title="This node does not run the key-value service">
+              <p>
+                Start it with <code>pynori serve --rpc-addr 127.0.0.1:6000</code>.
+              </p>
+            </Empty>
+          )
+        }
+      </Loaded>
     </>
   );
 }

@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { duration, size } from "../../format";
 import { Action, Dialog, Field, type FieldSpec, Form, type Values } from "../../parts/actions";
-import { Empty, download } from "../../parts/basics";
+import { download, Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { go, linkWith, replace, route } from "../../route";
 import { type Call, pathOf, useAnswer } from "../../server";
@@ -24,34 +24,64 @@ const bytesOf = (base64: string) => Uint8Array.from(atob(base64), (each) => each
 
 /** As an address has it, which also holds keys that are not UTF-8. */
 const escapedKey = ({ key, key_base64: packed }: Entry) =>
-  packed ? Array.from(bytesOf(packed), (each) => `%${each.toString(16).padStart(2, "0")}`).join("") : encodeURIComponent(key!);
+  packed
+    ? Array.from(bytesOf(packed), (each) => `%${each.toString(16).padStart(2, "0")}`).join("")
+    : encodeURIComponent(key!);
 
 const nameOf = (entry: Entry) => entry.key ?? escapedKey(entry);
 
 const condition = ({ version }: Entry) => ({ "If-Match": `"${version.term}-${version.index}"` });
 
 function pathOfKey(escaped: string): string {
-  if (escaped === "." || escaped === "..") throw new Error("A browser cannot address the keys . and ..; use the command line.");
+  if (escaped === "." || escaped === "..")
+    throw new Error("A browser cannot address the keys . and ..; use the command line.");
   return `kv/${escaped}`;
 }
 
 const valueFields = (entry?: Entry): FieldSpec[] => [
   { name: "value", label: "Value", type: "textarea", value: entry?.value },
-  { name: "ttl", label: "Expires after, in seconds", placeholder: "never", value: entry?.ttl_ms ? String(Math.ceil(entry.ttl_ms / 1_000)) : "" },
+  {
+    name: "ttl",
+    label: "Expires after, in seconds",
+    placeholder: "never",
+    value: entry?.ttl_ms ? String(Math.ceil(entry.ttl_ms / 1_000)) : "",
+  },
 ];
 
 function put(escaped: string, { value, ttl }: Values, headers: Record<string, string>): Call {
   const seconds = numberOf("The expiration", ttl);
-  return { method: "PUT", path: pathOf(pathOfKey(escaped), { ttl_ms: seconds ? seconds * 1_000 : undefined }), body: value, headers };
+  return {
+    method: "PUT",
+    path: pathOf(pathOfKey(escaped), { ttl_ms: seconds ? seconds * 1_000 : undefined }),
+    body: value,
+    headers,
+  };
 }
 
 function Change({ entry, isDeletion, onClose }: { entry: Entry; isDeletion: boolean; onClose: () => void }) {
   const escaped = escapedKey(entry);
   return (
     <Dialog title={isDeletion ? `Delete the key ${nameOf(entry)}?` : `Edit ${nameOf(entry)}`} onClose={onClose}>
-      <p class="quiet">This applies only while the key has the version {entry.version.term}-{entry.version.index}.</p>
-      {isDeletion ? <Form label="Delete" kind="danger" done="The key was deleted." onDone={onClose} call={() => ({ method: "DELETE", path: pathOfKey(escaped), headers: condition(entry) })} />
-        : <Form label="Save" done="The key was saved." onDone={onClose} fields={valueFields(entry)} call={(values) => put(escaped, values, condition(entry))} />}
+      <p class="quiet">
+        This applies only while the key has the version {entry.version.term}-{entry.version.index}.
+      </p>
+      {isDeletion ? (
+        <Form
+          label="Delete"
+          kind="danger"
+          done="The key was deleted."
+          onDone={onClose}
+          call={() => ({ method: "DELETE", path: pathOfKey(escaped), headers: condition(entry) })}
+        />
+      ) : (
+        <Form
+          label="Save"
+          done="The key was saved."
+          onDone={onClose}
+          fields={valueFields(entry)}
+          call={(values) => put(escaped, values, condition(entry))}
+        />
+      )}
     </Dialog>
   );
 }
@@ -60,13 +90,24 @@ export function Keys() {
   const { prefix = "", after = "" } = route.value.given;
   const [changed, setChanged] = useState<{ entry: Entry; isDeletion: boolean }>();
   const start = /^[\w%.!~*'()-]+$/.test(after) ? `&start_after=${after}` : "";
-  const answer = useAnswer<{ entries: Entry[]; more: boolean }>({ path: pathOf("kv", { prefix, limit: PAGE_KEYS }) + start });
+  const answer = useAnswer<{ entries: Entry[]; more: boolean }>({
+    path: pathOf("kv", { prefix, limit: PAGE_KEYS }) + start,
+  });
   const buttons = (entry: Entry) => (
     <>
       {/* A text area would change carriage returns. */}
-      {entry.value !== undefined && !entry.value.includes("\r") ? <button type="button" onClick={() => setChanged({ entry, isDeletion: false })}>Edit</button>
-        : <button type="button" onClick={() => download("value", entry.value ?? bytesOf(entry.value_base64!))}>Download</button>}
-      <button type="button" class="danger" onClick={() => setChanged({ entry, isDeletion: true })}>Delete</button>
+      {entry.value !== undefined && !entry.value.includes("\r") ? (
+        <button type="button" onClick={() => setChanged({ entry, isDeletion: false })}>
+          Edit
+        </button>
+      ) : (
+        <button type="button" onClick={() => download("value", entry.value ?? bytesOf(entry.value_base64!))}>
+          Download
+        </button>
+      )}
+      <button type="button" class="danger" onClick={() => setChanged({ entry, isDeletion: true })}>
+        Delete
+      </button>
     </>
   );
   return (
@@ -74,24 +115,59 @@ export function Keys() {
       <div class="bar filters">
         <Field label="Prefix" value={prefix} onChange={(value) => replace(linkWith({ prefix: value, after: "" }))} />
         <span class="grow" />
-        <Action label="New key" submit="Save" kind="primary" done="The key was saved." fields={[{ name: "key", label: "Key", required: true }, ...valueFields()]}
-          call={(values) => put(encodeURIComponent(values.key), values, { "If-None-Match": "*" })} />
+        <Action
+          label="New key"
+          submit="Save"
+          kind="primary"
+          done="The key was saved."
+          fields={[{ name: "key", label: "Key", required: true }, ...valueFields()]}
+          call={(values) => put(encodeURIComponent(values.key), values, { "If-None-Match": "*" })}
+        />
       </div>
-      <Loaded answer={answer}>{({ entries, more }) => (
-        <>
-          <List label="Keys" rows={entries} keyOf={escapedKey} columns={[
-            { title: "Key", cell: (each) => <bdi title={nameOf(each)}>{nameOf(each)}</bdi> },
-            { title: "Value", cell: (each) => (each.value === undefined ? <span class="quiet">binary, {size(atob(each.value_base64!).length)}</span> : <bdi>{each.value.slice(0, PREVIEW_LENGTH)}</bdi>) },
-            { title: "Version", cell: ({ version }) => `${version.term}-${version.index}` },
-            { title: "Expires in", cell: (each) => each.ttl_ms && duration(each.ttl_ms) },
-            { title: "Actions", kind: "actions", cell: buttons },
-          ]}><Empty title={prefix ? "No key begins with this prefix" : "No keys"}><p>Store one with New key, or with <code>pynori kv put</code>.</p></Empty></List>
-          <div class="bar">
-            {after && <button type="button" onClick={() => go(linkWith({ after: "" }))}>First page</button>}
-            {more && entries.length > 0 && <button type="button" onClick={() => go(linkWith({ after: escapedKey(entries.at(-1)!) }))}>Next page</button>}
-          </div>
-        </>
-      )}</Loaded>
+      <Loaded answer={answer}>
+        {({ entries, more }) => (
+          <>
+            <List
+              label="Keys"
+              rows={entries}
+              keyOf={escapedKey}
+              columns={[
+                { title: "Key", cell: (each) => <bdi title={nameOf(each)}>{nameOf(each)}</bdi> },
+                {
+                  title: "Value",
+                  cell: (each) =>
+                    each.value === undefined ? (
+                      <span class="quiet">binary, {size(atob(each.value_base64!).length)}</span>
+                    ) : (
+                      <bdi>{each.value.slice(0, PREVIEW_LENGTH)}</bdi>
+                    ),
+                },
+                { title: "Version", cell: ({ version }) => `${version.term}-${version.index}` },
+                { title: "Expires in", cell: (each) => each.ttl_ms && duration(each.ttl_ms) },
+                { title: "Actions", kind: "actions", cell: buttons },
+              ]}
+            >
+              <Empty title={prefix ? "No key begins with this prefix" : "No keys"}>
+                <p>
+                  Store one with New key, or with <code>pynori kv put</code>.
+                </p>
+              </Empty>
+            </List>
+            <div class="bar">
+              {after && (
+                <button type="button" onClick={() => go(linkWith({ after: "" }))}>
+                  First page
+                </button>
+              )}
+              {more && entries.length > 0 && (
+                <button type="button" onClick={() => go(linkWith({ after: escapedKey(entries.at(-1)!) }))}>
+                  Next page
+                </button>
+              )}
+            </div>
+          </>
+        )}
+      </Loaded>
       {changed && <Change {...changed} onClose={() => setChanged(undefined)} />}
     </>
   );

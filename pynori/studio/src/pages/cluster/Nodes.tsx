@@ -6,7 +6,7 @@ import { List } from "../../parts/List";
 import { link } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, NodeLink, POLL_MS, type Topology, addressOf, post, seconds } from "../operations/shared";
+import { addressOf, Badge, Facts, NodeLink, POLL_MS, post, seconds, type Topology } from "../operations/shared";
 import { type GroupInfo, nodesOf } from "./groups";
 import { Ring } from "./Ring";
 
@@ -29,18 +29,45 @@ interface Machine {
   MemoryMaxBytes: number;
 }
 
-const URL_FIELD = { name: "url", label: "URL", required: true, placeholder: "http://10.0.0.2:8080", hint: "Of a running node that has no databases." };
+const URL_FIELD = {
+  name: "url",
+  label: "URL",
+  required: true,
+  placeholder: "http://10.0.0.2:8080",
+  hint: "Of a running node that has no databases.",
+};
 
 const namesOf = (databases: GroupInfo[]) =>
-  databases.slice(0, NAMES_SHOWN).map((each) => each.Name).join(", ") + (databases.length > NAMES_SHOWN ? ` and ${databases.length - NAMES_SHOWN} more` : "");
+  databases
+    .slice(0, NAMES_SHOWN)
+    .map((each) => each.Name)
+    .join(", ") + (databases.length > NAMES_SHOWN ? ` and ${databases.length - NAMES_SHOWN} more` : "");
 
 export const AddNode = () => (
-  <Action label="Add node" kind="primary" needs="clusterAdmin" done="The node was added." fields={[
-    URL_FIELD, { name: "tag", label: "Tag", placeholder: "the next free letter" },
-    { name: "watcher", label: "As a watcher", type: "checkbox", hint: "A watcher holds databases and runs tasks, but does not vote." },
-  ]} call={({ url, tag, watcher }) => (
-    { method: "PUT", path: pathOf("admin/cluster/node", { url: addressOf(url), tag: tag.trim().toUpperCase() || undefined, watcher: watcher || undefined }) }
-  )} />
+  <Action
+    label="Add node"
+    kind="primary"
+    needs="clusterAdmin"
+    done="The node was added."
+    fields={[
+      URL_FIELD,
+      { name: "tag", label: "Tag", placeholder: "the next free letter" },
+      {
+        name: "watcher",
+        label: "As a watcher",
+        type: "checkbox",
+        hint: "A watcher holds databases and runs tasks, but does not vote.",
+      },
+    ]}
+    call={({ url, tag, watcher }) => ({
+      method: "PUT",
+      path: pathOf("admin/cluster/node", {
+        url: addressOf(url),
+        tag: tag.trim().toUpperCase() || undefined,
+        watcher: watcher || undefined,
+      }),
+    })}
+  />
 );
 
 function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { node: Node }) {
@@ -48,29 +75,75 @@ function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { n
   const alone = databases.filter((each) => nodesOf(each).length === 1);
   return (
     <>
-      {role === "leader" && <Action label="Step down" needs="operator" call={change("reelect")} done={`Node ${tag} hands the leadership to another member.`} />}
+      {role === "leader" && (
+        <Action
+          label="Step down"
+          needs="operator"
+          call={change("reelect")}
+          done={`Node ${tag} hands the leadership to another member.`}
+        />
+      )}
       {isDown && (
-        <Action label="Replace" needs="clusterAdmin" title={`Replace node ${tag}, which is lost for good?`} fields={[URL_FIELD]}
-          call={(values) => change("node/replace", { url: addressOf(values.url) })} done={`Node ${tag} is being replaced.`}>
+        <Action
+          label="Replace"
+          needs="clusterAdmin"
+          title={`Replace node ${tag}, which is lost for good?`}
+          fields={[URL_FIELD]}
+          call={(values) => change("node/replace", { url: addressOf(values.url) })}
+          done={`Node ${tag} is being replaced.`}
+        >
           <p>The new node gets copies of its databases and shards, and node {tag} leaves the cluster.</p>
         </Action>
       )}
-      {isDrained ? <Action label="End drain" needs="operator" call={change("drain", { value: false })} done={`Node ${tag} serves clients again.`} /> : !isDown && (
-        <Action label="Drain" needs="operator" title={`Drain node ${tag} for maintenance?`} call={change("drain")}>
-          <p>Its clients, tasks and leadership move to other nodes. It keeps its data.{alone.length > 0 && ` It goes on serving ${namesOf(alone)}, which no other node has.`}</p>
-        </Action>
+      {isDrained ? (
+        <Action
+          label="End drain"
+          needs="operator"
+          call={change("drain", { value: false })}
+          done={`Node ${tag} serves clients again.`}
+        />
+      ) : (
+        !isDown && (
+          <Action label="Drain" needs="operator" title={`Drain node ${tag} for maintenance?`} call={change("drain")}>
+            <p>
+              Its clients, tasks and leadership move to other nodes. It keeps its data.
+              {alone.length > 0 && ` It goes on serving ${namesOf(alone)}, which no other node has.`}
+            </p>
+          </Action>
+        )
       )}
-      {role === "watcher" ? <Action label="Promote" needs="clusterAdmin" call={change("promote")} done={`Node ${tag} becomes a member.`} /> : (
+      {role === "watcher" ? (
+        <Action label="Promote" needs="clusterAdmin" call={change("promote")} done={`Node ${tag} becomes a member.`} />
+      ) : (
         <Action label="Demote" needs="clusterAdmin" title={`Demote node ${tag} to a watcher?`} call={change("demote")}>
           <p>It keeps its databases and tasks, but no longer votes and cannot lead.</p>
         </Action>
       )}
-      <Action label="Remove" kind="danger" needs="clusterAdmin" title={`Remove node ${tag} from the cluster?`} done={`Node ${tag} leaves the cluster.`}
-        fields={[{ name: "force", type: "checkbox", label: "Give up what only this node has, and do not wait until its key-value shards have moved" }]}
+      <Action
+        label="Remove"
+        kind="danger"
+        needs="clusterAdmin"
+        title={`Remove node ${tag} from the cluster?`}
+        done={`Node ${tag} leaves the cluster.`}
+        fields={[
+          {
+            name: "force",
+            type: "checkbox",
+            label: "Give up what only this node has, and do not wait until its key-value shards have moved",
+          },
+        ]}
         typeToConfirm={alone.length ? tag : undefined}
-        call={({ force }) => ({ ...change("node", { force: force || undefined }), method: "DELETE" })}>
-        <p>The node at {url} keeps its files, but {databases.length ? `no longer serves ${namesOf(databases)}` : "no longer belongs to the cluster"}.</p>
-        {alone.length > 0 && <p class="error">No other node has {namesOf(alone)}. To keep that data available, first add another node to its group.</p>}
+        call={({ force }) => ({ ...change("node", { force: force || undefined }), method: "DELETE" })}
+      >
+        <p>
+          The node at {url} keeps its files, but{" "}
+          {databases.length ? `no longer serves ${namesOf(databases)}` : "no longer belongs to the cluster"}.
+        </p>
+        {alone.length > 0 && (
+          <p class="error">
+            No other node has {namesOf(alone)}. To keep that data available, first add another node to its group.
+          </p>
+        )}
       </Action>
     </>
   );
@@ -81,12 +154,25 @@ function Reach({ cluster, node: { tag } }: { cluster: Topology; node: Node }) {
   if (!seen) return <Badge text="this node" isPlain />;
   const { RoundTripMs: trip, ReachedBy: others = [] } = seen.Gossip ?? {};
   if (seen.Connected) {
-    return <><Badge text="reachable" /><small>{seen.EntriesBehind ? `${count(seen.EntriesBehind)} behind in the Raft log` : trip != null && `round trip ${duration(trip)}`}</small></>;
+    return (
+      <>
+        <Badge text="reachable" />
+        <small>
+          {seen.EntriesBehind
+            ? `${count(seen.EntriesBehind)} behind in the Raft log`
+            : trip != null && `round trip ${duration(trip)}`}
+        </small>
+      </>
+    );
   }
   return (
     <>
       <Badge text="unreachable" isBad />
-      <small>from {cluster.NodeTag}{seen.SilentForMs ? ` for ${duration(seen.SilentForMs)}` : ""}{others.length > 0 && `; reached by ${others.join(", ")}`}</small>
+      <small>
+        from {cluster.NodeTag}
+        {seen.SilentForMs ? ` for ${duration(seen.SilentForMs)}` : ""}
+        {others.length > 0 && `; reached by ${others.join(", ")}`}
+      </small>
     </>
   );
 }
@@ -94,56 +180,129 @@ function Reach({ cluster, node: { tag } }: { cluster: Topology; node: Node }) {
 function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { cluster: Topology; members: Node[] }) {
   const lost = members.filter((each) => each.isDown).map((each) => each.tag);
   const reached = members.length - lost.length;
-  if (!leader && reached >= quorum) return <p class="note" role="status">The cluster has no leader at the moment. A majority is reachable, and is electing one.</p>;
+  if (!leader && reached >= quorum)
+    return (
+      <p class="note" role="status">
+        The cluster has no leader at the moment. A majority is reachable, and is electing one.
+      </p>
+    );
   if (!leader) {
     return (
       <p class="error" role="alert">
-        The cluster has no leader: a majority is {quorum} of its {members.length} members, and this node reaches only {reached}. Documents can still be
-        read and written, but changes of nodes, databases, indexes and tasks are refused. Start node {lost.join(" or ")}, or repair the network.
-        If they are lost for good, see <code>pynori cluster reform --help</code>.
+        The cluster has no leader: a majority is {quorum} of its {members.length} members, and this node reaches only{" "}
+        {reached}. Documents can still be read and written, but changes of nodes, databases, indexes and tasks are
+        refused. Start node {lost.join(" or ")}, or repair the network. If they are lost for good, see{" "}
+        <code>pynori cluster reform --help</code>.
       </p>
     );
   }
-  if (members.length === 2 && !lost.length) return <p class="note">With two members, one failure stops decisions. Add a third member.</p>;
-  return lost.length && reached === quorum ? <p class="note">One more failure stops decisions. Start node {lost.join(" or ")}.</p> : null;
+  if (members.length === 2 && !lost.length)
+    return <p class="note">With two members, one failure stops decisions. Add a third member.</p>;
+  return lost.length && reached === quorum ? (
+    <p class="note">One more failure stops decisions. Start node {lost.join(" or ")}.</p>
+  ) : null;
 }
 
 export function Nodes({ cluster }: { cluster: Topology }) {
   const { Topology: topology, Status: status, Leader: leader } = cluster;
   const groups = useAnswer<{ Databases: GroupInfo[] }>({ path: "databases" }, 2 * POLL_MS).value?.Databases ?? [];
-  const machines = useAnswer<{ Nodes: Machine[] }>(may("operator") ? { path: "admin/monitoring/history?seconds=0" } : undefined, 2 * POLL_MS).value?.Nodes;
-  const roleOf = (tag: string) => (tag === leader ? "leader" : tag in topology.Members ? "member" : tag in topology.Watchers ? "watcher" : "promotable");
-  const nodes = Object.entries(topology.AllNodes).toSorted(([one], [other]) => one.localeCompare(other)).map(([tag, url]): Node => ({
-    tag, url, role: roleOf(tag), isDown: status[tag]?.Connected === false, isDrained: cluster.Drained.includes(tag),
-    databases: groups.filter((each) => tag in each.NodesTopology.Status),
-  }));
+  const machines = useAnswer<{ Nodes: Machine[] }>(
+    may("operator") ? { path: "admin/monitoring/history?seconds=0" } : undefined,
+    2 * POLL_MS,
+  ).value?.Nodes;
+  const roleOf = (tag: string) =>
+    tag === leader
+      ? "leader"
+      : tag in topology.Members
+        ? "member"
+        : tag in topology.Watchers
+          ? "watcher"
+          : "promotable";
+  const nodes = Object.entries(topology.AllNodes)
+    .toSorted(([one], [other]) => one.localeCompare(other))
+    .map(
+      ([tag, url]): Node => ({
+        tag,
+        url,
+        role: roleOf(tag),
+        isDown: status[tag]?.Connected === false,
+        isDrained: cluster.Drained.includes(tag),
+        databases: groups.filter((each) => tag in each.NodesTopology.Status),
+      }),
+    );
   const members = nodes.filter((each) => each.tag in topology.Members);
   function address({ tag, url }: Node) {
     const found = machines?.find((each) => each.Tag === tag);
-    const told = found?.Version && `Version ${found.Version}, ${counted(found.Processors, "core")}, ${size(found.MemoryMaxBytes)}, up for ${seconds(found.UptimeSeconds)}`;
-    return <><NodeLink tag={tag} url={url} hash={link("cluster", {})}>{url}</NodeLink><small>{told}</small></>;
+    const told =
+      found?.Version &&
+      `Version ${found.Version}, ${counted(found.Processors, "core")}, ${size(found.MemoryMaxBytes)}, up for ${seconds(found.UptimeSeconds)}`;
+    return (
+      <>
+        <NodeLink tag={tag} url={url} hash={link("cluster", {})}>
+          {url}
+        </NodeLink>
+        <small>{told}</small>
+      </>
+    );
   }
   if (cluster.CurrentState === "Passive") {
-    return <Empty title="This node belongs to no cluster yet"><p>Create a database or add a node to start a cluster here, or add this node from the Studio of another one.</p></Empty>;
+    return (
+      <Empty title="This node belongs to no cluster yet">
+        <p>Create a database or add a node to start a cluster here, or add this node from the Studio of another one.</p>
+      </Empty>
+    );
   }
   return (
     <>
       <Verdict cluster={cluster} members={members} />
-      <Facts facts={{
-        Leader: leader ?? "none", Quorum: `${cluster.Quorum} of ${counted(members.length, "member")}`, Watchers: Object.keys(topology.Watchers).length, Term: cluster.CurrentTerm,
-      }} />
-      <List label="Nodes" rows={nodes} keyOf={(each) => each.tag} columns={[
-        { title: "Node", cell: (each) => <strong>{each.tag}</strong> },
-        { title: "Role", cell: (each) => <><Badge text={each.role} isPlain={each.role !== "leader"} /> {each.isDrained && <Badge text="drained" isBad />}</> },
-        { title: "Connection", cell: (each) => <Reach cluster={cluster} node={each} /> },
-        { title: "Address", cell: address },
-        { title: "Databases", kind: "number", cell: (each) => <span title={namesOf(each.databases)}>{each.databases.length}</span> },
-        ...(nodes.length > 1 && may("operator") ? [{ title: "Actions", kind: "actions" as const, cell: (each: Node) => <Buttons node={each} /> }] : []),
-      ]} />
+      <Facts
+        facts={{
+          Leader: leader ?? "none",
+          Quorum: `${cluster.Quorum} of ${counted(members.length, "member")}`,
+          Watchers: Object.keys(topology.Watchers).length,
+          Term: cluster.CurrentTerm,
+        }}
+      />
+      <List
+        label="Nodes"
+        rows={nodes}
+        keyOf={(each) => each.tag}
+        columns={[
+          { title: "Node", cell: (each) => <strong>{each.tag}</strong> },
+          {
+            title: "Role",
+            cell: (each) => (
+              <>
+                <Badge text={each.role} isPlain={each.role !== "leader"} />{" "}
+                {each.isDrained && <Badge text="drained" isBad />}
+              </>
+            ),
+          },
+          { title: "Connection", cell: (each) => <Reach cluster={cluster} node={each} /> },
+          { title: "Address", cell: address },
+          {
+            title: "Databases",
+            kind: "number",
+            cell: (each) => <span title={namesOf(each.databases)}>{each.databases.length}</span>,
+          },
+          ...(nodes.length > 1 && may("operator")
+            ? [{ title: "Actions", kind: "actions" as const, cell: (each: Node) => <Buttons node={each} /> }]
+            : []),
+        ]}
+      />
       {nodes.length > 1 && (
-        <Ring label={`Cluster: ${nodes.map((each) => `${each.tag} ${each.role}`).join(", ")}`}
-          spots={nodes.map(({ tag, role, isDown }) => ({ key: tag, tag, kind: isDown ? "down" : role, captions: [isDown ? `${role}, unreachable` : role] }))}
-          edges={nodes.flatMap(({ tag, isDown }) => (leader && tag !== leader ? { from: leader, to: tag, isDown } : []))} />
+        <Ring
+          label={`Cluster: ${nodes.map((each) => `${each.tag} ${each.role}`).join(", ")}`}
+          spots={nodes.map(({ tag, role, isDown }) => ({
+            key: tag,
+            tag,
+            kind: isDown ? "down" : role,
+            captions: [isDown ? `${role}, unreachable` : role],
+          }))}
+          edges={nodes.flatMap(({ tag, isDown }) =>
+            leader && tag !== leader ? { from: leader, to: tag, isDown } : [],
+          )}
+        />
       )}
     </>
   );

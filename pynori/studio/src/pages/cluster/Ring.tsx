@@ -24,12 +24,30 @@ function Arrow({ from, to, edge }: { from: Point; to: Point; edge: Edge }) {
   const length = Math.hypot(to.x - from.x, to.y - from.y);
   const [alongX, alongY] = [(to.x - from.x) / length, (to.y - from.y) / length];
   // Each direction runs on its own side of the line between the centres.
-  const at = (distance: number, aside: number) => ({ x: from.x + alongX * distance - alongY * aside, y: from.y + alongY * distance + alongX * aside });
-  const [start, end, label] = [at(NODE_RADIUS + 3, 5), at(length - NODE_RADIUS - 5, 5), at(length * 0.42, 18 + 16 * Math.abs(alongY))];
+  const at = (distance: number, aside: number) => ({
+    x: from.x + alongX * distance - alongY * aside,
+    y: from.y + alongY * distance + alongX * aside,
+  });
+  const [start, end, label] = [
+    at(NODE_RADIUS + 3, 5),
+    at(length - NODE_RADIUS - 5, 5),
+    at(length * 0.42, 18 + 16 * Math.abs(alongY)),
+  ];
   return (
     <>
-      <line x1={start.x} y1={start.y} x2={end.x} y2={end.y} class={edge.isDown ? "down" : ""} marker-end="url(#arrow)" />
-      {edge.text && <text x={label.x} y={label.y + 4}>{edge.text}</text>}
+      <line
+        x1={start.x}
+        y1={start.y}
+        x2={end.x}
+        y2={end.y}
+        class={edge.isDown ? "down" : ""}
+        marker-end="url(#arrow)"
+      />
+      {edge.text && (
+        <text x={label.x} y={label.y + 4}>
+          {edge.text}
+        </text>
+      )}
     </>
   );
 }
@@ -37,26 +55,52 @@ function Arrow({ from, to, edge }: { from: Point; to: Point; edge: Edge }) {
 export function Ring({ label, spots, edges }: { label: string; spots: Spot[]; edges: Edge[] }) {
   const isRound = spots.length > 2;
   const height = isRound ? HEIGHT : 124;
-  const places = new Map(spots.map(({ key }, index) => {
-    const angle = (2 * Math.PI * index) / spots.length + (isRound ? -Math.PI / 2 : Math.PI);
-    const reach = spots.length > 1 ? 1 : 0;
-    return [key, { x: WIDTH / 2 + Math.cos(angle) * 150 * reach, y: height / 2 + Math.sin(angle) * 102 * reach }];
-  }));
+  const places = new Map(
+    spots.map(({ key }, index) => {
+      const angle = (2 * Math.PI * index) / spots.length + (isRound ? -Math.PI / 2 : Math.PI);
+      const reach = spots.length > 1 ? 1 : 0;
+      return [key, { x: WIDTH / 2 + Math.cos(angle) * 150 * reach, y: height / 2 + Math.sin(angle) * 102 * reach }];
+    }),
+  );
   function draw({ key, tag, captions, kind }: Spot) {
     const { x, y } = places.get(key)!;
     const top = y < height / 2 - 1 ? y - NODE_RADIUS - 7 - (captions.length - 1) * LINE_HEIGHT : y + NODE_RADIUS + 16;
     return (
       <g class={kind}>
-        {tag ? <><circle cx={x} cy={y} r={NODE_RADIUS} /><text class="tag" x={x} y={y + 6}>{tag}</text></> : <rect x={x - 17} y={y - 17} width="34" height="34" rx="5" />}
-        {captions.map((each, line) => <text x={x} y={top + line * LINE_HEIGHT}>{each}</text>)}
+        {tag ? (
+          <>
+            <circle cx={x} cy={y} r={NODE_RADIUS} />
+            <text class="tag" x={x} y={y + 6}>
+              {tag}
+            </text>
+          </>
+        ) : (
+          <rect x={x - 17} y={y - 17} width="34" height="34" rx="5" />
+        )}
+        {captions.map((each, line) => (
+          <text x={x} y={top + line * LINE_HEIGHT}>
+            {each}
+          </text>
+        ))}
       </g>
     );
   }
   return (
     <div class="box">
-      <svg class="graph" viewBox={`0 0 ${WIDTH} ${spots.length === 3 ? height - 44 : height}`} role="img" aria-label={label}>
-        <marker id="arrow" viewBox="0 0 8 8" refX="6" refY="4" markerWidth="5" markerHeight="5" orient="auto"><path d="M0 0 8 4 0 8z" /></marker>
-        {edges.map((each) => places.has(each.from) && places.has(each.to) && <Arrow from={places.get(each.from)!} to={places.get(each.to)!} edge={each} />)}
+      <svg
+        class="graph"
+        viewBox={`0 0 ${WIDTH} ${spots.length === 3 ? height - 44 : height}`}
+        role="img"
+        aria-label={label}
+      >
+        <marker id="arrow" viewBox="0 0 8 8" refX="6" refY="4" markerWidth="5" markerHeight="5" orient="auto">
+          <path d="M0 0 8 4 0 8z" />
+        </marker>
+        {edges.map(
+          (each) =>
+            places.has(each.from) &&
+            places.has(each.to) && <Arrow from={places.get(each.from)!} to={places.get(each.to)!} edge={each} />,
+        )}
         {spots.map(draw)}
       </svg>
     </div>

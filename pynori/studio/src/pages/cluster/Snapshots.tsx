@@ -8,9 +8,9 @@ import { Operation, type Started } from "../../parts/Operation";
 import { linkWith, route } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { leave } from "../operations/draft";
-import { Ago, Badge, Loaded, POLL_MS, numberOf, post } from "../operations/shared";
+import { Ago, Badge, Loaded, numberOf, POLL_MS, post } from "../operations/shared";
 import { newBackup, useBackup } from "../tasks/BackupEditor";
-import { type Destinations, PLACES, keyOf, placeFields, placeOf } from "../tasks/destination";
+import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "../tasks/destination";
 import { inWords } from "../tasks/Schedule";
 
 interface Planned {
@@ -26,16 +26,37 @@ interface Planned {
 
 const SHARD_FIELD = { name: "shard", label: "Only the shard", placeholder: "all shards" };
 
-const chosen = ({ shard, key }: Values) => ({ Shard: numberOf("The shard", shard), BackupEncryptionSettings: keyOf(key) });
+const chosen = ({ shard, key }: Values) => ({
+  Shard: numberOf("The shard", shard),
+  BackupEncryptionSettings: keyOf(key),
+});
 
 function ScheduleEditor() {
-  const { draft, change, made, fields } = useBackup({ ...newBackup(), Name: "Snapshot", IncrementalBackupFrequency: null }, { testPath: "admin/backup/test", isOnlyFull: true });
+  const { draft, change, made, fields } = useBackup(
+    { ...newBackup(), Name: "Snapshot", IncrementalBackupFrequency: null },
+    { testPath: "admin/backup/test", isOnlyFull: true },
+  );
   const close = () => leave(linkWith({ schedule: "" }));
   return (
     <div class="narrow">
-      <Form label="Save" done="The schedule was saved." onDone={close} buttons={<button type="button" onClick={close}>Cancel</button>}
-        call={() => ({ method: "PUT", path: "admin/shards/schedules", body: made() })}>
-        <Field label="Name" required value={draft.Name} hint="It replaces a schedule of the same name." onChange={(Name) => change({ Name })} />
+      <Form
+        label="Save"
+        done="The schedule was saved."
+        onDone={close}
+        buttons={
+          <button type="button" onClick={close}>
+            Cancel
+          </button>
+        }
+        call={() => ({ method: "PUT", path: "admin/shards/schedules", body: made() })}
+      >
+        <Field
+          label="Name"
+          required
+          value={draft.Name}
+          hint="It replaces a schedule of the same name."
+          onChange={(Name) => change({ Name })}
+        />
         {fields}
       </Form>
     </div>
@@ -47,61 +68,177 @@ function Files({ folder }: { folder?: string }) {
   const [given, setGiven] = useState<Destinations>();
   const place = given ?? (folder ? { LocalSettings: { FolderPath: folder } } : {});
   const [started, setStarted] = useState<{ id: number; label: string }>();
-  const answer = useAnswer<{ Location: string; Snapshots: { Name: string; SizeBytes: number; At: string }[] }>(post("admin/shards/snapshots", place));
-  const watch = (label: string) => ({ OperationId: id }: Started) => setStarted({ id, label });
+  const answer = useAnswer<{ Location: string; Snapshots: { Name: string; SizeBytes: number; At: string }[] }>(
+    post("admin/shards/snapshots", place),
+  );
+  const watch =
+    (label: string) =>
+    ({ OperationId: id }: Started) =>
+      setStarted({ id, label });
   return (
     <>
       <div class="bar">
-        <h2 class="grow">Snapshots{answer.value && <> in <code>{answer.value.Location}</code></>}</h2>
-        <Action<Started> label="Take a snapshot" kind="primary" done="The snapshot has started." onDone={watch("The snapshot")}
-          fields={[SHARD_FIELD, { name: "key", label: "Encrypt it with the key", type: "password", placeholder: "optional" }]}
-          call={(values) => post("admin/shards/snapshot", { ...place, ...chosen(values) })} />
+        <h2 class="grow">
+          Snapshots
+          {answer.value && (
+            <>
+              {" "}
+              in <code>{answer.value.Location}</code>
+            </>
+          )}
+        </h2>
+        <Action<Started>
+          label="Take a snapshot"
+          kind="primary"
+          done="The snapshot has started."
+          onDone={watch("The snapshot")}
+          fields={[
+            SHARD_FIELD,
+            { name: "key", label: "Encrypt it with the key", type: "password", placeholder: "optional" },
+          ]}
+          call={(values) => post("admin/shards/snapshot", { ...place, ...chosen(values) })}
+        />
       </div>
       <details class="box narrow">
         <summary>Another folder or bucket</summary>
         <div class="stack">
           <Field label="The snapshots are in" options={PLACES} value={type} onChange={setType} />
-          <Form key={type} label="List snapshots" fields={placeFields(type, place, { placeholder: "the node's default folder" })}
-            call={(values) => post("admin/shards/snapshots", placeOf(type, values))} onDone={(_, values) => setGiven(placeOf(type, values))} />
+          <Form
+            key={type}
+            label="List snapshots"
+            fields={placeFields(type, place, { placeholder: "the node's default folder" })}
+            call={(values) => post("admin/shards/snapshots", placeOf(type, values))}
+            onDone={(_, values) => setGiven(placeOf(type, values))}
+          />
         </div>
       </details>
-      {started && <Operation<{ Shards: number }> {...started}>{({ Shards: shards }) => `${started.label} of ${counted(shards, "shard")} is complete.`}</Operation>}
-      <Loaded answer={answer}>{({ Snapshots: files }) => (
-        <List label="Snapshots" rows={files.toReversed()} keyOf={(each) => each.Name} columns={[
-          { title: "Taken", cell: (each) => <Moment utc={each.At} /> }, { title: "File", kind: "wrap", cell: (each) => each.Name },
-          { title: "Size", kind: "number", cell: (each) => size(each.SizeBytes) },
-          { title: "Actions", kind: "actions", cell: ({ Name }) => (
-            <Action<Started> label="Restore" title={`Restore ${Name}?`} done="The restore has started." onDone={watch("The restore")} fields={[
-              SHARD_FIELD, { name: "key", label: "Key of the snapshot", type: "password", placeholder: "if it has its own" },
-              { name: "replaces", type: "checkbox", label: "Overwrite shards that have keys", hint: "All that was stored in them since the snapshot is lost." },
-            ]} call={(values) => post("admin/shards/restore", { ...place, ...chosen(values), Name, Replace: Boolean(values.replaces) })} />
-          ) },
-        ]}><Empty title="There are no snapshots here"><p>Take one, or choose another folder or bucket.</p></Empty></List>
-      )}</Loaded>
+      {started && (
+        <Operation<{ Shards: number }> {...started}>
+          {({ Shards: shards }) => `${started.label} of ${counted(shards, "shard")} is complete.`}
+        </Operation>
+      )}
+      <Loaded answer={answer}>
+        {({ Snapshots: files }) => (
+          <List
+            label="Snapshots"
+            rows={files.toReversed()}
+            keyOf={(each) => each.Name}
+            columns={[
+              { title: "Taken", cell: (each) => <Moment utc={each.At} /> },
+              { title: "File", kind: "wrap", cell: (each) => each.Name },
+              { title: "Size", kind: "number", cell: (each) => size(each.SizeBytes) },
+              {
+                title: "Actions",
+                kind: "actions",
+                cell: ({ Name }) => (
+                  <Action<Started>
+                    label="Restore"
+                    title={`Restore ${Name}?`}
+                    done="The restore has started."
+                    onDone={watch("The restore")}
+                    fields={[
+                      SHARD_FIELD,
+                      { name: "key", label: "Key of the snapshot", type: "password", placeholder: "if it has its own" },
+                      {
+                        name: "replaces",
+                        type: "checkbox",
+                        label: "Overwrite shards that have keys",
+                        hint: "All that was stored in them since the snapshot is lost.",
+                      },
+                    ]}
+                    call={(values) =>
+                      post("admin/shards/restore", {
+                        ...place,
+                        ...chosen(values),
+                        Name,
+                        Replace: Boolean(values.replaces),
+                      })
+                    }
+                  />
+                ),
+              },
+            ]}
+          >
+            <Empty title="There are no snapshots here">
+              <p>Take one, or choose another folder or bucket.</p>
+            </Empty>
+          </List>
+        )}
+      </Loaded>
     </>
   );
 }
 
 function Overview() {
   return (
-    <Loaded answer={useAnswer<{ Schedules: Planned[] }>({ path: "admin/shards/schedules" }, POLL_MS)}>{({ Schedules: schedules }) => (
-      <>
-        <div class="bar"><h2 class="grow">Schedules</h2><a class="button" href={linkWith({ schedule: "new" })}>New schedule</a></div>
-        <List label="Schedules" rows={schedules} keyOf={(each) => each.Name} columns={[
-          { title: "Schedule", kind: "wrap", cell: (each) => (
-            <>{each.Name} {each.IsEncrypted && <Badge text="encrypted" isPlain />}<small>{each.Destinations.join(", ")}</small>{each.Error && <p class="trouble">Failed {each.Error}</p>}</>
-          ) },
-          { title: "When", cell: ({ FullBackupFrequency: cron, NextAt: next }) => <>{cron && (inWords(cron) ?? cron)}<small>{next ? <>next <Ago utc={next} /></> : "disabled"}</small></> },
-          { title: "Node", cell: (each) => each.ResponsibleNode }, { title: "Last success", cell: (each) => <Ago utc={each.LastSuccessAt} /> },
-          { title: "Actions", kind: "actions", cell: ({ Name: name }) => (
-            <Action label="Delete" kind="danger" title={`Delete the schedule ${name}?`} call={{ method: "DELETE", path: pathOf("admin/shards/schedules", { name }) }}>
-              <p>Its snapshots are kept.</p>
-            </Action>
-          ) },
-        ]}><p class="note">No snapshot is scheduled. A replica is not a backup: a deleted key disappears from every replica.</p></List>
-        <Files folder={schedules.flatMap((each) => each.Destinations).find((each) => each.startsWith("/"))} />
-      </>
-    )}</Loaded>
+    <Loaded answer={useAnswer<{ Schedules: Planned[] }>({ path: "admin/shards/schedules" }, POLL_MS)}>
+      {({ Schedules: schedules }) => (
+        <>
+          <div class="bar">
+            <h2 class="grow">Schedules</h2>
+            <a class="button" href={linkWith({ schedule: "new" })}>
+              New schedule
+            </a>
+          </div>
+          <List
+            label="Schedules"
+            rows={schedules}
+            keyOf={(each) => each.Name}
+            columns={[
+              {
+                title: "Schedule",
+                kind: "wrap",
+                cell: (each) => (
+                  <>
+                    {each.Name} {each.IsEncrypted && <Badge text="encrypted" isPlain />}
+                    <small>{each.Destinations.join(", ")}</small>
+                    {each.Error && <p class="trouble">Failed {each.Error}</p>}
+                  </>
+                ),
+              },
+              {
+                title: "When",
+                cell: ({ FullBackupFrequency: cron, NextAt: next }) => (
+                  <>
+                    {cron && (inWords(cron) ?? cron)}
+                    <small>
+                      {next ? (
+                        <>
+                          next <Ago utc={next} />
+                        </>
+                      ) : (
+                        "disabled"
+                      )}
+                    </small>
+                  </>
+                ),
+              },
+              { title: "Node", cell: (each) => each.ResponsibleNode },
+              { title: "Last success", cell: (each) => <Ago utc={each.LastSuccessAt} /> },
+              {
+                title: "Actions",
+                kind: "actions",
+                cell: ({ Name: name }) => (
+                  <Action
+                    label="Delete"
+                    kind="danger"
+                    title={`Delete the schedule ${name}?`}
+                    call={{ method: "DELETE", path: pathOf("admin/shards/schedules", { name }) }}
+                  >
+                    <p>Its snapshots are kept.</p>
+                  </Action>
+                ),
+              },
+            ]}
+          >
+            <p class="note">
+              No snapshot is scheduled. A replica is not a backup: a deleted key disappears from every replica.
+            </p>
+          </List>
+          <Files folder={schedules.flatMap((each) => each.Destinations).find((each) => each.startsWith("/"))} />
+        </>
+      )}
+    </Loaded>
   );
 }
 

@@ -22,4 +22,6 @@ export interface GroupInfo {
 }
 
 export const nodesOf = ({ NodesTopology: topology }: GroupInfo): GroupNode[] =>
-  (["Member", "Promotable", "Rehab"] as const).flatMap((role) => topology[`${role}s`].map((each) => ({ ...each, role })));
+  (["Member", "Promotable", "Rehab"] as const).flatMap((role) =>
+    topology[`${role}s`].map((each) => ({ ...each, role })),
+  );

@@ -1,7 +1,7 @@
 // The documents in conflict, those that were, and the rules.
 import { useMemo, useRef } from "preact/hooks";
 import { counted } from "../../format";
-import { Empty, Heading, Moment, Pager, Pending, Tabs, chosenTab, documentLink } from "../../parts/basics";
+import { chosenTab, documentLink, Empty, Heading, Moment, Pager, Pending, Tabs } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { linkWith, linkWithin, paging, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
@@ -17,22 +17,32 @@ const POLL_MS = 3_000;
 
 function Open({ database }: { database: string }) {
   const path = databasePath(database, "replication/conflicts", { start: paging().start, pageSize: PAGE_SIZE + 1 });
-  const answer = useAnswer<{ Results: { Id: string; ConflictsPerDocument: number; LastModified: string }[] }>({ path }, POLL_MS);
+  const answer = useAnswer<{ Results: { Id: string; ConflictsPerDocument: number; LastModified: string }[] }>(
+    { path },
+    POLL_MS,
+  );
   const rows = answer.value?.Results;
   if (!rows) return <Pending answer={answer} />;
   return (
     <>
       <List
-        label="Conflicts" rows={rows.slice(0, PAGE_SIZE)}
+        label="Conflicts"
+        rows={rows.slice(0, PAGE_SIZE)}
         columns={[
           { title: "Document", cell: ({ Id }) => <a href={linkWithin("databases/conflicts", { id: Id })}>{Id}</a> },
           { title: "Versions", kind: "number", cell: (each) => each.ConflictsPerDocument },
           { title: "Last modified", cell: (each) => <Moment utc={each.LastModified} /> },
         ]}
       >
-        <Empty title="There are no conflicts"><p>One arises when two nodes change a document before either has the other's change.</p></Empty>
+        <Empty title="There are no conflicts">
+          <p>One arises when two nodes change a document before either has the other's change.</p>
+        </Empty>
       </List>
-      {rows.length > 1 && may("admin") && <p class="quiet">A <a href={linkWith({ view: "Rules" })}>rule</a> resolves all of them at once, and those to come.</p>}
+      {rows.length > 1 && may("admin") && (
+        <p class="quiet">
+          A <a href={linkWith({ view: "Rules" })}>rule</a> resolves all of them at once, and those to come.
+        </p>
+      )}
       <Pager size={PAGE_SIZE} hasMore={rows.length > PAGE_SIZE} />
     </>
   );
@@ -46,9 +56,17 @@ function Conflict({ database, id }: { database: string; id: string }) {
   return (
     <>
       <Heading title={id} note={versions.length ? `${counted(versions.length, "version")} in conflict` : ""} />
-      {!response ? <Pending answer={answer} />
-        : versions.length ? <Merge database={database} id={id} versions={versions} />
-        : <Empty title="This document is not in conflict"><p><a href={documentLink(id)}>Open it</a></p></Empty>}
+      {!response ? (
+        <Pending answer={answer} />
+      ) : versions.length ? (
+        <Merge database={database} id={id} versions={versions} />
+      ) : (
+        <Empty title="This document is not in conflict">
+          <p>
+            <a href={documentLink(id)}>Open it</a>
+          </p>
+        </Empty>
+      )}
     </>
   );
 }
@@ -61,8 +79,17 @@ export function Conflicts({ database }: { database: string }) {
     <>
       <Heading title="Conflicts" />
       <Tabs names={VIEWS} />
-      {view === "Open" ? <Open database={database} /> : view === "Rules" ? <Rules database={database} />
-        : <RevisionList database={database} kind="resolved" empty="A resolved conflict is listed here, with its versions as revisions." />}
+      {view === "Open" ? (
+        <Open database={database} />
+      ) : view === "Rules" ? (
+        <Rules database={database} />
+      ) : (
+        <RevisionList
+          database={database}
+          kind="resolved"
+          empty="A resolved conflict is listed here, with its versions as revisions."
+        />
+      )}
     </>
   );
 }

@@ -17,7 +17,15 @@ import { type Version, writerOf } from "./versions";
 const [CHOICES_MAX, CHOICES_TEXT_LENGTH_MAX, VALUE_LENGTH_MAX] = [40, 200_000, 80];
 
 /** For each field that differs, a button for the value of each version. */
-function Choices({ versions, text, onChange }: { versions: Version[]; text: string; onChange: (text: string) => void }) {
+function Choices({
+  versions,
+  text,
+  onChange,
+}: {
+  versions: Version[];
+  text: string;
+  onChange: (text: string) => void;
+}) {
   const kept = versions.filter((each) => each.text);
   const rows = useMemo(() => differences(kept.map((each) => each.text)).slice(0, CHOICES_MAX), [versions]);
   if (!rows.length || text.length > CHOICES_TEXT_LENGTH_MAX) return null;
@@ -26,20 +34,43 @@ function Choices({ versions, text, onChange }: { versions: Version[]; text: stri
     const [value, present] = [values[index], isValid ? valueAt(text, path) : undefined];
     const shown = value?.replace(/\n\s*/g, " ") ?? "no such field";
     return (
-      <button type="button" class="choice" disabled={!isValid} aria-pressed={isValid && (value && pretty(value)) === (present && pretty(present))}
-        onClick={() => onChange(withValue(text, path, value))}>{shown.length > VALUE_LENGTH_MAX ? `${shown.slice(0, VALUE_LENGTH_MAX)}…` : shown}</button>
+      <button
+        type="button"
+        class="choice"
+        disabled={!isValid}
+        aria-pressed={isValid && (value && pretty(value)) === (present && pretty(present))}
+        onClick={() => onChange(withValue(text, path, value))}
+      >
+        {shown.length > VALUE_LENGTH_MAX ? `${shown.slice(0, VALUE_LENGTH_MAX)}…` : shown}
+      </button>
     );
   }
   return (
-    <List label="Fields that differ" rows={rows} columns={[
-      { title: "Field", cell: (each) => each.path.join(".") },
-      ...kept.map((version, index) => ({ title: `Take from version ${versions.indexOf(version) + 1}`, kind: "wrap" as const, cell: (each: Difference) => choice(each, index) })),
-    ]} />
+    <List
+      label="Fields that differ"
+      rows={rows}
+      columns={[
+        { title: "Field", cell: (each) => each.path.join(".") },
+        ...kept.map((version, index) => ({
+          title: `Take from version ${versions.indexOf(version) + 1}`,
+          kind: "wrap" as const,
+          cell: (each: Difference) => choice(each, index),
+        })),
+      ]}
+    />
   );
 }
 
 export function Merge({ database, id, versions }: { database: string; id: string; versions: Version[] }) {
-  const proposal = useMemo(() => merged(versions.toSorted((one, other) => other.modified.localeCompare(one.modified)).flatMap((each) => each.text ?? [])), [versions]);
+  const proposal = useMemo(
+    () =>
+      merged(
+        versions
+          .toSorted((one, other) => other.modified.localeCompare(one.modified))
+          .flatMap((each) => each.text ?? []),
+      ),
+    [versions],
+  );
   const [draft, change] = useDraft<{ text?: string; from?: Version[] }>({});
   const text = draft.text ?? proposal.text;
   const setText = (changed: string) => change({ text: changed, from: draft.from ?? versions });
@@ -52,26 +83,59 @@ export function Merge({ database, id, versions }: { database: string; id: string
       <div class="columns">
         {versions.map((each, index) => (
           <div class="bar note">
-            <strong>{title(index)}</strong><Vector text={each.vector} />
-            <span class="quiet grow">{writer(each) && `on node ${writer(each)}, `}<Moment utc={each.modified} /></span>
-            {each.text && may("write") && <button type="button" onClick={() => setText(each.text!)}>Use version {index + 1}</button>}
+            <strong>{title(index)}</strong>
+            <Vector text={each.vector} />
+            <span class="quiet grow">
+              {writer(each) && `on node ${writer(each)}, `}
+              <Moment utc={each.modified} />
+            </span>
+            {each.text && may("write") && (
+              <button type="button" onClick={() => setText(each.text!)}>
+                Use version {index + 1}
+              </button>
+            )}
           </div>
         ))}
       </div>
       {versions.slice(1).map((each, index) => (
-        <div class="sample"><Diff before={versions[0].text ?? ""} after={each.text ?? ""} titles={[title(0), title(index + 1)]} /></div>
+        <div class="sample">
+          <Diff before={versions[0].text ?? ""} after={each.text ?? ""} titles={[title(0), title(index + 1)]} />
+        </div>
       ))}
       {may("write") && (
         <>
           <div class="bar">
             <h2 class="grow">Proposed merge</h2>
-            <Action label="Delete the document" kind="danger" title={`Delete all versions of ${id}?`} call={{ method: "DELETE", path }} onDone={close} />
+            <Action
+              label="Delete the document"
+              kind="danger"
+              title={`Delete all versions of ${id}?`}
+              call={{ method: "DELETE", path }}
+              onDone={close}
+            />
           </div>
-          <Form label="Resolve and save" call={() => ({ method: "PUT", path, body: checked(text) })} done="The conflict is resolved." onDone={close}>
-            {draft.from && draft.from !== versions && <p class="error" role="alert">The versions have changed since you began. Compare them with your merge again.</p>}
+          <Form
+            label="Resolve and save"
+            call={() => ({ method: "PUT", path, body: checked(text) })}
+            done="The conflict is resolved."
+            onDone={close}
+          >
+            {draft.from && draft.from !== versions && (
+              <p class="error" role="alert">
+                The versions have changed since you began. Compare them with your merge again.
+              </p>
+            )}
             <p>
-              {versions.every((each) => each.text) ? "It has the fields of all versions." : "Saving it keeps the document, although one node has deleted it."}
-              {proposal.clashes.length > 0 && <> They differ in <mark>{proposal.clashes.join(", ")}</mark>, where it takes the latest value, or the items of all arrays.</>}
+              {versions.every((each) => each.text)
+                ? "It has the fields of all versions."
+                : "Saving it keeps the document, although one node has deleted it."}
+              {proposal.clashes.length > 0 && (
+                <>
+                  {" "}
+                  They differ in <mark>{proposal.clashes.join(", ")}</mark>, where it takes the latest value, or the
+                  items of all arrays.
+                </>
+              )}
             </p>
             <div class="columns links">
               <Editor label="Merged document" language="json" value={text} onChange={setText} />

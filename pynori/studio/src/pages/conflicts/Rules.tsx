@@ -2,19 +2,20 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Json, spell } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
-import { Action, Field, Form, type Values, perform } from "../../parts/actions";
+import { Action, Field, Form, perform, type Values } from "../../parts/actions";
 import { Empty, Pending, Problem } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { linkWith, route } from "../../route";
-import { type Answer, type Call, type Database, ask, databasePath, pathOf, useAnswer } from "../../server";
+import { type Answer, ask, type Call, type Database, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { leave, useDraft, useKept } from "../operations/draft";
 import { markOf } from "../query/rql";
 import { versionsCall, versionsOf } from "./versions";
 
-const FIRST_SCRIPT = "// docs has the versions. Return the merged document, resolveToTombstone, or nothing.\nreturn Object.assign({}, ...docs);";
+const FIRST_SCRIPT =
+  "// docs has the versions. Return the merged document, resolveToTombstone, or nothing.\nreturn Object.assign({}, ...docs);";
 const FIRST_VERSIONS = spell([{ Name: "John" }, { Name: "Doe" }], "");
 const [OFFERED_CONFLICTS, POLL_MS] = [100, 3_000];
 
@@ -37,15 +38,19 @@ interface Props {
   solver: Solver;
 }
 
-const saving = ({ database, solver }: Props, changed: Partial<Solver>): Call =>
-  ({ path: pathOf("admin/replication/conflicts/solver", { name: database }), body: { ...solver, Failures: undefined, ...changed } });
+const saving = ({ database, solver }: Props, changed: Partial<Solver>): Call => ({
+  path: pathOf("admin/replication/conflicts/solver", { name: database }),
+  body: { ...solver, Failures: undefined, ...changed },
+});
 
 const without = ({ ResolveByCollection }: Solver, collection: string) =>
   Object.fromEntries(Object.entries(ResolveByCollection).filter(([name]) => name !== collection));
 
 function ScriptEditor(props: Props & { collection: string }) {
   const { database, solver, collection } = props;
-  const [{ script }, change] = useDraft({ script: new Map(Object.entries(solver.ResolveByCollection)).get(collection)?.Script ?? FIRST_SCRIPT });
+  const [{ script }, change] = useDraft({
+    script: new Map(Object.entries(solver.ResolveByCollection)).get(collection)?.Script ?? FIRST_SCRIPT,
+  });
   const [versions, setVersions] = useState({ id: "", text: FIRST_VERSIONS, hasTombstone: false });
   const [{ value, error }, setTried] = useState<Answer<Tried>>({});
   const path = databasePath(database, "replication/conflicts", { pageSize: OFFERED_CONFLICTS });
@@ -70,29 +75,71 @@ function ScriptEditor(props: Props & { collection: string }) {
   async function test() {
     const problem = jsonProblem(versions.text);
     const body = `{"Script": ${JSON.stringify(script)}, "Documents": ${versions.text}, "HasTombstone": ${versions.hasTombstone}}`;
-    setTried(problem ? { error: `The versions are not valid JSON: ${problem.message}` }
-      : await perform("Test a merge script", { path: databasePath(database, "admin/replication/conflicts/solver/test"), body, as: "exact" }));
+    setTried(
+      problem
+        ? { error: `The versions are not valid JSON: ${problem.message}` }
+        : await perform("Test a merge script", {
+            path: databasePath(database, "admin/replication/conflicts/solver/test"),
+            body,
+            as: "exact",
+          }),
+    );
   }
 
   return (
     <>
       <Form
-        label="Save the script" done="The script is saved. It also resolves the open conflicts." onDone={close}
+        label="Save the script"
+        done="The script is saved. It also resolves the open conflicts."
+        onDone={close}
         fields={[{ name: "name", label: "Collection", value: collection, required: true }]}
         call={save}
-        buttons={<><button type="button" onClick={test}>Test</button><button type="button" onClick={close}>Cancel</button></>}
+        buttons={
+          <>
+            <button type="button" onClick={test}>
+              Test
+            </button>
+            <button type="button" onClick={close}>
+              Cancel
+            </button>
+          </>
+        }
       >
         <div class="columns">
           <div class="stack">
             <h2>Script</h2>
-            <Editor label="Script" language="javascript" value={script} onChange={(text) => change({ script: text })} onSubmit={test} lines={10} mark={markOf(script, error)} />
+            <Editor
+              label="Script"
+              language="javascript"
+              value={script}
+              onChange={(text) => change({ script: text })}
+              onSubmit={test}
+              lines={10}
+              mark={markOf(script, error)}
+            />
           </div>
           <div class="stack">
             <h2>Versions to test with</h2>
-            {ids.length > 0 && <Field label="Take them from" value={versions.id} options={[["", "Pasted versions"], ...ids]} onChange={take} />}
-            <Editor label="Versions" language="json" value={versions.text} onChange={(text) => setVersions((last) => ({ ...last, text }))} onSubmit={test} lines={10} />
+            {ids.length > 0 && (
+              <Field
+                label="Take them from"
+                value={versions.id}
+                options={[["", "Pasted versions"], ...ids]}
+                onChange={take}
+              />
+            )}
+            <Editor
+              label="Versions"
+              language="json"
+              value={versions.text}
+              onChange={(text) => setVersions((last) => ({ ...last, text }))}
+              onSubmit={test}
+              lines={10}
+            />
             <Field
-              type="checkbox" label="One more version is a deletion" value={versions.hasTombstone ? "true" : ""}
+              type="checkbox"
+              label="One more version is a deletion"
+              value={versions.hasTombstone ? "true" : ""}
               onChange={(isOn) => setVersions({ ...versions, hasTombstone: Boolean(isOn) })}
             />
           </div>
@@ -102,7 +149,11 @@ function ScriptEditor(props: Props & { collection: string }) {
       {value && (
         <div class="stack">
           <p role="status">
-            {value.IsTombstone ? "The script deletes the document." : value.IsResolved ? "The script gives this document." : "The script leaves the conflict to the other rules."}
+            {value.IsTombstone
+              ? "The script deletes the document."
+              : value.IsResolved
+                ? "The script gives this document."
+                : "The script leaves the conflict to the other rules."}
             {" Nothing was stored."}
           </p>
           {value.Output.length > 0 && <pre class="note">{value.Output.join("\n")}</pre>}
@@ -117,20 +168,42 @@ function ScriptEditor(props: Props & { collection: string }) {
 function Fallback(props: Props) {
   const { AuthoritativeNode, ResolveToLatest } = props.solver;
   const group = useAnswer<Database>({ path: pathOf("databases", { name: props.database }) }).value?.NodesTopology;
-  const tags = [...new Set([...[group?.Members, group?.Rehabs, group?.Promotables].flatMap((each) => each ?? []).map((each) => each.NodeTag), AuthoritativeNode ?? ""])];
-  if (!may("admin")) return <p>Authoritative node: {AuthoritativeNode ?? "none"}. The latest version {ResolveToLatest ? "wins" : "does not win"}.</p>;
+  const tags = [
+    ...new Set([
+      ...[group?.Members, group?.Rehabs, group?.Promotables].flatMap((each) => each ?? []).map((each) => each.NodeTag),
+      AuthoritativeNode ?? "",
+    ]),
+  ];
+  if (!may("admin"))
+    return (
+      <p>
+        Authoritative node: {AuthoritativeNode ?? "none"}. The latest version{" "}
+        {ResolveToLatest ? "wins" : "does not win"}.
+      </p>
+    );
   return (
     <div class="box">
       <Form
-        label="Save the rules" done="The rules are saved. They also resolve the open conflicts."
+        label="Save the rules"
+        done="The rules are saved. They also resolve the open conflicts."
         fields={[
-          { name: "node", label: "Authoritative node, whose version wins", value: AuthoritativeNode ?? "", options: [["", "None"], ...tags.filter(Boolean).sort()] },
           {
-            name: "latest", label: "Otherwise the latest version wins", type: "checkbox", value: ResolveToLatest ? "true" : "",
+            name: "node",
+            label: "Authoritative node, whose version wins",
+            value: AuthoritativeNode ?? "",
+            options: [["", "None"], ...tags.filter(Boolean).sort()],
+          },
+          {
+            name: "latest",
+            label: "Otherwise the latest version wins",
+            type: "checkbox",
+            value: ResolveToLatest ? "true" : "",
             hint: "Without a rule, a conflict stays open until someone saves the document.",
           },
         ]}
-        call={({ node, latest }) => saving(props, { AuthoritativeNode: node || null, ResolveToLatest: Boolean(latest) })}
+        call={({ node, latest }) =>
+          saving(props, { AuthoritativeNode: node || null, ResolveToLatest: Boolean(latest) })
+        }
       />
     </div>
   );
@@ -141,25 +214,55 @@ export function Rules({ database }: { database: string }) {
   const solver = useKept(answer.value);
   const { script = "", new: isNew } = route.value.given;
   if (!solver) return <Pending answer={answer} />;
-  if ((script || isNew) && may("admin")) return <ScriptEditor key={script} database={database} solver={solver} collection={script} />;
+  if ((script || isNew) && may("admin"))
+    return <ScriptEditor key={script} database={database} solver={solver} collection={script} />;
   const failures = new Map(Object.entries(solver.Failures ?? {}).map(([name, text]) => [name.toLowerCase(), text]));
-  const buttons = ([name]: [string, unknown]) => may("admin") && (
-    <>
-      <a class="button" href={linkWith({ script: name })}>Edit</a>
-      <Action label="Delete" kind="danger" title={`Delete the merge script of ${name}?`} call={saving({ database, solver }, { ResolveByCollection: without(solver, name) })} />
-    </>
-  );
+  const buttons = ([name]: [string, unknown]) =>
+    may("admin") && (
+      <>
+        <a class="button" href={linkWith({ script: name })}>
+          Edit
+        </a>
+        <Action
+          label="Delete"
+          kind="danger"
+          title={`Delete the merge script of ${name}?`}
+          call={saving({ database, solver }, { ResolveByCollection: without(solver, name) })}
+        />
+      </>
+    );
   return (
     <>
-      <div class="bar"><h2 class="grow">Merge scripts</h2>{may("admin") && <a class="button" href={linkWith({ new: "true" })}>New script</a>}</div>
+      <div class="bar">
+        <h2 class="grow">Merge scripts</h2>
+        {may("admin") && (
+          <a class="button" href={linkWith({ new: "true" })}>
+            New script
+          </a>
+        )}
+      </div>
       <List
-        label="Merge scripts" rows={Object.entries(solver.ResolveByCollection)} keyOf={([name]) => name}
+        label="Merge scripts"
+        rows={Object.entries(solver.ResolveByCollection)}
+        keyOf={([name]) => name}
         columns={[
-          { title: "Collection", cell: ([name]) => name }, { title: "Script", kind: "wrap", cell: ([, each]) => <code>{each.Script.replace(/\s+/g, " ").replace(/(?<=^.{120}).+/, "…")}</code> },
-          { title: "Last error", kind: "wrap", cell: ([name]) => <span class="trouble">{failures.get(name.toLowerCase())}</span> }, { title: "Actions", kind: "actions", cell: buttons },
+          { title: "Collection", cell: ([name]) => name },
+          {
+            title: "Script",
+            kind: "wrap",
+            cell: ([, each]) => <code>{each.Script.replace(/\s+/g, " ").replace(/(?<=^.{120}).+/, "…")}</code>,
+          },
+          {
+            title: "Last error",
+            kind: "wrap",
+            cell: ([name]) => <span class="trouble">{failures.get(name.toLowerCase())}</span>,
+          },
+          { title: "Actions", kind: "actions", cell: buttons },
         ]}
       >
-        <Empty title="No collection has a merge script"><p>A script makes one document of the versions in conflict.</p></Empty>
+        <Empty title="No collection has a merge script">
+          <p>A script makes one document of the versions in conflict.</p>
+        </Empty>
       </List>
       <h2>Where no script decides</h2>
       <Fallback database={database} solver={solver} />

@@ -13,7 +13,12 @@ export function differences(values: (string | undefined)[], path: string[] = [])
   if (new Set(values.map((each) => each && pretty(each))).size < 2) return [];
   if (!values.every(isObject)) return [{ path, values }];
   const all = values.map((each) => membersOf(each));
-  return [...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name) => differences(all.map((each) => each.get(name)), [...path, name]));
+  return [...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name) =>
+    differences(
+      all.map((each) => each.get(name)),
+      [...path, name],
+    ),
+  );
 }
 
 /** The text must be valid JSON. */

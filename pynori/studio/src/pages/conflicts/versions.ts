@@ -12,21 +12,27 @@ export interface Version {
   modified: string;
 }
 
-export const versionsCall = (database: string, docId: string): Call =>
-  ({ path: databasePath(database, "replication/conflicts", { docId }), as: "text" });
-
-export const versionsOf = (response: string): Version[] => resultsOf(response).map((each) => {
-  const members = membersOf(each);
-  const whole = members.get("Doc")!;
-  const [vector, modified] = ["ChangeVector", "LastModified"].map((name) => JSON.parse(members.get(name)!));
-  return { text: whole === "null" ? undefined : editable(whole), whole, vector, modified };
+export const versionsCall = (database: string, docId: string): Call => ({
+  path: databasePath(database, "replication/conflicts", { docId }),
+  as: "text",
 });
 
-const entriesOf = (vector: string) => [...vector.matchAll(/([^\s,:]+):(\d+)-([^\s,]+)/g)].map(([, tag, etag, id]) => ({ tag, etag: BigInt(etag), id }));
+export const versionsOf = (response: string): Version[] =>
+  resultsOf(response).map((each) => {
+    const members = membersOf(each);
+    const whole = members.get("Doc")!;
+    const [vector, modified] = ["ChangeVector", "LastModified"].map((name) => JSON.parse(members.get(name)!));
+    return { text: whole === "null" ? undefined : editable(whole), whole, vector, modified };
+  });
+
+const entriesOf = (vector: string) =>
+  [...vector.matchAll(/([^\s,:]+):(\d+)-([^\s,]+)/g)].map(([, tag, etag, id]) => ({ tag, etag: BigInt(etag), id }));
 
 /** The tag of the node that wrote a version, if only one entry of its change vector is unknown to the other versions. */
 export function writerOf(version: Version, all: Version[]): string | undefined {
   const known = all.filter((each) => each !== version).flatMap((each) => entriesOf(each.vector));
-  const own = entriesOf(version.vector).filter(({ id, etag }) => !known.some((each) => each.id === id && each.etag >= etag));
+  const own = entriesOf(version.vector).filter(
+    ({ id, etag }) => !known.some((each) => each.id === id && each.etag >= etag),
+  );
   return own.length === 1 ? own[0].tag : undefined;
 }

@@ -24,11 +24,18 @@ const NEW: Entry = { Key: "", Index: 0, Value: { Object: "" } };
 const valueOf = (entry: Entry): Json => entry.Value?.Object ?? null;
 
 const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject | null }) =>
-  !Successful && `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${spell(Value.Object)}` : "no value"}.`;
+  !Successful &&
+  `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${spell(Value.Object)}` : "no value"}.`;
 
 function Change({ database, entry, onClose }: { database: string; entry: Entry; onClose: () => void }) {
   const [text, setText] = useState(spell(valueOf(entry), ""));
-  const expiry = { name: "expires", label: "Expires", type: "datetime-local", value: localOf(+dateOf(metadata(entry.Value, "@expires"))), hint: "In local time. Empty: never." };
+  const expiry = {
+    name: "expires",
+    label: "Expires",
+    type: "datetime-local",
+    value: localOf(+dateOf(metadata(entry.Value, "@expires"))),
+    hint: "In local time. Empty: never.",
+  };
   function call({ key = entry.Key, expires }: Values) {
     const problem = jsonProblem(text);
     if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
@@ -39,7 +46,13 @@ function Change({ database, entry, onClose }: { database: string; entry: Entry; 
   }
   return (
     <Dialog title={entry.Key || "New value"} onClose={onClose}>
-      <Form label="Save" fields={entry.Key ? [expiry] : [{ name: "key", label: "Key", required: true }, expiry]} call={call} check={refusal} onDone={onClose}>
+      <Form
+        label="Save"
+        fields={entry.Key ? [expiry] : [{ name: "key", label: "Key", required: true }, expiry]}
+        call={call}
+        check={refusal}
+        onDone={onClose}
+      >
         <Editor label="Value" language="json" value={text} onChange={setText} lines={5} />
       </Form>
     </Dialog>
@@ -49,33 +62,63 @@ function Change({ database, entry, onClose }: { database: string; entry: Entry; 
 export function CompareExchange({ database }: { database: string }) {
   const { prefix = "" } = route.value.given;
   const [edited, setEdited] = useState<Entry>();
-  const path = databasePath(database, "cmpxchg", { startsWith: prefix, start: paging().start, pageSize: PAGE_SIZE + 1 });
+  const path = databasePath(database, "cmpxchg", {
+    startsWith: prefix,
+    start: paging().start,
+    pageSize: PAGE_SIZE + 1,
+  });
   const answer = useAnswer<{ Results: Entry[] }>({ path, as: "exact" });
   const entries = answer.value?.Results;
-  const buttons = (entry: Entry) => may("write") && (
-    <>
-      <button type="button" onClick={() => setEdited(entry)}>Edit</button>
-      <Action
-        label="Delete" kind="danger" title={`Delete the compare-exchange value ${entry.Key}?`} check={refusal}
-        call={{ method: "DELETE", path: databasePath(database, "cmpxchg", { key: entry.Key, index: entry.Index }) }}
-      />
-    </>
-  );
+  const buttons = (entry: Entry) =>
+    may("write") && (
+      <>
+        <button type="button" onClick={() => setEdited(entry)}>
+          Edit
+        </button>
+        <Action
+          label="Delete"
+          kind="danger"
+          title={`Delete the compare-exchange value ${entry.Key}?`}
+          check={refusal}
+          call={{ method: "DELETE", path: databasePath(database, "cmpxchg", { key: entry.Key, index: entry.Index }) }}
+        />
+      </>
+    );
   return (
     <>
-      <Heading title="Compare-exchange">{may("write") && <button type="button" class="primary" onClick={() => setEdited(NEW)}>New value</button>}</Heading>
-      <Field label="Keys that begin with" value={prefix} onChange={(value) => replace(linkWith({ prefix: value, start: "" }))} />
-      {!entries ? <Pending answer={answer} /> : (
+      <Heading title="Compare-exchange">
+        {may("write") && (
+          <button type="button" class="primary" onClick={() => setEdited(NEW)}>
+            New value
+          </button>
+        )}
+      </Heading>
+      <Field
+        label="Keys that begin with"
+        value={prefix}
+        onChange={(value) => replace(linkWith({ prefix: value, start: "" }))}
+      />
+      {!entries ? (
+        <Pending answer={answer} />
+      ) : (
         <List
-          label="Values" rows={entries.slice(0, PAGE_SIZE)} keyOf={(each) => each.Key}
+          label="Values"
+          rows={entries.slice(0, PAGE_SIZE)}
+          keyOf={(each) => each.Key}
           columns={[
-            { title: "Key", cell: (each) => each.Key }, { title: "Value", kind: "wrap", cell: (each) => <code>{spell(valueOf(each)).slice(0, 1_000)}</code> },
+            { title: "Key", cell: (each) => each.Key },
+            { title: "Value", kind: "wrap", cell: (each) => <code>{spell(valueOf(each)).slice(0, 1_000)}</code> },
             { title: "Index", kind: "number", cell: (each) => each.Index },
-            { title: "Expires", cell: ({ Value }) => metadata(Value, "@expires") && <Moment utc={metadata(Value, "@expires")} /> },
+            {
+              title: "Expires",
+              cell: ({ Value }) => metadata(Value, "@expires") && <Moment utc={metadata(Value, "@expires")} />,
+            },
             { title: "Actions", kind: "actions", cell: buttons },
           ]}
         >
-          <Empty title="There are no values here"><p>The whole cluster agrees on a compare-exchange value, so it can reserve a name or hold a lock.</p></Empty>
+          <Empty title="There are no values here">
+            <p>The whole cluster agrees on a compare-exchange value, so it can reserve a name or hold a lock.</p>
+          </Empty>
         </List>
       )}
       <Pager size={PAGE_SIZE} hasMore={(entries?.length ?? 0) > PAGE_SIZE} />

@@ -4,7 +4,20 @@ import { size } from "../../format";
 import { member, metadata } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
 import { Action } from "../../parts/actions";
-import { Copy, Empty, Heading, Moment, Pending, Problem, Tabs, Vector, chosenTab, documentLink, lazy, useIsId } from "../../parts/basics";
+import {
+  Copy,
+  chosenTab,
+  documentLink,
+  Empty,
+  Heading,
+  lazy,
+  Moment,
+  Pending,
+  Problem,
+  Tabs,
+  useIsId,
+  Vector,
+} from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { Editor } from "../../parts/heavy";
 import { go, linkWithin, route, unsaved } from "../../route";
@@ -38,16 +51,40 @@ function Facts({ stored }: { stored: Stored }) {
   return (
     <dl tabIndex={0}>
       <dt>Collection</dt>
-      <dd><a href={linkWithin("databases/documents", { collection })}>{collection}</a></dd>
+      <dd>
+        <a href={linkWithin("databases/documents", { collection })}>{collection}</a>
+      </dd>
       <dt>Last modified</dt>
-      <dd><Moment utc={metadata(stored.head, "@last-modified")} /></dd>
-      {Object.entries({ "@expires": "Expires", "@refresh": "Is refreshed", "@archive-at": "Is archived" }).map(([name, title]) =>
-        !Number.isNaN(Date.parse(metadata(stored.head, name))) && <><dt>{title}</dt><dd><Moment utc={metadata(stored.head, name)} /></dd></>)}
+      <dd>
+        <Moment utc={metadata(stored.head, "@last-modified")} />
+      </dd>
+      {Object.entries({ "@expires": "Expires", "@refresh": "Is refreshed", "@archive-at": "Is archived" }).map(
+        ([name, title]) =>
+          !Number.isNaN(Date.parse(metadata(stored.head, name))) && (
+            <>
+              <dt>{title}</dt>
+              <dd>
+                <Moment utc={metadata(stored.head, name)} />
+              </dd>
+            </>
+          ),
+      )}
       <dt>Size as JSON</dt>
       <dd>{size(stored.sizeBytes)}</dd>
       <dt>Change vector</dt>
-      <dd><Vector text={metadata(stored.head, "@change-vector")} /></dd>
-      {related.length > 0 && <><dt>Related documents</dt><dd class="related">{related.map((id) => <a href={documentLink(id)}>{id}</a>)}</dd></>}
+      <dd>
+        <Vector text={metadata(stored.head, "@change-vector")} />
+      </dd>
+      {related.length > 0 && (
+        <>
+          <dt>Related documents</dt>
+          <dd class="related">
+            {related.map((id) => (
+              <a href={documentLink(id)}>{id}</a>
+            ))}
+          </dd>
+        </>
+      )}
     </dl>
   );
 }
@@ -61,18 +98,32 @@ interface Draft {
 
 /** Shown when the stored document is no longer the one from which the draft came. */
 function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDraft: (draft?: Draft) => void }) {
-  const rebased = (text: string) => onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
+  const rebased = (text: string) =>
+    onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
   const canMerge = () => stored && draft.text.trimStart().startsWith("{") && !jsonProblem(draft.text);
-  const merge = useMemo(() => (canMerge() ? merged([draft.text, stored!.text], draft.base) : undefined), [draft, stored]);
+  const merge = useMemo(
+    () => (canMerge() ? merged([draft.text, stored!.text], draft.base) : undefined),
+    [draft, stored],
+  );
   return (
     <section class="stack clash" aria-label="Concurrent change">
       <div class="bar">
         <strong class="grow">Someone else has {stored ? "changed" : "deleted"} this document.</strong>
-        {merge && <button type="button" class="primary" onClick={() => rebased(merge.text)}>Merge both changes</button>}
-        <button type="button" onClick={() => rebased(draft.text)}>Keep mine</button>
-        <button type="button" onClick={() => onDraft()}>Discard mine</button>
+        {merge && (
+          <button type="button" class="primary" onClick={() => rebased(merge.text)}>
+            Merge both changes
+          </button>
+        )}
+        <button type="button" onClick={() => rebased(draft.text)}>
+          Keep mine
+        </button>
+        <button type="button" onClick={() => onDraft()}>
+          Discard mine
+        </button>
       </div>
-      {merge?.clashes.length ? <p>You both changed {merge.clashes.join(", ")}. A merge keeps your value there.</p> : null}
+      {merge?.clashes.length ? (
+        <p>You both changed {merge.clashes.join(", ")}. A merge keeps your value there.</p>
+      ) : null}
       {stored && <Diff before={stored.text} after={draft.text} titles={["Stored now", "Your version"]} />}
     </section>
   );
@@ -85,26 +136,46 @@ function useDraft(database: string, id: string) {
   /** Shown between a save and the response that has it. */
   const [saved, setSaved] = useState<Draft & { over?: Stored }>();
   const path = databasePath(database, "docs", { id });
-  const now: Draft | undefined = saved && saved.over === stored ? saved
-    : stored && { text: stored.text, base: stored.text, vector: metadata(stored.head, "@change-vector") };
+  const now: Draft | undefined =
+    saved && saved.over === stored
+      ? saved
+      : stored && { text: stored.text, base: stored.text, vector: metadata(stored.head, "@change-vector") };
   const shown = draft ?? now;
   const differs = Boolean(draft) && draft!.base !== (now?.base ?? "");
   // Attachments and counters change the vector but not the text, and then the newer vector holds.
   const vector = (differs ? draft : now)?.vector;
   const saving = useSaving(
     Boolean(draft),
-    () => ({ method: "PUT", path, body: checked(shown!.text), headers: { [vector ? "If-Match" : "If-None-Match"]: vector ? `"${vector}"` : "*" } }),
+    () => ({
+      method: "PUT",
+      path,
+      body: checked(shown!.text),
+      headers: { [vector ? "If-Match" : "If-None-Match"]: vector ? `"${vector}"` : "*" },
+    }),
     ({ ChangeVector }) => {
       const text = pretty(shown!.text);
       setSaved({ text, base: text, vector: ChangeVector, over: stored });
       // What was typed while the save was on its way remains a draft.
-      setDraft((last) => (last && last.text !== shown!.text ? { text: last.text, base: text, vector: ChangeVector } : undefined));
+      setDraft((last) =>
+        last && last.text !== shown!.text ? { text: last.text, base: text, vector: ChangeVector } : undefined,
+      );
     },
   );
   useUnsaved(Boolean(draft));
   const replace = (next?: Draft) => (setDraft(next), saving.forget());
   const change = (text: string) => replace(text === shown!.base ? undefined : { ...shown!, text });
-  return { answer, stored, draft, shown, path, saving, replace, change, isClash: differs && !saving.isBusy && answer.status !== 409, vector: now?.vector };
+  return {
+    answer,
+    stored,
+    draft,
+    shown,
+    path,
+    saving,
+    replace,
+    change,
+    isClash: differs && !saving.isBusy && answer.status !== 409,
+    vector: now?.vector,
+  };
 }
 
 function Existing({ database, id }: { database: string; id: string }) {
@@ -119,39 +190,85 @@ function Existing({ database, id }: { database: string; id: string }) {
       <Heading title={id} note={draft && "Not saved"}>
         {isEdited ? saving.curl : <Copy label="Copy as curl" text={asCurl({ path })} />}
         {shown && <Copy label="Copy JSON" text={shown.text} />}
-        {stored && may("write") && <a class="button" href={linkWithin("databases/edit", { clone: id })}>Clone</a>}
+        {stored && may("write") && (
+          <a class="button" href={linkWithin("databases/edit", { clone: id })}>
+            Clone
+          </a>
+        )}
         {stored && (
           <Action
-            label="Delete" kind="danger" needs="write" title={`Delete the document ${id}?`}
+            label="Delete"
+            kind="danger"
+            needs="write"
+            title={`Delete the document ${id}?`}
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
             onDone={() => ((unsaved.isThere = false), go(linkWithin("databases/documents", { collection })))}
           >
             <p>Its attachments, counters and time series are deleted too.</p>
           </Action>
         )}
-        {isEdited && <button type="button" class="primary" disabled={!draft} aria-busy={saving.isBusy} onClick={saving.save}>Save</button>}
+        {isEdited && (
+          <button type="button" class="primary" disabled={!draft} aria-busy={saving.isBusy} onClick={saving.save}>
+            Save
+          </button>
+        )}
       </Heading>
       <div class="bar toolbar">
-        <Tabs names={names} counts={{ Attachments: countOf("@attachments"), Counters: countOf("@counters"), "Time series": countOf("@timeseries") }} />
+        <Tabs
+          names={names}
+          counts={{
+            Attachments: countOf("@attachments"),
+            Counters: countOf("@counters"),
+            "Time series": countOf("@timeseries"),
+          }}
+        />
         <span class="grow" />
-        {isEdited && draft && <>{saving.format(draft.text, change)}<button type="button" onClick={() => replace()}>Discard changes</button></>}
+        {isEdited && draft && (
+          <>
+            {saving.format(draft.text, change)}
+            <button type="button" onClick={() => replace()}>
+              Discard changes
+            </button>
+          </>
+        )}
       </div>
-      <Problem error={isClash && saving.status === 409 ? "Not saved: the document has changed since you opened it." : saving.error} />
+      <Problem
+        error={
+          isClash && saving.status === 409 ? "Not saved: the document has changed since you opened it." : saving.error
+        }
+      />
       {isClash && <Clash draft={draft!} stored={stored} onDraft={replace} />}
       {answer.status === 409 && (
-        <p class="note">This document is in conflict. <a href={linkWithin("databases/conflicts", { id })}>Resolve the conflict</a></p>
+        <p class="note">
+          This document is in conflict. <a href={linkWithin("databases/conflicts", { id })}>Resolve the conflict</a>
+        </p>
       )}
-      {Tab ? <Tab database={database} id={id} stored={stored} /> : shown ? (
+      {Tab ? (
+        <Tab database={database} id={id} stored={stored} />
+      ) : shown ? (
         <div class="document">
-          <Editor label="Document" language="json" fills value={shown.text} onChange={may("write") ? change : undefined} onSubmit={saving.save} />
+          <Editor
+            label="Document"
+            language="json"
+            fills
+            value={shown.text}
+            onChange={may("write") ? change : undefined}
+            onSubmit={saving.save}
+          />
           {stored && <Facts stored={stored} />}
         </div>
       ) : answer.value || answer.status === 404 ? (
         <Empty title="There is no document with this id">
           <p>Choose a collection to see its ids.{may("server") && " A deleted document may still have revisions."}</p>
-          {may("write") && <p><a href={linkWithin("databases/edit", { newId: id })}>Create it</a></p>}
+          {may("write") && (
+            <p>
+              <a href={linkWithin("databases/edit", { newId: id })}>Create it</a>
+            </p>
+          )}
         </Empty>
-      ) : answer.status !== 409 && <Pending answer={answer} />}
+      ) : (
+        answer.status !== 409 && <Pending answer={answer} />
+      )}
     </>
   );
 }
@@ -159,5 +276,9 @@ function Existing({ database, id }: { database: string; id: string }) {
 export function Document({ database }: { database: string }) {
   const { id, clone, newId, collection } = route.value.given;
   Editor.preload();
-  return id ? <Existing key={id} database={database} id={id} /> : <NewDocument key={`${clone} ${newId} ${collection}`} database={database} />;
+  return id ? (
+    <Existing key={id} database={database} id={id} />
+  ) : (
+    <NewDocument key={`${clone} ${newId} ${collection}`} database={database} />
+  );
 }

@@ -4,7 +4,7 @@ import { fieldsOf } from "../../fields";
 import { counted, queryOf } from "../../format";
 import { type JsonObject, metadata } from "../../json";
 import { Action, Dialog, Field } from "../../parts/actions";
-import { Copy, Empty, Heading, KnownCollections, Pending, Problem, Tabs, chosenTab } from "../../parts/basics";
+import { Copy, chosenTab, Empty, Heading, KnownCollections, Pending, Problem, Tabs } from "../../parts/basics";
 import { titlesOf } from "../../parts/columns";
 import { JsonView } from "../../parts/JsonView";
 import { Operation, type Started } from "../../parts/Operation";
@@ -13,7 +13,7 @@ import { linkWith, linkWithin, paging, replace, route } from "../../route";
 import { asCurl, databasePath, urlOf, useAnswer } from "../../server";
 import { may, recall, remember } from "../../session";
 import { sampleCall } from "../start/creating";
-import { PAGE_SIZE, isShortened, listing, usePages } from "./pagesOf";
+import { isShortened, listing, PAGE_SIZE, usePages } from "./pagesOf";
 import { Schema } from "./Schema";
 import { Selected } from "./Selected";
 
@@ -37,23 +37,45 @@ function useColumns({ database, collection }: Place): [string[] | undefined, (co
   return [route.value.given.columns?.split("\n") ?? recall(key, undefined), choose];
 }
 
-function ColumnChoice({ rows, usual, chosen, choose }: { rows: JsonObject[]; usual: string[]; chosen?: string[]; choose: (columns?: string[]) => void }) {
+function ColumnChoice({
+  rows,
+  usual,
+  chosen,
+  choose,
+}: {
+  rows: JsonObject[];
+  usual: string[];
+  chosen?: string[];
+  choose: (columns?: string[]) => void;
+}) {
   const [isOpen, setOpen] = useState(false);
   const shown = chosen ?? usual;
-  const paths = () => fieldsOf(rows).map((each) => each.path).filter((each) => !each.endsWith("[]"));
+  const paths = () =>
+    fieldsOf(rows)
+      .map((each) => each.path)
+      .filter((each) => !each.endsWith("[]"));
   return (
     <>
-      <button type="button" onClick={() => setOpen(true)}>Columns</button>
+      <button type="button" onClick={() => setOpen(true)}>
+        Columns
+      </button>
       {isOpen && (
         <Dialog title="Columns" onClose={() => setOpen(false)}>
           <div class="bar">
-            <button type="button" onClick={() => choose([])}>Only the id</button>
-            <button type="button" onClick={() => choose()}>Reset</button>
+            <button type="button" onClick={() => choose([])}>
+              Only the id
+            </button>
+            <button type="button" onClick={() => choose()}>
+              Reset
+            </button>
           </div>
           <div class="fields">
             {[...new Set([...paths(), ...titlesOf(rows), ...usual, ...shown])].map((name) => (
               <Field
-                key={name} type="checkbox" label={name} value={shown.includes(name) ? "true" : ""}
+                key={name}
+                type="checkbox"
+                label={name}
+                value={shown.includes(name) ? "true" : ""}
                 onChange={(isOn) => choose(isOn ? [...shown, name] : shown.filter((each) => each !== name))}
               />
             ))}
@@ -71,7 +93,10 @@ function useTopRow(): { start: number; onTop: (index: number) => void } {
   function onTop(index: number) {
     const { hash } = location;
     clearTimeout(timer.current);
-    timer.current = setTimeout(() => location.hash === hash && replace(linkWith({ start: index ? `${index}` : "" })), SCROLL_PAUSE_MS);
+    timer.current = setTimeout(
+      () => location.hash === hash && replace(linkWith({ start: index ? `${index}` : "" })),
+      SCROLL_PAUSE_MS,
+    );
   }
   return { start: paging().start, onTop };
 }
@@ -89,18 +114,36 @@ function Rows({ database, collection, rows, total }: Place & { rows: JsonObject[
     for (const row of changed) isSelected ? next.set(metadata(row, "@id"), row) : next.delete(metadata(row, "@id"));
     setSelected(next);
   }
-  const notes = [total > rows.length && `The ${rows.length} newest.`, rows.some(isShortened) && "Large documents are shortened."];
+  const notes = [
+    total > rows.length && `The ${rows.length} newest.`,
+    rows.some(isShortened) && "Large documents are shortened.",
+  ];
   return (
     <>
       <div class="bar toolbar">
-        <Tabs names={VIEWS} /><span class="grow" />
+        <Tabs names={VIEWS} />
+        <span class="grow" />
         {view === "JSON" && <span class="quiet">{notes.filter(Boolean).join(" ")}</span>}
-        {selected.size > 0 && <Selected database={database} rows={[...selected.values()]} clear={() => setSelected(new Map())} />}
-        {view === "Table" && <ColumnChoice rows={models} usual={titlesOf(models, isMixed)} chosen={chosen} choose={choose} />}
+        {selected.size > 0 && (
+          <Selected database={database} rows={[...selected.values()]} clear={() => setSelected(new Map())} />
+        )}
+        {view === "Table" && (
+          <ColumnChoice rows={models} usual={titlesOf(models, isMixed)} chosen={chosen} choose={choose} />
+        )}
       </div>
       <Problem error={error} />
-      {view === "Schema" ? <Schema database={database} collection={collection} /> : view === "JSON" ? <JsonView value={rows} /> : (
-        <Table rows={models} chosen={chosen} isMixed={isMixed} source={source} selection={{ all: rows, has: (row) => selected.has(metadata(row, "@id")), set }} />
+      {view === "Schema" ? (
+        <Schema database={database} collection={collection} />
+      ) : view === "JSON" ? (
+        <JsonView value={rows} />
+      ) : (
+        <Table
+          rows={models}
+          chosen={chosen}
+          isMixed={isMixed}
+          source={source}
+          selection={{ all: rows, has: (row) => selected.has(metadata(row, "@id")), set }}
+        />
       )}
     </>
   );
@@ -109,14 +152,20 @@ function Rows({ database, collection, rows, total }: Place & { rows: JsonObject[
 function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) {
   return (
     <Empty title="There are no documents here">
-      {!may("write") ? <p>Documents appear here when a program stores them.</p> : (
-        <p>Write a new document, or <a href={linkWithin("databases/import")}>import a CSV, JSON or Excel file</a>.</p>
+      {!may("write") ? (
+        <p>Documents appear here when a program stores them.</p>
+      ) : (
+        <p>
+          Write a new document, or <a href={linkWithin("databases/import")}>import a CSV, JSON or Excel file</a>.
+        </p>
       )}
       {isBlank && (
         <div class="bar">
           <Action label="Load the sample" needs="admin" call={sampleCall(database)} done="The sample is loaded." />
           <Action
-            label="Load the shop for RavenDB's examples" needs="admin" call={{ method: "POST", path: databasePath(database, "studio/sample-data") }}
+            label="Load the shop for RavenDB's examples"
+            needs="admin"
+            call={{ method: "POST", path: databasePath(database, "studio/sample-data") }}
             done="The shop is loaded, with its indexes, revisions and attachments."
           />
         </div>
@@ -128,7 +177,8 @@ function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) 
 function Collection({ database, collection }: Place) {
   const call = listing(database, collection, 0, PAGE_SIZE);
   const known = useContext(KnownCollections);
-  const counts = !collection ? known?.CountOfDocuments
+  const counts = !collection
+    ? known?.CountOfDocuments
     : Object.entries(known?.Collections ?? {}).find(([name]) => name.toLowerCase() === collection.toLowerCase())?.[1];
   const answer = useAnswer<{ Results: JsonObject[] }>(call, undefined, counts);
   const [deletion, setDeletion] = useState<Started>();
@@ -138,23 +188,53 @@ function Collection({ database, collection }: Place) {
   return (
     <>
       <Heading title={collection || "All documents"} note={total ? `${counted(total, "document")}, newest first` : ""}>
-        <Copy label="Copy as curl" text={asCurl({ path: databasePath(database, collection ? "collections/docs" : "docs", { name: collection, pageSize: PAGE_SIZE }) })} />
+        <Copy
+          label="Copy as curl"
+          text={asCurl({
+            path: databasePath(database, collection ? "collections/docs" : "docs", {
+              name: collection,
+              pageSize: PAGE_SIZE,
+            }),
+          })}
+        />
         {total > 0 && may("server") && (
-          <a class="button" href={urlOf(databasePath(database, "streams/queries", { query, format: "csv" }))} download={`${collection ?? database}.csv`}>Export CSV</a>
+          <a
+            class="button"
+            href={urlOf(databasePath(database, "streams/queries", { query, format: "csv" }))}
+            download={`${collection ?? database}.csv`}
+          >
+            Export CSV
+          </a>
         )}
         {collection && total > 0 && (
           <Action
-            label="Delete all" kind="danger" needs="write" title={`Delete all ${counted(total, "document")} of ${collection}?`}
-            typeToConfirm={collection} call={{ method: "DELETE", path: databasePath(database, "queries"), body: { Query: query } }}
-            done="" onDone={setDeletion}
+            label="Delete all"
+            kind="danger"
+            needs="write"
+            title={`Delete all ${counted(total, "document")} of ${collection}?`}
+            typeToConfirm={collection}
+            call={{ method: "DELETE", path: databasePath(database, "queries"), body: { Query: query } }}
+            done=""
+            onDone={setDeletion}
           />
         )}
-        <a class="button" href={linkWithin("databases/query", { query })}>Query these</a>
-        {may("write") && <a class="button primary" href={linkWithin("databases/edit", { collection })}>New document</a>}
+        <a class="button" href={linkWithin("databases/query", { query })}>
+          Query these
+        </a>
+        {may("write") && (
+          <a class="button primary" href={linkWithin("databases/edit", { collection })}>
+            New document
+          </a>
+        )}
       </Heading>
       {deletion && <Operation id={deletion.OperationId} database={database} label="The deletion" />}
-      {!rows ? <Pending answer={answer} /> : rows.length ? <Rows database={database} collection={collection} rows={rows} total={total} />
-        : <Nothing database={database} isBlank={known?.CountOfDocuments === 0} />}
+      {!rows ? (
+        <Pending answer={answer} />
+      ) : rows.length ? (
+        <Rows database={database} collection={collection} rows={rows} total={total} />
+      ) : (
+        <Nothing database={database} isBlank={known?.CountOfDocuments === 0} />
+      )}
     </>
   );
 }

@@ -1,9 +1,9 @@
 // A document that is not stored yet: one with the fields of its collection, or a clone.
 import { useContext, useRef, useState } from "preact/hooks";
-import { type Json, type JsonObject, isNumber, isObject, member, spell } from "../../json";
+import { isNumber, isObject, type Json, type JsonObject, member, spell } from "../../json";
 import { pretty } from "../../jsonText";
 import { Field, perform } from "../../parts/actions";
-import { Heading, KnownCollections, Pending, Problem, documentLink } from "../../parts/basics";
+import { documentLink, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
 import { go, route, unsaved } from "../../route";
 import { type Call, databasePath, useAnswer } from "../../server";
@@ -12,21 +12,38 @@ import { listing } from "./pagesOf";
 import { checked, newIdLike } from "./stored";
 
 /** The shape of a value, without its content. */
-const blank = (value: Json): Json => Array.isArray(value) ? value.slice(0, 1).filter(isObject).map(blank)
-  : isObject(value) ? Object.fromEntries(Object.entries(value).map(([name, each]) => [name, blank(each)]))
-  : isNumber(value) ? 0 : typeof value === "string" ? "" : value && false;
+const blank = (value: Json): Json =>
+  Array.isArray(value)
+    ? value.slice(0, 1).filter(isObject).map(blank)
+    : isObject(value)
+      ? Object.fromEntries(Object.entries(value).map(([name, each]) => [name, blank(each)]))
+      : isNumber(value)
+        ? 0
+        : typeof value === "string"
+          ? ""
+          : value && false;
 
 /** For the id of a clone, the commands that copy the attachments, counters and time series of the original. */
 function useCopying(database: string, Id?: string, original?: Stored): ((to: string) => object[]) | undefined {
   const listed = (name: string) => (member(original?.head["@metadata"], name) ?? []) as Json[];
   const call = listed("@counters").length ? { path: databasePath(database, "counters", { docId: Id }) } : undefined;
   const counters = useAnswer<{ Counters: { CounterName: string; TotalValue: Json }[] }>(call).value?.Counters ?? [];
-  const Operations = counters.map(({ CounterName, TotalValue }) => ({ Type: "Increment", CounterName, Delta: TotalValue }));
+  const Operations = counters.map(({ CounterName, TotalValue }) => ({
+    Type: "Increment",
+    CounterName,
+    Delta: TotalValue,
+  }));
   const commandsFor = (DestinationId: string) => [
-    ...listed("@attachments").map((each) => member(each, "Name")).map((Name) => ({ Type: "AttachmentCOPY", Id, Name, DestinationId, DestinationName: Name })),
+    ...listed("@attachments")
+      .map((each) => member(each, "Name"))
+      .map((Name) => ({ Type: "AttachmentCOPY", Id, Name, DestinationId, DestinationName: Name })),
     // Rollups follow by themselves, and an incremental series takes no appends.
-    ...listed("@timeseries").filter((each) => !/@|^INC:/i.test(`${each}`)).map((Name) => ({ Type: "TimeSeriesCopy", Id, Name, DestinationId, DestinationName: Name })),
-    ...(Operations.length ? [{ Type: "Counters", Id: DestinationId, Counters: { DocumentId: DestinationId, Operations } }] : []),
+    ...listed("@timeseries")
+      .filter((each) => !/@|^INC:/i.test(`${each}`))
+      .map((Name) => ({ Type: "TimeSeriesCopy", Id, Name, DestinationId, DestinationName: Name })),
+    ...(Operations.length
+      ? [{ Type: "Counters", Id: DestinationId, Counters: { DocumentId: DestinationId, Operations } }]
+      : []),
   ];
   return commandsFor("").length ? commandsFor : undefined;
 }
@@ -36,11 +53,22 @@ function useCollectionOf(): (id?: string) => string {
   const known = Object.keys(useContext(KnownCollections)?.Collections ?? {});
   return (id = "") => {
     const prefix = /^\s*([^/|]+)[/|]/.exec(id)?.[1] ?? "notes";
-    return known.find((each) => each.toLowerCase() === prefix.toLowerCase()) ?? prefix.replace(/^./, (letter) => letter.toUpperCase());
+    return (
+      known.find((each) => each.toLowerCase() === prefix.toLowerCase()) ??
+      prefix.replace(/^./, (letter) => letter.toUpperCase())
+    );
   };
 }
 
-function Fresh({ database, first, copying }: { database: string; first: { id: string; text: string }; copying?: (to: string) => object[] }) {
+function Fresh({
+  database,
+  first,
+  copying,
+}: {
+  database: string;
+  first: { id: string; text: string };
+  copying?: (to: string) => object[];
+}) {
   const [id, setId] = useState(first.id);
   const [text, setText] = useState(first.text);
   const [copies, setCopies] = useState("true");
@@ -69,14 +97,41 @@ function Fresh({ database, first, copying }: { database: string; first: { id: st
   return (
     <>
       <Heading title="New document">
-        {saving.curl}{saving.format(text, setText)}
-        <button type="button" class="primary" disabled={Boolean(failure)} aria-busy={saving.isBusy} onClick={saving.save}>Save</button>
+        {saving.curl}
+        {saving.format(text, setText)}
+        <button
+          type="button"
+          class="primary"
+          disabled={Boolean(failure)}
+          aria-busy={saving.isBusy}
+          onClick={saving.save}
+        >
+          Save
+        </button>
       </Heading>
       <Field label="Id" value={id} onChange={rename} hint="The server completes an id that ends with / or |." />
-      {copying && <Field type="checkbox" label="Copy attachments, counters and time series too" value={copies} onChange={setCopies} />}
+      {copying && (
+        <Field
+          type="checkbox"
+          label="Copy attachments, counters and time series too"
+          value={copies}
+          onChange={setCopies}
+        />
+      )}
       <Problem error={saving.error} />
-      {failure && <p class="error" role="alert"><a href={documentLink(failure.id)}>{failure.id}</a> is saved, but nothing else was copied: {failure.error}</p>}
-      <Editor label="Document" language="json" fills value={text} onChange={(to) => (setText(to), saving.forget())} onSubmit={saving.save} />
+      {failure && (
+        <p class="error" role="alert">
+          <a href={documentLink(failure.id)}>{failure.id}</a> is saved, but nothing else was copied: {failure.error}
+        </p>
+      )}
+      <Editor
+        label="Document"
+        language="json"
+        fills
+        value={text}
+        onChange={(to) => (setText(to), saving.forget())}
+        onSubmit={saving.save}
+      />
     </>
   );
 }
@@ -92,9 +147,22 @@ export function NewDocument({ database }: { database: string }) {
   if (stored) first.current ??= { id: newIdLike(clone!), text: stored.text };
   if (newest.value) {
     const { "@metadata": _, ...fields } = newest.value.Results[0] ?? { Name: "" };
-    const text = pretty(spell({ ...(blank(fields) as JsonObject), "@metadata": collection === "@empty" ? {} : { "@collection": collection } }));
+    const text = pretty(
+      spell({
+        ...(blank(fields) as JsonObject),
+        "@metadata": collection === "@empty" ? {} : { "@collection": collection },
+      }),
+    );
     first.current ??= { id: newId ?? `${collection.toLowerCase().replace(/^@empty$/, "documents")}/`, text };
   }
-  return first.current ? <Fresh database={database} first={first.current} copying={copying} />
-    : <><Heading title="New document" /><Pending answer={!clone ? newest : answer.status === 404 ? { error: `There is no document ${clone} to clone.` } : answer} /></>;
+  return first.current ? (
+    <Fresh database={database} first={first.current} copying={copying} />
+  ) : (
+    <>
+      <Heading title="New document" />
+      <Pending
+        answer={!clone ? newest : answer.status === 404 ? { error: `There is no document ${clone} to clone.` } : answer}
+      />
+    </>
+  );
 }

@@ -2,7 +2,7 @@
 import { useMemo } from "preact/hooks";
 import { type FieldFacts, fieldsOf } from "../../fields";
 import { counted } from "../../format";
-import { type JsonObject, isNumber } from "../../json";
+import { isNumber, type JsonObject } from "../../json";
 import { Pending } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { useAnswer } from "../../server";
@@ -18,7 +18,10 @@ function summary({ types, values }: FieldFacts): string {
   if (types.get("timestamp") === texts.length) return `${texts[0].slice(0, 10)} to ${texts.at(-1)!.slice(0, 10)}`;
   const counts = new Map<string, number>();
   for (const each of texts) counts.set(each, (counts.get(each) ?? 0) + 1);
-  const commonest = [...counts].sort(([, one], [, other]) => other - one).slice(0, EXAMPLES).map(([each]) => each.slice(0, 40));
+  const commonest = [...counts]
+    .sort(([, one], [, other]) => other - one)
+    .slice(0, EXAMPLES)
+    .map(([each]) => each.slice(0, 40));
   return commonest.join(", ") + (counts.size > EXAMPLES ? `, … (${counted(counts.size, "different value")})` : "");
 }
 
@@ -26,7 +29,9 @@ function summary({ types, values }: FieldFacts): string {
 function types(field: FieldFacts): string {
   const all = [...field.types].sort(([, one], [, other]) => other - one);
   const total = all.reduce((sum, [, each]) => sum + each, 0);
-  return all.map(([type, each]) => (all.length > 1 ? `${type} ${Number(((100 * each) / total).toPrecision(3))} %` : type)).join(", ");
+  return all
+    .map(([type, each]) => (all.length > 1 ? `${type} ${Number(((100 * each) / total).toPrecision(3))} %` : type))
+    .join(", ");
 }
 
 export function Schema({ database, collection }: { database: string; collection?: string }) {
@@ -36,15 +41,26 @@ export function Schema({ database, collection }: { database: string; collection?
   if (!rows) return <Pending answer={answer} />;
   return (
     <>
-      <p class="quiet">The fields of the {counted(rows.length, "newest document")}.{rows.some(isShortened) && " Of large documents, only the beginning was read."}</p>
+      <p class="quiet">
+        The fields of the {counted(rows.length, "newest document")}.
+        {rows.some(isShortened) && " Of large documents, only the beginning was read."}
+      </p>
       <List
-        label="Fields" rows={fields}
+        label="Fields"
+        rows={fields}
         columns={[
           { title: "Field", cell: (field) => <code>{field.path}</code>, sort: (field) => field.path },
           { title: "Types", cell: types, sort: types },
           {
-            title: "In documents", kind: "number", sort: (field) => field.holders.size,
-            cell: ({ holders }) => <>{Math.floor((1_000 * holders.size) / rows.length) / 10} % <progress aria-hidden max={rows.length} value={holders.size} /></>,
+            title: "In documents",
+            kind: "number",
+            sort: (field) => field.holders.size,
+            cell: ({ holders }) => (
+              <>
+                {Math.floor((1_000 * holders.size) / rows.length) / 10} %{" "}
+                <progress aria-hidden max={rows.length} value={holders.size} />
+              </>
+            ),
           },
           { title: "Values", kind: "wrap", cell: summary },
         ]}

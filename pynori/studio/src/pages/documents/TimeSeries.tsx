@@ -27,50 +27,86 @@ interface Entry {
 }
 
 /** A local time as an input gives it, in UTC. */
-const utcOf = (local?: string) => (local && !Number.isNaN(Date.parse(local)) ? new Date(local).toISOString() : undefined);
+const utcOf = (local?: string) =>
+  local && !Number.isNaN(Date.parse(local)) ? new Date(local).toISOString() : undefined;
 
 /** A query of one time series of the document. `select` may use $from and $to. */
 function queryCall({ database, id, stored }: TabProps, series: Series, select: string, [from, to]: string[]) {
   const Query = `from ${quoted(metadata(stored!.head, "@collection") || "@empty")} where id() = $id
     select timeseries(from ${quoted(series.Name)} between $from and $to ${select})`;
-  return { path: databasePath(database, "queries", { addTimeSeriesNames: true }), body: { Query, QueryParameters: { id, from, to } } };
+  return {
+    path: databasePath(database, "queries", { addTimeSeriesNames: true }),
+    body: { Query, QueryParameters: { id, from, to } },
+  };
 }
 
 function Plot({ series, ...props }: TabProps & { series: Series }) {
   const { database, id } = props;
-  const named = useAnswer<{ Results: JsonObject[] }>(queryCall(props, series, "", [series.StartDate, series.StartDate])).value?.Results[0];
+  const named = useAnswer<{ Results: JsonObject[] }>(queryCall(props, series, "", [series.StartDate, series.StartDate]))
+    .value?.Results[0];
   const names = (member(named?.["@metadata"], "@timeseries-named-values") ?? []) as string[];
   const { given } = route.value;
   const [from, to] = [utcOf(given.from) ?? series.StartDate, utcOf(given.to) ?? series.EndDate];
-  const answer = useAnswer<{ Entries: Entry[] }>({ path: databasePath(database, "timeseries", { docId: id, name: series.Name, from, to, pageSize: POINTS_MAX + 1 }) });
+  const answer = useAnswer<{ Entries: Entry[] }>({
+    path: databasePath(database, "timeseries", { docId: id, name: series.Name, from, to, pageSize: POINTS_MAX + 1 }),
+  });
   const entries = answer.value?.Entries ?? [];
   const isLong = entries.length > POINTS_MAX;
   const seconds = Math.max(1, Math.ceil((+dateOf(to) - +dateOf(from)) / 1_000 / POINTS_MAX));
   const averages = useAnswer<{ Results: { Results: { From: string; Average: number[] }[] }[] }>(
-    isLong ? queryCall(props, series, `group by '${seconds} seconds' select avg()`, [from, to]) : undefined);
-  const points = isLong ? averages.value?.Results[0]?.Results.map((each) => ({ Timestamp: each.From, Values: each.Average })) : answer.value?.Entries;
+    isLong ? queryCall(props, series, `group by '${seconds} seconds' select avg()`, [from, to]) : undefined,
+  );
+  const points = isLong
+    ? averages.value?.Results[0]?.Results.map((each) => ({ Timestamp: each.From, Values: each.Average }))
+    : answer.value?.Entries;
   const width = Math.max(0, ...(points ?? []).map((each) => each.Values.length));
   const lines = Array.from({ length: width }, (_, index) => ({
-    label: names[index] ?? `Value ${index + 1}`, values: points!.map(({ Values }) => (Number.isFinite(Values[index]) ? Number(Values[index]) : null)),
+    label: names[index] ?? `Value ${index + 1}`,
+    values: points!.map(({ Values }) => (Number.isFinite(Values[index]) ? Number(Values[index]) : null)),
   }));
-  const bound = (name: string) => ({ type: "datetime-local", value: given[name], onChange: (value: string) => replace(linkWith({ [name]: value })) });
+  const bound = (name: string) => ({
+    type: "datetime-local",
+    value: given[name],
+    onChange: (value: string) => replace(linkWith({ [name]: value })),
+  });
   const deletion = ({ Timestamp: time }: Entry) => (
     <Action
-      label="Delete" kind="danger" needs="write" title={`Delete the entry of ${series.Name} at ${time}?`}
-      call={{ path: databasePath(database, "timeseries", { docId: id }), body: { Name: series.Name, Deletes: [{ From: time, To: time }] } }}
+      label="Delete"
+      kind="danger"
+      needs="write"
+      title={`Delete the entry of ${series.Name} at ${time}?`}
+      call={{
+        path: databasePath(database, "timeseries", { docId: id }),
+        body: { Name: series.Name, Deletes: [{ From: time, To: time }] },
+      }}
     />
   );
   return (
     <>
       <div class="box">
         <div class="bar range">
-          <h2 class="grow">{series.Name} {isLong && <span class="badge plain">averages of {duration(seconds * 1_000)}</span>}</h2>
-          {(given.from || given.to) && <a class="button" href={linkWith({ from: "", to: "" })}>Whole series</a>}
-          <Field label="From" {...bound("from")} /><Field label="To" {...bound("to")} />
+          <h2 class="grow">
+            {series.Name} {isLong && <span class="badge plain">averages of {duration(seconds * 1_000)}</span>}
+          </h2>
+          {(given.from || given.to) && (
+            <a class="button" href={linkWith({ from: "", to: "" })}>
+              Whole series
+            </a>
+          )}
+          <Field label="From" {...bound("from")} />
+          <Field label="To" {...bound("to")} />
         </div>
-        {!points ? <Pending answer={isLong ? averages : answer} /> : !points.length ? <p class="quiet">There are no entries in this range.</p> : (
+        {!points ? (
+          <Pending answer={isLong ? averages : answer} />
+        ) : !points.length ? (
+          <p class="quiet">There are no entries in this range.</p>
+        ) : (
           <Chart
-            label={`Chart of ${series.Name}`} x={points.map((each) => +dateOf(each.Timestamp))} series={lines} height={240} fromZero={false}
+            label={`Chart of ${series.Name}`}
+            x={points.map((each) => +dateOf(each.Timestamp))}
+            series={lines}
+            height={240}
+            fromZero={false}
             onZoom={(first, last) => go(linkWith({ from: localOf(first), to: localOf(last + 1_000) }))}
           />
         )}
@@ -78,10 +114,13 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
       {entries.length > ENTRIES_SHOWN && <p class="quiet">The first {ENTRIES_SHOWN} entries of the range:</p>}
       {entries.length > 0 && (
         <List
-          label="Entries" rows={entries.slice(0, ENTRIES_SHOWN)} keyOf={(each) => each.Timestamp}
+          label="Entries"
+          rows={entries.slice(0, ENTRIES_SHOWN)}
+          keyOf={(each) => each.Timestamp}
           columns={[
             { title: "Timestamp", cell: (each) => <Moment utc={each.Timestamp} /> },
-            { title: names.join(", ") || "Values", cell: (each) => each.Values.join(", ") }, { title: "Tag", cell: (each) => each.Tag },
+            { title: names.join(", ") || "Values", cell: (each) => each.Values.join(", ") },
+            { title: "Tag", cell: (each) => each.Tag },
             { title: "Action", kind: "actions", cell: deletion },
           ]}
         />
@@ -92,20 +131,26 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
 
 export function TimeSeries(props: TabProps) {
   const { database, id } = props;
-  const answer = useAnswer<{ TimeSeries: Series[] }>({ path: databasePath(database, "timeseries/stats", { docId: id }) });
+  const answer = useAnswer<{ TimeSeries: Series[] }>({
+    path: databasePath(database, "timeseries/stats", { docId: id }),
+  });
   const all = answer.value?.TimeSeries;
   if (!all) return <Pending answer={answer} />;
   const chosen: Series | undefined = all.find((each) => each.Name === route.value.given.name) ?? all[0];
   const path = databasePath(database, "timeseries", { docId: id });
   function append({ name, time, values, tag }: Values) {
     const Values = values.trim().split(/\s+/).map(Number);
-    if (!values.trim() || !Values.every(Number.isFinite)) throw new Error(`The values must be numbers with spaces between them, such as 21.5 60; got ${values}.`);
+    if (!values.trim() || !Values.every(Number.isFinite))
+      throw new Error(`The values must be numbers with spaces between them, such as 21.5 60; got ${values}.`);
     const entries = [{ Timestamp: utcOf(time) ?? new Date().toISOString(), Values, Tag: tag || undefined }];
     return { path, body: { Name: name, [/^INC:/i.test(name) ? "Increments" : "Appends"]: entries } };
   }
   const deletion = ({ Name, NumberOfEntries }: Series) => (
     <Action
-      label="Delete" kind="danger" needs="write" title={`Delete the time series ${Name} of ${id}?`}
+      label="Delete"
+      kind="danger"
+      needs="write"
+      title={`Delete the time series ${Name} of ${id}?`}
       call={{ path, body: { Name, Deletes: [{ From: null, To: null }] } }}
     >
       <p>Entries that are deleted: {count(NumberOfEntries)}.</p>
@@ -114,11 +159,21 @@ export function TimeSeries(props: TabProps) {
   return (
     <>
       <List
-        label="Time series" rows={all} keyOf={(each) => each.Name}
+        label="Time series"
+        rows={all}
+        keyOf={(each) => each.Name}
         columns={[
-          { title: "Name", cell: ({ Name }) => <a href={linkWith({ name: Name, from: "", to: "" })} aria-current={Name === chosen.Name}>{Name}</a> },
+          {
+            title: "Name",
+            cell: ({ Name }) => (
+              <a href={linkWith({ name: Name, from: "", to: "" })} aria-current={Name === chosen.Name}>
+                {Name}
+              </a>
+            ),
+          },
           { title: "Entries", kind: "number", cell: (each) => count(each.NumberOfEntries) },
-          { title: "First", cell: (each) => <Moment utc={each.StartDate} /> }, { title: "Last", cell: (each) => <Moment utc={each.EndDate} /> },
+          { title: "First", cell: (each) => <Moment utc={each.StartDate} /> },
+          { title: "Last", cell: (each) => <Moment utc={each.EndDate} /> },
           { title: "Action", kind: "actions", cell: deletion },
         ]}
       >
@@ -126,11 +181,20 @@ export function TimeSeries(props: TabProps) {
       </List>
       <div>
         <Action
-          label="Append an entry" needs="write" submit="Append" call={append}
+          label="Append an entry"
+          needs="write"
+          submit="Append"
+          call={append}
           fields={[
             { name: "name", label: "Series", value: chosen?.Name, required: true },
             { name: "values", label: "Values", required: true, hint: "Numbers with spaces between them." },
-            { name: "time", label: "Timestamp", type: "datetime-local", hint: "In local time; the default is now. An entry with the same timestamp is replaced." }, { name: "tag", label: "Tag" },
+            {
+              name: "time",
+              label: "Timestamp",
+              type: "datetime-local",
+              hint: "In local time; the default is now. An entry with the same timestamp is replaced.",
+            },
+            { name: "tag", label: "Tag" },
           ]}
         />
       </div>

@@ -5,7 +5,7 @@ import { membersOf, pretty } from "../../jsonText";
 import { perform } from "../../parts/actions";
 import { Copy } from "../../parts/basics";
 import { unsaved } from "../../route";
-import { type Call, asCurl, databasePath, useAnswer } from "../../server";
+import { asCurl, type Call, databasePath, useAnswer } from "../../server";
 import { checked, editable, resultsOf } from "./stored";
 
 const POLL_MS = 2_000;
@@ -23,7 +23,10 @@ export interface Stored {
 export function useStored(database: string, id?: string, isFollowed?: boolean) {
   const last = useRef<Stored>();
   const isPolled = isFollowed && last.current && last.current.sizeBytes <= POLLED_SIZE_BYTES_MAX;
-  const answer = useAnswer<string>(id ? { path: databasePath(database, "docs", { id }), as: "text" } : undefined, isPolled ? POLL_MS : undefined);
+  const answer = useAnswer<string>(
+    id ? { path: databasePath(database, "docs", { id }), as: "text" } : undefined,
+    isPolled ? POLL_MS : undefined,
+  );
   const stored = useMemo((): Stored | undefined => {
     const [text = "null"] = answer.value ? resultsOf(answer.value) : [];
     if (text === "null") return undefined;
@@ -62,23 +65,33 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
     if (!call) return;
     setState({ isBusy: true });
     const { value, error, status, isGone } = await perform<Saved>("Save", call, "The document is saved.");
-    const reason = status === 412 ? "a document with this id exists." : isGone ? "the server does not respond. Your changes stay in the editor." : error;
+    const reason =
+      status === 412
+        ? "a document with this id exists."
+        : isGone
+          ? "the server does not respond. Your changes stay in the editor."
+          : error;
     setState({ error: reason && `Not saved: ${reason}`, status });
     if (value) onSaved(value);
   }
   useLayoutEffect(() => {
     function onKey(event: KeyboardEvent) {
-      if (event.key === "s" && (event.ctrlKey || event.metaKey) && !event.defaultPrevented) (event.preventDefault(), save());
+      if (event.key === "s" && (event.ctrlKey || event.metaKey) && !event.defaultPrevented)
+        event.preventDefault(), save();
     }
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);
   });
   const forget = () => state.error && setState({});
   return {
-    ...state, save, forget,
+    ...state,
+    save,
+    forget,
     curl: <Copy label="Copy as curl" text={() => attempt(() => asCurl(callOf()))} />,
     format: (text: string, onText: (text: string) => void) => (
-      <button type="button" onClick={() => attempt(() => onText(pretty(checked(text))))}>Format</button>
+      <button type="button" onClick={() => attempt(() => onText(pretty(checked(text))))}>
+        Format
+      </button>
     ),
   };
 }

@@ -26,49 +26,98 @@ const MEDIA = { img: /^image\/|\.(png|jpe?g|gif|webp|avif|bmp)$/i, audio: /^audi
 /** Images and media run no script, not even that of an SVG file. Everything else is shown as plain text, or not at all. */
 function Preview({ path, attachment: { Name, ContentType, Size } }: { path: string; attachment: Attachment }) {
   const [isBroken, setBroken] = useState(false);
-  const kind = Size && !isBroken && Object.entries(MEDIA).find(([, pattern]) => pattern.test(ContentType) || pattern.test(Name))?.[0];
+  const kind =
+    Size &&
+    !isBroken &&
+    Object.entries(MEDIA).find(([, pattern]) => pattern.test(ContentType) || pattern.test(Name))?.[0];
   const headers = { Range: `bytes=0-${TEXT_PREVIEW_SIZE_BYTES - 1}` };
   const answer = useAnswer<string>(kind || !Size ? undefined : { path, headers, as: "text" });
-  const [shared, label] = [{ class: "preview", src: urlOf(path), onError: () => setBroken(true) }, `Preview of ${Name}`];
+  const [shared, label] = [
+    { class: "preview", src: urlOf(path), onError: () => setBroken(true) },
+    `Preview of ${Name}`,
+  ];
   if (kind) {
     const player = { ...shared, controls: true, "aria-label": label };
-    return <div class="box">{kind === "img" ? <img {...shared} alt={label} /> : kind === "audio" ? <audio {...player} /> : <video {...player} />}</div>;
+    return (
+      <div class="box">
+        {kind === "img" ? (
+          <img {...shared} alt={label} />
+        ) : kind === "audio" ? (
+          <audio {...player} />
+        ) : (
+          <video {...player} />
+        )}
+      </div>
+    );
   }
   if (!Size) return <p class="note">{Name} is empty.</p>;
   if (answer.value === undefined) return <Pending answer={answer} />;
   if (/\0|^%PDF-/.test(answer.value)) return <p class="note">{Name} cannot be shown here. Download it to open it.</p>;
-  return <section class="panel json" tabIndex={0} aria-label="Preview"><pre>{answer.value}{Size > TEXT_PREVIEW_SIZE_BYTES && "…"}</pre></section>;
+  return (
+    <section class="panel json" tabIndex={0} aria-label="Preview">
+      <pre>
+        {answer.value}
+        {Size > TEXT_PREVIEW_SIZE_BYTES && "…"}
+      </pre>
+    </section>
+  );
 }
 
 export function Attachments({ database, id, stored }: TabProps) {
   const attachments = (member(stored?.head["@metadata"], "@attachments") ?? []) as unknown as Attachment[];
   const [state, setState] = useState<{ sending?: string; error?: string }>({});
-  const pathOf = (name: string, contentType?: string) => databasePath(database, "attachments", { id, name, contentType });
+  const pathOf = (name: string, contentType?: string) =>
+    databasePath(database, "attachments", { id, name, contentType });
   const chosen = attachments.find((each) => each.Name === route.value.given.name) ?? attachments[0];
   async function upload(files: File[]) {
     for (const file of files) {
       const isTaken = attachments.some((each) => each.Name.toLowerCase() === file.name.toLowerCase());
       if (isTaken && !confirm(`Replace the attachment ${file.name} of ${id}?`)) continue;
       setState({ sending: file.name });
-      const { error } = await perform("Attach", { method: "PUT", path: pathOf(file.name, file.type), body: file }, `${file.name} is attached.`);
+      const { error } = await perform(
+        "Attach",
+        { method: "PUT", path: pathOf(file.name, file.type), body: file },
+        `${file.name} is attached.`,
+      );
       setState({ error });
       if (error) return;
     }
   }
   const buttons = ({ Name }: Attachment) => (
     <>
-      <a class="button" href={urlOf(pathOf(Name))} download={Name}>Download</a>
-      <Action label="Delete" kind="danger" needs="write" title={`Delete the attachment ${Name} of ${id}?`} call={{ method: "DELETE", path: pathOf(Name) }} />
+      <a class="button" href={urlOf(pathOf(Name))} download={Name}>
+        Download
+      </a>
+      <Action
+        label="Delete"
+        kind="danger"
+        needs="write"
+        title={`Delete the attachment ${Name} of ${id}?`}
+        call={{ method: "DELETE", path: pathOf(Name) }}
+      />
     </>
   );
   return (
     <>
-      {may("write") && <FileDrop many onFiles={upload}>{state.sending ? `Sending ${state.sending} …` : "Drop or choose files to attach"}</FileDrop>}
+      {may("write") && (
+        <FileDrop many onFiles={upload}>
+          {state.sending ? `Sending ${state.sending} …` : "Drop or choose files to attach"}
+        </FileDrop>
+      )}
       <Problem error={state.error} />
       <List
-        label="Attachments" rows={attachments} keyOf={(each) => each.Name}
+        label="Attachments"
+        rows={attachments}
+        keyOf={(each) => each.Name}
         columns={[
-          { title: "Name", cell: ({ Name }) => <a href={linkWith({ name: Name })} aria-current={Name === chosen?.Name}>{Name}</a> },
+          {
+            title: "Name",
+            cell: ({ Name }) => (
+              <a href={linkWith({ name: Name })} aria-current={Name === chosen?.Name}>
+                {Name}
+              </a>
+            ),
+          },
           { title: "Type", cell: (each) => each.ContentType },
           { title: "Size", kind: "number", cell: (each) => size(each.Size), sort: (each) => each.Size },
           { title: "Actions", kind: "actions", cell: buttons },
@@ -76,7 +125,13 @@ export function Attachments({ database, id, stored }: TabProps) {
       >
         <Empty title="This document has no attachments" />
       </List>
-      {chosen && <Preview key={chosen.Hash} path={`${pathOf(chosen.Name)}&hash=${encodeURIComponent(chosen.Hash)}`} attachment={chosen} />}
+      {chosen && (
+        <Preview
+          key={chosen.Hash}
+          path={`${pathOf(chosen.Name)}&hash=${encodeURIComponent(chosen.Hash)}`}
+          attachment={chosen}
+        />
+      )}
     </>
   );
 }
@@ -88,9 +143,15 @@ interface Counter {
 }
 
 export function Counters({ database, id, stored }: TabProps) {
-  const answer = useAnswer<{ Counters: Counter[] }>({ path: databasePath(database, "counters", { docId: id, full: true }) }, POLL_MS, stored);
-  const change = (Type: string, CounterName: string, Delta?: Digits) =>
-    ({ path: databasePath(database, "counters"), body: { Documents: [{ DocumentId: id, Operations: [{ Type, CounterName, Delta }] }] } });
+  const answer = useAnswer<{ Counters: Counter[] }>(
+    { path: databasePath(database, "counters", { docId: id, full: true }) },
+    POLL_MS,
+    stored,
+  );
+  const change = (Type: string, CounterName: string, Delta?: Digits) => ({
+    path: databasePath(database, "counters"),
+    body: { Documents: [{ DocumentId: id, Operations: [{ Type, CounterName, Delta }] }] },
+  });
   function increment(name: string, delta: string) {
     if (!/^[-+]?\d+$/.test(delta.trim())) throw new Error(`The amount must be a whole number, got ${delta}.`);
     return change("Increment", name, new Digits(`${BigInt(delta)}`));
@@ -98,26 +159,48 @@ export function Counters({ database, id, stored }: TabProps) {
   const amount = { name: "delta", label: "Amount", value: "1", hint: "A negative amount subtracts." };
   const buttons = ({ CounterName: name }: Counter) => (
     <>
-      <Action label="Increment" needs="write" title={`Increment ${name}`} fields={[amount]} call={({ delta }) => increment(name, delta)} />
-      <Action label="Delete" kind="danger" needs="write" title={`Delete the counter ${name} of ${id}?`} call={change("Delete", name)} />
+      <Action
+        label="Increment"
+        needs="write"
+        title={`Increment ${name}`}
+        fields={[amount]}
+        call={({ delta }) => increment(name, delta)}
+      />
+      <Action
+        label="Delete"
+        kind="danger"
+        needs="write"
+        title={`Delete the counter ${name} of ${id}?`}
+        call={change("Delete", name)}
+      />
     </>
   );
-  const shares = ({ CounterValues }: Counter) => Object.entries(CounterValues ?? {}).map(([node, value]) => `${node.split(/[-:]/)[0]}: ${value}`).join(", ");
+  const shares = ({ CounterValues }: Counter) =>
+    Object.entries(CounterValues ?? {})
+      .map(([node, value]) => `${node.split(/[-:]/)[0]}: ${value}`)
+      .join(", ");
   if (!answer.value) return <Pending answer={answer} />;
   return (
     <>
       <List
-        label="Counters" rows={answer.value.Counters.filter(Boolean)} keyOf={(each) => each.CounterName}
+        label="Counters"
+        rows={answer.value.Counters.filter(Boolean)}
+        keyOf={(each) => each.CounterName}
         columns={[
-          { title: "Name", cell: (each) => each.CounterName }, { title: "Value", kind: "number", cell: (each) => `${each.TotalValue}` },
-          { title: "By node", cell: shares }, { title: "Actions", kind: "actions", cell: buttons },
+          { title: "Name", cell: (each) => each.CounterName },
+          { title: "Value", kind: "number", cell: (each) => `${each.TotalValue}` },
+          { title: "By node", cell: shares },
+          { title: "Actions", kind: "actions", cell: buttons },
         ]}
       >
         <Empty title="This document has no counters" />
       </List>
       <div>
         <Action
-          label="New counter" needs="write" submit="Create" fields={[{ name: "name", label: "Name", required: true }, amount]}
+          label="New counter"
+          needs="write"
+          submit="Create"
+          fields={[{ name: "name", label: "Name", required: true }, amount]}
           call={({ name, delta }) => increment(name, delta)}
         />
       </div>

@@ -1,15 +1,17 @@
 // The documents of a collection for a table of any length: only the pages in sight are fetched and kept.
 import { useEffect, useState } from "preact/hooks";
 import { type JsonObject, member } from "../../json";
-import { type Call, ask, databasePath, refreshes } from "../../server";
+import { ask, type Call, databasePath, refreshes } from "../../server";
 
 export const PAGE_SIZE = 100;
 const SCROLL_PAUSE_MS = 60;
 const UNUSUAL_MAX = 40;
 
 /** Large documents come shortened, with `@shortened` in their metadata. */
-export const listing = (database: string, name: string | undefined, start: number, pageSize: number): Call =>
-  ({ path: databasePath(database, "collections/preview", { name, start, pageSize }), as: "exact" });
+export const listing = (database: string, name: string | undefined, start: number, pageSize: number): Call => ({
+  path: databasePath(database, "collections/preview", { name, start, pageSize }),
+  as: "exact",
+});
 
 export const isShortened = (row: JsonObject) => Boolean(member(row["@metadata"], "@shortened"));
 
@@ -32,20 +34,27 @@ export function usePages(database: string, collection: string | undefined, first
     const timer = setTimeout(async () => {
       for (let page = Math.max(1, from); page <= to + 1 && page * PAGE_SIZE < total; page++) {
         if (pages.get(page)?.round === round) continue;
-        const answer = await ask<{ Results: JsonObject[] }>(listing(database, collection, page * PAGE_SIZE, PAGE_SIZE), controller.signal);
+        const answer = await ask<{ Results: JsonObject[] }>(
+          listing(database, collection, page * PAGE_SIZE, PAGE_SIZE),
+          controller.signal,
+        );
         if (controller.signal.aborted || answer.isGone) return;
         setError(answer.error);
         const rows = answer.value?.Results;
         if (!rows) return;
-        setPages((last) => new Map([...last].filter(([each]) => each >= from - 3 && each <= to + 3)).set(page, { round, rows }));
+        setPages((last) =>
+          new Map([...last].filter(([each]) => each >= from - 3 && each <= to + 3)).set(page, { round, rows }),
+        );
         setUnusual((last) => withUnusual(last, firstPage, rows));
       }
     }, SCROLL_PAUSE_MS);
     return () => (controller.abort(), clearTimeout(timer));
   }, [from, to, round]);
   return {
-    error, unusual,
-    at: (index: number) => (index < PAGE_SIZE ? firstPage : pages.get(Math.floor(index / PAGE_SIZE))?.rows)?.[index % PAGE_SIZE],
+    error,
+    unusual,
+    at: (index: number) =>
+      (index < PAGE_SIZE ? firstPage : pages.get(Math.floor(index / PAGE_SIZE))?.rows)?.[index % PAGE_SIZE],
     onSight: (first: number, end: number) => setSight([Math.floor(first / PAGE_SIZE), Math.floor(end / PAGE_SIZE)]),
   };
 }

@@ -1,7 +1,17 @@
 // Stored documents as texts to edit and to merge.
 import { itemsOf, jsonProblem, membersOf, objectOf, pretty } from "../../jsonText";
 
-const SET_BY_SERVER = ["@id", "@change-vector", "@last-modified", "@flags", "@attachments", "@counters", "@timeseries", "@counters-snapshot", "@timeseries-snapshot"];
+const SET_BY_SERVER = [
+  "@id",
+  "@change-vector",
+  "@last-modified",
+  "@flags",
+  "@attachments",
+  "@counters",
+  "@timeseries",
+  "@counters-snapshot",
+  "@timeseries-snapshot",
+];
 
 /** The texts of the `Results` of a response. */
 export const resultsOf = (response: string) => itemsOf(membersOf(response).get("Results") ?? "[]");
@@ -20,7 +30,8 @@ export const newIdLike = (id: string) => `${id.includes("/") ? id.slice(0, id.la
 /** Throws an Error that says where the text is not a JSON object. */
 export function checked(text: string): string {
   const problem = jsonProblem(text);
-  if (problem) throw new Error(`Line ${text.slice(0, problem.from).split("\n").length} is not valid JSON: ${problem.message}`);
+  if (problem)
+    throw new Error(`Line ${text.slice(0, problem.from).split("\n").length} is not valid JSON: ${problem.message}`);
   if (!text.trimStart().startsWith("{")) throw new Error('A document must be a JSON object, such as {"Name": "Tea"}.');
   return text;
 }
@@ -41,17 +52,34 @@ export function merged(versions: string[], base?: string): Merge {
     const changed = [...new Set(texts.filter((each) => each !== before))];
     if (changed.length < 2) return changed.length ? changed[0] : before;
     if (changed.every((each) => each?.[0] === "{")) {
-      const [all, earlier] = [changed.map((each) => membersOf(each)), membersOf(before?.[0] === "{" ? before : undefined)];
-      return objectOf([...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name): [string, string][] => {
-        const text = join(all.map((each) => each.get(name)), earlier.get(name), path ? `${path}.${name}` : name);
-        return text === undefined ? [] : [[name, text]];
-      }));
+      const [all, earlier] = [
+        changed.map((each) => membersOf(each)),
+        membersOf(before?.[0] === "{" ? before : undefined),
+      ];
+      return objectOf(
+        [...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name): [string, string][] => {
+          const text = join(
+            all.map((each) => each.get(name)),
+            earlier.get(name),
+            path ? `${path}.${name}` : name,
+          );
+          return text === undefined ? [] : [[name, text]];
+        }),
+      );
     }
     clashes.push(path);
     if (base !== undefined || !changed.every((each) => each?.[0] === "[")) return changed[0];
     const first = itemsOf(changed[0]!);
     const known = new Set(first);
-    return `[${[...first, ...new Set(changed.slice(1).flatMap((each) => itemsOf(each!)).filter((each) => !known.has(each)))]}]`;
+    return `[${[
+      ...first,
+      ...new Set(
+        changed
+          .slice(1)
+          .flatMap((each) => itemsOf(each!))
+          .filter((each) => !known.has(each)),
+      ),
+    ]}]`;
   }
   return { text: editable(join(versions.map(pretty), base && pretty(base), "") ?? "{}"), clashes };
 }

@@ -1,17 +1,17 @@
 // One index: why it is stale, its errors, its terms, its batches, its map-reduce tree and its definition.
 import { count, dateOf, duration, fieldName, quoted, size } from "../../format";
+import { type Json, spell } from "../../json";
 import { Action } from "../../parts/actions";
-import { Empty, Heading, Moment, Tabs, chosenTab, documentLink } from "../../parts/basics";
+import { chosenTab, documentLink, Empty, Heading, Moment, Tabs } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { Chart } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
-import { type Json, spell } from "../../json";
 import { go, linkWith, linkWithin, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
 import { Ago, Argument, Facts, Loaded, POLL_MS, post } from "../operations/shared";
-import { type IndexStats, Lag, PauseButton, State, hasFailed, isAutomatic, isReplacement, kindOf } from "./status";
+import { hasFailed, type IndexStats, isAutomatic, isReplacement, kindOf, Lag, PauseButton, State } from "./status";
 import { type Trial, TrialView } from "./TrialView";
 
 const TERMS_PAGE = 300;
@@ -27,16 +27,27 @@ const useOf = <Value,>({ database, index }: Props, path: string, given = {}, eve
 
 function WhyStale(props: Props) {
   const { index } = props;
-  const reasons = useOf<{ StalenessReasons: string[] }>(props, "indexes/staleness", {}, POLL_MS).value?.StalenessReasons ?? [];
-  const cause = hasFailed(index) ? "It has failed. Read its errors, then correct its definition or rebuild it."
-    : index.Status === "Paused" ? "It is paused on this node. Resume it to let it catch up."
-    : index.Status === "Disabled" ? "It is disabled. Enable it to let it catch up."
-    : isReplacement(index) ? "It is being built, and replaces the present index when it has caught up."
-    : "It is catching up. Until then, queries may miss the newest changes.";
+  const reasons =
+    useOf<{ StalenessReasons: string[] }>(props, "indexes/staleness", {}, POLL_MS).value?.StalenessReasons ?? [];
+  const cause = hasFailed(index)
+    ? "It has failed. Read its errors, then correct its definition or rebuild it."
+    : index.Status === "Paused"
+      ? "It is paused on this node. Resume it to let it catch up."
+      : index.Status === "Disabled"
+        ? "It is disabled. Enable it to let it catch up."
+        : isReplacement(index)
+          ? "It is being built, and replaces the present index when it has caught up."
+          : "It is catching up. Until then, queries may miss the newest changes.";
   return (
     <section class="note stack" aria-label="Why it is stale">
-      <p><strong>Why it is stale:</strong> {cause}</p>
-      <ul>{reasons.map((each) => <li>{each}</li>)}</ul>
+      <p>
+        <strong>Why it is stale:</strong> {cause}
+      </p>
+      <ul>
+        {reasons.map((each) => (
+          <li>{each}</li>
+        ))}
+      </ul>
     </section>
   );
 }
@@ -45,59 +56,152 @@ function Errors(props: Props) {
   type Failure = { Timestamp: string; Document: string; Action: string; Error: string };
   const { database, index } = props;
   return (
-    <Loaded answer={useOf<{ Results: { Errors: Failure[] }[] }>(props, "indexes/errors", {}, POLL_MS)}>{({ Results: [{ Errors: rows }] }) => (
-      <>
-        <List label="Errors" rows={rows.toReversed()} columns={[
-          { title: "Time", cell: (each) => <Moment utc={each.Timestamp} /> },
-          { title: "Document", cell: (each) => each.Document && <a href={documentLink(each.Document)}>{each.Document}</a> },
-          { title: "Step", cell: (each) => each.Action },
-          { title: "Error", kind: "wrap", cell: (each) => each.Error },
-        ]}><Empty title="No document has caused an error" /></List>
-        {rows.length > 0 && <div class="bar"><Action label="Clear errors" needs="write" title={`Clear the list of errors of ${index.Name}?`} call={{ method: "DELETE", path: databasePath(database, "indexes/errors", { name: index.Name }) }} /></div>}
-      </>
-    )}</Loaded>
+    <Loaded answer={useOf<{ Results: { Errors: Failure[] }[] }>(props, "indexes/errors", {}, POLL_MS)}>
+      {({ Results: [{ Errors: rows }] }) => (
+        <>
+          <List
+            label="Errors"
+            rows={rows.toReversed()}
+            columns={[
+              { title: "Time", cell: (each) => <Moment utc={each.Timestamp} /> },
+              {
+                title: "Document",
+                cell: (each) => each.Document && <a href={documentLink(each.Document)}>{each.Document}</a>,
+              },
+              { title: "Step", cell: (each) => each.Action },
+              { title: "Error", kind: "wrap", cell: (each) => each.Error },
+            ]}
+          >
+            <Empty title="No document has caused an error" />
+          </List>
+          {rows.length > 0 && (
+            <div class="bar">
+              <Action
+                label="Clear errors"
+                needs="write"
+                title={`Clear the list of errors of ${index.Name}?`}
+                call={{ method: "DELETE", path: databasePath(database, "indexes/errors", { name: index.Name }) }}
+              />
+            </div>
+          )}
+        </>
+      )}
+    </Loaded>
   );
 }
 
-const literalOf = (term: string) => (term === "NULL_VALUE" ? "null" : term === "EMPTY_STRING" ? "''" : /^-?(0|[1-9]\d*)(\.\d+)?$/.test(term) ? term : quoted(term));
+const literalOf = (term: string) =>
+  term === "NULL_VALUE"
+    ? "null"
+    : term === "EMPTY_STRING"
+      ? "''"
+      : /^-?(0|[1-9]\d*)(\.\d+)?$/.test(term)
+        ? term
+        : quoted(term);
 
 function TermsOf({ field, ...props }: Props & { field: string }) {
   const { after } = route.value.given;
-  const finder = (term: string) => linkWithin("databases/query", { query: `from index ${quoted(props.index.Name)} where ${fieldName(field)} = ${literalOf(term)}` });
+  const finder = (term: string) =>
+    linkWithin("databases/query", {
+      query: `from index ${quoted(props.index.Name)} where ${fieldName(field)} = ${literalOf(term)}`,
+    });
   return (
-    <Loaded answer={useOf<{ Terms: string[] }>(props, "indexes/terms", { field, fromValue: after, pageSize: TERMS_PAGE }, 2 * POLL_MS)}>{({ Terms: terms }) => (
-      <>
-        {terms.length ? <ul class="plain-list terms" aria-label={`Terms of ${field}`}>{terms.map((each) => <li><a href={finder(each)}><bdi>{each}</bdi></a></li>)}</ul> : <Empty title="No terms" />}
-        {terms.length === TERMS_PAGE && <div class="bar"><a class="button" href={linkWith({ after: terms.at(-1) })}>Next terms</a></div>}
-      </>
-    )}</Loaded>
+    <Loaded
+      answer={useOf<{ Terms: string[] }>(
+        props,
+        "indexes/terms",
+        { field, fromValue: after, pageSize: TERMS_PAGE },
+        2 * POLL_MS,
+      )}
+    >
+      {({ Terms: terms }) => (
+        <>
+          {terms.length ? (
+            <ul class="plain-list terms" aria-label={`Terms of ${field}`}>
+              {terms.map((each) => (
+                <li>
+                  <a href={finder(each)}>
+                    <bdi>{each}</bdi>
+                  </a>
+                </li>
+              ))}
+            </ul>
+          ) : (
+            <Empty title="No terms" />
+          )}
+          {terms.length === TERMS_PAGE && (
+            <div class="bar">
+              <a class="button" href={linkWith({ after: terms.at(-1) })}>
+                Next terms
+              </a>
+            </div>
+          )}
+        </>
+      )}
+    </Loaded>
   );
 }
 
 function Terms(props: Props) {
   return (
-    <Loaded answer={useOf<{ Fields: string[] }>(props, "indexes/fields", {}, 2 * POLL_MS)}>{({ Fields: fields }) => fields.length ? (
-      <>
-        <div class="bar filters"><Argument name="field" label="Field" options={fields} otherwise={fields[0]} /><Argument name="after" label="After the term" /></div>
-        <TermsOf {...props} field={chosenTab(fields, "field")} />
-      </>
-    ) : <Empty title="No terms"><p>No document has given this index an entry yet.</p></Empty>}</Loaded>
+    <Loaded answer={useOf<{ Fields: string[] }>(props, "indexes/fields", {}, 2 * POLL_MS)}>
+      {({ Fields: fields }) =>
+        fields.length ? (
+          <>
+            <div class="bar filters">
+              <Argument name="field" label="Field" options={fields} otherwise={fields[0]} />
+              <Argument name="after" label="After the term" />
+            </div>
+            <TermsOf {...props} field={chosenTab(fields, "field")} />
+          </>
+        ) : (
+          <Empty title="No terms">
+            <p>No document has given this index an entry yet.</p>
+          </Empty>
+        )
+      }
+    </Loaded>
   );
 }
 
 function Batches(props: Props) {
   type Batch = { Started: string; InputCount: number; DurationInMs: number };
   return (
-    <Loaded answer={useOf<{ Results: { Performance: Batch[] }[] }>(props, "indexes/performance", {}, POLL_MS)}>{({ Results: [{ Performance: rows }] }) => (
-      <>
-        {rows.length > 1 && <Chart label="Duration of batches" format={duration} x={rows.map((each) => dateOf(each.Started).getTime())} series={[{ label: "Duration", values: rows.map((each) => each.DurationInMs) }]} />}
-        <List label="Batches" rows={rows.toReversed()} columns={[
-          { title: "Started", cell: (each) => <Moment utc={each.Started} /> },
-          { title: "Documents", kind: "number", sort: (each) => each.InputCount, cell: (each) => count(each.InputCount) },
-          { title: "Duration", kind: "number", sort: (each) => each.DurationInMs, cell: (each) => duration(each.DurationInMs) },
-        ]}><Empty title="No batch has run since the database was loaded" /></List>
-      </>
-    )}</Loaded>
+    <Loaded answer={useOf<{ Results: { Performance: Batch[] }[] }>(props, "indexes/performance", {}, POLL_MS)}>
+      {({ Results: [{ Performance: rows }] }) => (
+        <>
+          {rows.length > 1 && (
+            <Chart
+              label="Duration of batches"
+              format={duration}
+              x={rows.map((each) => dateOf(each.Started).getTime())}
+              series={[{ label: "Duration", values: rows.map((each) => each.DurationInMs) }]}
+            />
+          )}
+          <List
+            label="Batches"
+            rows={rows.toReversed()}
+            columns={[
+              { title: "Started", cell: (each) => <Moment utc={each.Started} /> },
+              {
+                title: "Documents",
+                kind: "number",
+                sort: (each) => each.InputCount,
+                cell: (each) => count(each.InputCount),
+              },
+              {
+                title: "Duration",
+                kind: "number",
+                sort: (each) => each.DurationInMs,
+                cell: (each) => duration(each.DurationInMs),
+              },
+            ]}
+          >
+            <Empty title="No batch has run since the database was loaded" />
+          </List>
+        </>
+      )}
+    </Loaded>
   );
 }
 
@@ -111,9 +215,17 @@ function Tree(props: Props) {
   return (
     <>
       <form class="bar filters" onSubmit={choose}>
-        <label class="field">Only the groups of the document<input name="id" key={id} defaultValue={id} placeholder="id" /></label>
+        <label class="field">
+          Only the groups of the document
+          <input name="id" key={id} defaultValue={id} placeholder="id" />
+        </label>
         <button>Show</button>
-        <Argument name="documents" label="Documents to read" options={["1000", TREE_DOCUMENTS, "100000"]} otherwise={TREE_DOCUMENTS} />
+        <Argument
+          name="documents"
+          label="Documents to read"
+          options={["1000", TREE_DOCUMENTS, "100000"]}
+          otherwise={TREE_DOCUMENTS}
+        />
       </form>
       <Loaded answer={answer}>{(trial) => <TrialView trial={trial} source={props.index.SourceType} />}</Loaded>
     </>
@@ -121,7 +233,9 @@ function Tree(props: Props) {
 }
 
 const Definition = (props: Props) => (
-  <Loaded answer={useOf<{ Results: Json[] }>(props, "indexes")}>{({ Results: [definition] }) => <JsonView value={definition} />}</Loaded>
+  <Loaded answer={useOf<{ Results: Json[] }>(props, "indexes")}>
+    {({ Results: [definition] }) => <JsonView value={definition} />}
+  </Loaded>
 );
 
 /** Each deployed definition beside the one before it. */
@@ -129,38 +243,106 @@ function History(props: Props) {
   type Deployed = { Definition: Json; CreatedAt: string };
   const textOf = (each?: Deployed) => (each ? spell(each.Definition, "") : "");
   return (
-    <Loaded answer={useOf<{ History: Deployed[] }>(props, "indexes/history")}>{({ History: all }) => all.length > 1 ? all.slice(0, -1).map((each, place) => (
-      <div class="stack"><h2>Changed <Moment utc={each.CreatedAt} /></h2><Diff before={textOf(all[place + 1])} after={textOf(each)} /></div>
-    )) : <Empty title="The definition has not been changed" />}</Loaded>
+    <Loaded answer={useOf<{ History: Deployed[] }>(props, "indexes/history")}>
+      {({ History: all }) =>
+        all.length > 1 ? (
+          all.slice(0, -1).map((each, place) => (
+            <div class="stack">
+              <h2>
+                Changed <Moment utc={each.CreatedAt} />
+              </h2>
+              <Diff before={textOf(all[place + 1])} after={textOf(each)} />
+            </div>
+          ))
+        ) : (
+          <Empty title="The definition has not been changed" />
+        )
+      }
+    </Loaded>
   );
 }
 
 function Buttons({ database, index }: Props) {
   const { Name: name } = index;
   const path = databasePath(database, "indexes", { name });
-  const set = (what: string, body: object) => post(databasePath(database, `indexes/set-${what}`), { IndexNames: [name], ...body });
+  const set = (what: string, body: object) =>
+    post(databasePath(database, `indexes/set-${what}`), { IndexNames: [name], ...body });
   return (
     <>
-      <a class="button" href={linkWithin("databases/query", { query: `from index ${quoted(name)}` })}>Query</a>
+      <a class="button" href={linkWithin("databases/query", { query: `from index ${quoted(name)}` })}>
+        Query
+      </a>
       <PauseButton database={database} index={index} />
       {!isReplacement(index) && (
         <>
-          {!isAutomatic(index) && may("write") && <a class="button" href={linkWithin("databases/indexes/edit", { name })}>Edit</a>}
-          {index.Status !== "Disabled" && <Action label="Disable" needs="admin" call={post(databasePath(database, "admin/indexes/disable", { name }))} />}
-          <Action label="Priority" submit="Save" needs="write" fields={[{ name: "Priority", label: "Priority", options: ["Low", "Normal", "High"], value: index.Priority }]} call={(values) => set("priority", values)} />
-          {!isAutomatic(index) && (
-            <Action label="Lock" submit="Save" needs="write" call={(values) => set("lock", values)} fields={[{
-              name: "Mode", label: "Changes of the definition", value: index.LockMode,
-              options: [["Unlock", "are allowed"], ["LockedIgnore", "are ignored"], ["LockedError", "are refused"]],
-            }]} />
+          {!isAutomatic(index) && may("write") && (
+            <a class="button" href={linkWithin("databases/indexes/edit", { name })}>
+              Edit
+            </a>
           )}
-          <Action label="Rebuild" kind="danger" needs="write" title={`Rebuild the index ${name}?`} call={{ method: "RESET", path }}>
-            <p>Its {count(index.EntriesCount)} entries on this node are deleted, and queries give stale results until it has caught up.</p>
+          {index.Status !== "Disabled" && (
+            <Action
+              label="Disable"
+              needs="admin"
+              call={post(databasePath(database, "admin/indexes/disable", { name }))}
+            />
+          )}
+          <Action
+            label="Priority"
+            submit="Save"
+            needs="write"
+            fields={[
+              { name: "Priority", label: "Priority", options: ["Low", "Normal", "High"], value: index.Priority },
+            ]}
+            call={(values) => set("priority", values)}
+          />
+          {!isAutomatic(index) && (
+            <Action
+              label="Lock"
+              submit="Save"
+              needs="write"
+              call={(values) => set("lock", values)}
+              fields={[
+                {
+                  name: "Mode",
+                  label: "Changes of the definition",
+                  value: index.LockMode,
+                  options: [
+                    ["Unlock", "are allowed"],
+                    ["LockedIgnore", "are ignored"],
+                    ["LockedError", "are refused"],
+                  ],
+                },
+              ]}
+            />
+          )}
+          <Action
+            label="Rebuild"
+            kind="danger"
+            needs="write"
+            title={`Rebuild the index ${name}?`}
+            call={{ method: "RESET", path }}
+          >
+            <p>
+              Its {count(index.EntriesCount)} entries on this node are deleted, and queries give stale results until it
+              has caught up.
+            </p>
           </Action>
         </>
       )}
-      <Action label="Delete" kind="danger" needs="write" title={`Delete the index ${name}?`} call={{ method: "DELETE", path }} onDone={() => go(linkWithin("databases/indexes"))}>
-        <p>{isReplacement(index) ? "The index that it was to replace stays as it is." : "It is deleted on every node. Documents are not changed."}</p>
+      <Action
+        label="Delete"
+        kind="danger"
+        needs="write"
+        title={`Delete the index ${name}?`}
+        call={{ method: "DELETE", path }}
+        onDone={() => go(linkWithin("databases/indexes"))}
+      >
+        <p>
+          {isReplacement(index)
+            ? "The index that it was to replace stays as it is."
+            : "It is deleted on every node. Documents are not changed."}
+        </p>
       </Action>
     </>
   );
@@ -170,15 +352,29 @@ export function IndexDetails({ lagSeconds, ...props }: Props & { lagSeconds?: nu
   const { index } = props;
   const hasTree = index.Type.endsWith("Reduce");
   const first = index.ErrorsCount || hasFailed(index) ? { Errors, Terms } : { Terms, Errors };
-  const views: Record<string, typeof Terms> = { ...first, ...(hasTree && { "Map-reduce tree": Tree }), Batches, Definition, ...(!isAutomatic(index) && { History }) };
+  const views: Record<string, typeof Terms> = {
+    ...first,
+    ...(hasTree && { "Map-reduce tree": Tree }),
+    Batches,
+    Definition,
+    ...(!isAutomatic(index) && { History }),
+  };
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>
-      <Heading title={index.Name} note={kindOf(index)}><Buttons {...props} /></Heading>
-      <Facts facts={{
-        State: <State index={index} />, Lag: <Lag index={index} lagSeconds={lagSeconds} />, Entries: count(index.EntriesCount),
-        Size: size(index.Memory.DiskSize.SizeInBytes), "Last batch": <Ago utc={index.LastIndexingTime} />, "Last query": <Ago utc={index.LastQueryingTime} />,
-      }} />
+      <Heading title={index.Name} note={kindOf(index)}>
+        <Buttons {...props} />
+      </Heading>
+      <Facts
+        facts={{
+          State: <State index={index} />,
+          Lag: <Lag index={index} lagSeconds={lagSeconds} />,
+          Entries: count(index.EntriesCount),
+          Size: size(index.Memory.DiskSize.SizeInBytes),
+          "Last batch": <Ago utc={index.LastIndexingTime} />,
+          "Last query": <Ago utc={index.LastQueryingTime} />,
+        }}
+      />
       {index.IsStale && <WhyStale {...props} />}
       <Tabs names={Object.keys(views)} counts={{ Errors: index.ErrorsCount }} />
       <View {...props} />

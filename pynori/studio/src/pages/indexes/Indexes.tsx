@@ -6,9 +6,9 @@ import { List } from "../../parts/List";
 import { linkWithin, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may, nodeTag } from "../../session";
-import { Argument, type Instance, Loaded, POLL_MS, filtered, post } from "../operations/shared";
+import { Argument, filtered, type Instance, Loaded, POLL_MS, post } from "../operations/shared";
 import { IndexDetails } from "./IndexDetails";
-import { type IndexStats, Lag, PauseButton, State, kindOf } from "./status";
+import { type IndexStats, kindOf, Lag, PauseButton, State } from "./status";
 
 const FILTER_ROWS_MIN = 8;
 
@@ -25,27 +25,117 @@ export function Indexes({ database }: { database: string }) {
   const detail = (index: IndexStats, view?: string) => linkWithin("databases/indexes", { name: index.Name, view });
   return (
     <>
-      <Heading title="Indexes" note={answer.value && `${count(all.length)} on this node, ${count(all.filter((each) => each.IsStale).length)} stale`}>
-        {all.length > 0 && <Action label={isPaused ? "Resume all" : "Pause all"} needs="admin" call={post(databasePath(database, `admin/indexes/${isPaused ? "start" : "stop"}`))} />}
-        {may("write") && <a class="button primary" href={linkWithin("databases/indexes/edit")}>New index</a>}
+      <Heading
+        title="Indexes"
+        note={
+          answer.value && `${count(all.length)} on this node, ${count(all.filter((each) => each.IsStale).length)} stale`
+        }
+      >
+        {all.length > 0 && (
+          <Action
+            label={isPaused ? "Resume all" : "Pause all"}
+            needs="admin"
+            call={post(databasePath(database, `admin/indexes/${isPaused ? "start" : "stop"}`))}
+          />
+        )}
+        {may("write") && (
+          <a class="button primary" href={linkWithin("databases/indexes/edit")}>
+            New index
+          </a>
+        )}
       </Heading>
-      {name && answer.value && <p class="note" role="status">There is no index named {name} on this node.</p>}
-      {(all.length >= FILTER_ROWS_MIN || route.value.given.filter) && <div class="bar"><Argument name="filter" label="Filter" /></div>}
-      <Loaded answer={answer}>{() => all.length ? (
-        <List label="Indexes" rows={filtered(all, (each) => each.Name)} keyOf={(each) => each.Name} columns={[
-          { title: "Name", kind: "wrap", sort: (each) => each.Name, cell: (each) => <><a href={detail(each)}>{each.Name}</a><small>{kindOf(each)} of {Object.keys(each.Collections).join(", ") || "all documents"}</small></> },
-          { title: "State", cell: (each) => <State index={each} /> },
-          { title: "Lag", sort: (each) => lagOf(each) ?? 0, cell: (each) => <Lag index={each} lagSeconds={lagOf(each)} /> },
-          { title: "Entries", kind: "number", sort: (each) => each.EntriesCount, cell: (each) => count(each.EntriesCount) },
-          { title: "Errors", kind: "number", sort: (each) => each.ErrorsCount, cell: (each) => (each.ErrorsCount ? <a class="badge warning" href={detail(each, "Errors")}>{count(each.ErrorsCount)}</a> : 0) },
-          { title: "Size", kind: "number", sort: (each) => each.Memory.DiskSize.SizeInBytes, cell: (each) => size(each.Memory.DiskSize.SizeInBytes) },
-          { title: "Actions", kind: "actions", cell: (each) => <><a class="button" href={linkWithin("databases/query", { query: `from index ${quoted(each.Name)}` })}>Query</a><a class="button" href={detail(each, "Terms")}>Terms</a><PauseButton database={database} index={each} /></> },
-        ]} />
-      ) : (
-        <Empty title="This database has no indexes">
-          <p>A query creates the index that it needs. Define one yourself to compute fields, join documents or aggregate them.</p>
-        </Empty>
-      )}</Loaded>
+      {name && answer.value && (
+        <p class="note" role="status">
+          There is no index named {name} on this node.
+        </p>
+      )}
+      {(all.length >= FILTER_ROWS_MIN || route.value.given.filter) && (
+        <div class="bar">
+          <Argument name="filter" label="Filter" />
+        </div>
+      )}
+      <Loaded answer={answer}>
+        {() =>
+          all.length ? (
+            <List
+              label="Indexes"
+              rows={filtered(all, (each) => each.Name)}
+              keyOf={(each) => each.Name}
+              columns={[
+                {
+                  title: "Name",
+                  kind: "wrap",
+                  sort: (each) => each.Name,
+                  cell: (each) => (
+                    <>
+                      <a href={detail(each)}>{each.Name}</a>
+                      <small>
+                        {kindOf(each)} of {Object.keys(each.Collections).join(", ") || "all documents"}
+                      </small>
+                    </>
+                  ),
+                },
+                { title: "State", cell: (each) => <State index={each} /> },
+                {
+                  title: "Lag",
+                  sort: (each) => lagOf(each) ?? 0,
+                  cell: (each) => <Lag index={each} lagSeconds={lagOf(each)} />,
+                },
+                {
+                  title: "Entries",
+                  kind: "number",
+                  sort: (each) => each.EntriesCount,
+                  cell: (each) => count(each.EntriesCount),
+                },
+                {
+                  title: "Errors",
+                  kind: "number",
+                  sort: (each) => each.ErrorsCount,
+                  cell: (each) =>
+                    each.ErrorsCount ? (
+                      <a class="badge warning" href={detail(each, "Errors")}>
+                        {count(each.ErrorsCount)}
+                      </a>
+                    ) : (
+                      0
+                    ),
+                },
+                {
+                  title: "Size",
+                  kind: "number",
+                  sort: (each) => each.Memory.DiskSize.SizeInBytes,
+                  cell: (each) => size(each.Memory.DiskSize.SizeInBytes),
+                },
+                {
+                  title: "Actions",
+                  kind: "actions",
+                  cell: (each) => (
+                    <>
+                      <a
+                        class="button"
+                        href={linkWithin("databases/query", { query: `from index ${quoted(each.Name)}` })}
+                      >
+                        Query
+                      </a>
+                      <a class="button" href={detail(each, "Terms")}>
+                        Terms
+                      </a>
+                      <PauseButton database={database} index={each} />
+                    </>
+                  ),
+                },
+              ]}
+            />
+          ) : (
+            <Empty title="This database has no indexes">
+              <p>
+                A query creates the index that it needs. Define one yourself to compute fields, join documents or
+                aggregate them.
+              </p>
+            </Empty>
+          )
+        }
+      </Loaded>
     </>
   );
 }

@@ -1,7 +1,7 @@
 // What a definition makes of documents: entries, or a tree of groups with the rows that documents gave them.
 import { count, counted } from "../../format";
 import { type Json, spell } from "../../json";
-import { Empty, documentLink } from "../../parts/basics";
+import { documentLink, Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 
 const SHOWN_MAX = 100; // the server's
@@ -27,30 +27,56 @@ export function TrialView({ trial, source = "Documents" }: { trial: Trial; sourc
   return (
     <>
       <p class="quiet" role="status">
-        Computed from {trial.IsComplete ? "" : "the first "}{counted(trial.Documents, { Counters: "counter", TimeSeries: "time series segment" }[source] ?? "document")}.
+        Computed from {trial.IsComplete ? "" : "the first "}
+        {counted(trial.Documents, { Counters: "counter", TimeSeries: "time series segment" }[source] ?? "document")}.
         {groups && !trial.IsComplete && " The index also includes the others, so its results may differ."}
         {shown === SHOWN_MAX && ` The first ${SHOWN_MAX} ${groups ? "groups" : "entries"} are shown.`}
       </p>
       {errors.length > 0 && (
-        <List label="Errors of the test" rows={errors} columns={[
-          { title: "Document", cell: linked }, { title: "Step", cell: (each) => each.Action },
-          { title: "Error", kind: "wrap", cell: (each) => <span class="trouble">{each.Error}</span> },
-        ]} />
+        <List
+          label="Errors of the test"
+          rows={errors}
+          columns={[
+            { title: "Document", cell: linked },
+            { title: "Step", cell: (each) => each.Action },
+            { title: "Error", kind: "wrap", cell: (each) => <span class="trouble">{each.Error}</span> },
+          ]}
+        />
       )}
-      {!shown ? <Empty title="No entries"><p>Check the name of the collection, and that the map returns an object.</p></Empty> : groups ? (
+      {!shown ? (
+        <Empty title="No entries">
+          <p>Check the name of the collection, and that the map returns an object.</p>
+        </Empty>
+      ) : groups ? (
         <section class="box reduce-tree" aria-label="Groups">
           {groups.map((group, number) => (
             <details key={group.Key} open={number < 2}>
-              <summary><strong>{group.Key}</strong> <code>{group.Results.map((each) => spell(each)).join(" ")}</code> <span class="quiet">from {counted(group.RowsCount, "row")}</span></summary>
+              <summary>
+                <strong>{group.Key}</strong> <code>{group.Results.map((each) => spell(each)).join(" ")}</code>{" "}
+                <span class="quiet">from {counted(group.RowsCount, "row")}</span>
+              </summary>
               <ul>
-                {group.Rows.map((each) => <li>{linked(each)} <code>{spell(each.Fields)}</code></li>)}
-                {group.RowsCount > group.Rows.length && <li class="quiet">and {count(group.RowsCount - group.Rows.length)} more</li>}
+                {group.Rows.map((each) => (
+                  <li>
+                    {linked(each)} <code>{spell(each.Fields)}</code>
+                  </li>
+                ))}
+                {group.RowsCount > group.Rows.length && (
+                  <li class="quiet">and {count(group.RowsCount - group.Rows.length)} more</li>
+                )}
               </ul>
             </details>
           ))}
         </section>
       ) : (
-        <List label="Entries" rows={entries} columns={[{ title: "Document", cell: linked }, { title: "Entry", kind: "wrap", cell: (each) => <code>{spell(each.Fields)}</code> }]} />
+        <List
+          label="Entries"
+          rows={entries}
+          columns={[
+            { title: "Document", cell: linked },
+            { title: "Entry", kind: "wrap", cell: (each) => <code>{spell(each.Fields)}</code> },
+          ]}
+        />
       )}
     </>
   );

@@ -27,16 +27,23 @@ export const isAutomatic = (index: IndexStats) => index.Type.startsWith("Auto");
 
 export const isReplacement = (index: IndexStats) => index.Name.startsWith("ReplacementOf/");
 
-export const hasFailed = (index: IndexStats) => index.State === "Error" || index.Type === "Faulty" || index.IsInvalidIndex;
+export const hasFailed = (index: IndexStats) =>
+  index.State === "Error" || index.Type === "Faulty" || index.IsInvalidIndex;
 
 const SOURCES: Record<string, string> = { Counters: " over counters", TimeSeries: " over time series" };
 
-export const kindOf = (index: IndexStats) => `${isAutomatic(index) ? "Automatic map" : "Map"}${index.Type.endsWith("Reduce") ? "-reduce" : ""}${SOURCES[index.SourceType] ?? ""}`;
+export const kindOf = (index: IndexStats) =>
+  `${isAutomatic(index) ? "Automatic map" : "Map"}${index.Type.endsWith("Reduce") ? "-reduce" : ""}${SOURCES[index.SourceType] ?? ""}`;
 
 export function State({ index }: { index: IndexStats }) {
   const trouble = hasFailed(index) ? "failed" : index.Status === "Running" ? "" : index.Status.toLowerCase();
   const usual = isReplacement(index) ? "building" : index.State === "Idle" ? "idle" : "running";
-  return <><Badge text={trouble || usual} isBad={Boolean(trouble)} isPlain={usual !== "running"} /> {index.IsStale && <Badge text="stale" isBad />}</>;
+  return (
+    <>
+      <Badge text={trouble || usual} isBad={Boolean(trouble)} isPlain={usual !== "running"} />{" "}
+      {index.IsStale && <Badge text="stale" isBad />}
+    </>
+  );
 }
 
 export function Lag({ index, lagSeconds }: { index: IndexStats; lagSeconds?: number }) {
@@ -44,12 +51,31 @@ export function Lag({ index, lagSeconds }: { index: IndexStats; lagSeconds?: num
   // All collections share one sequence of etags, so the one that is furthest behind stands for the index.
   const [worst] = Object.values(index.Collections).toSorted((one, other) => other.DocumentLag - one.DocumentLag);
   const { LastProcessedDocumentEtag: done = 0, DocumentLag: left = 0 } = worst ?? {};
-  const rate = index.Status === "Running" && index.MappedPerSecondRate ? `${count(Math.round(index.MappedPerSecondRate))} documents/s` : "";
+  const rate =
+    index.Status === "Running" && index.MappedPerSecondRate
+      ? `${count(Math.round(index.MappedPerSecondRate))} documents/s`
+      : "";
   const parts = [left && `up to ${counted(left, "change")}`, lagSeconds && seconds(lagSeconds), rate].filter(Boolean);
-  return <span>{left > 0 && <progress aria-label={`Progress of ${index.Name}`} max={done + left} value={done} />}<small>{parts.join(", ") || "behind"}</small></span>;
+  return (
+    <span>
+      {left > 0 && <progress aria-label={`Progress of ${index.Name}`} max={done + left} value={done} />}
+      <small>{parts.join(", ") || "behind"}</small>
+    </span>
+  );
 }
 
 export function PauseButton({ database, index }: { database: string; index: IndexStats }) {
-  const [label, path] = index.Status === "Disabled" ? ["Enable", "enable"] : index.Status === "Paused" ? ["Resume", "start"] : ["Pause", "stop"];
-  return <Action label={label} needs="admin" call={post(databasePath(database, `admin/indexes/${path}`, { name: index.Name }))} />;
+  const [label, path] =
+    index.Status === "Disabled"
+      ? ["Enable", "enable"]
+      : index.Status === "Paused"
+        ? ["Resume", "start"]
+        : ["Pause", "stop"];
+  return (
+    <Action
+      label={label}
+      needs="admin"
+      call={post(databasePath(database, `admin/indexes/${path}`, { name: index.Name }))}
+    />
+  );
 }

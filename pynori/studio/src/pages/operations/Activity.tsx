@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { count, size } from "../../format";
 import { Action } from "../../parts/actions";
-import { Heading, Tabs, chosenTab } from "../../parts/basics";
+import { chosenTab, Heading, Tabs } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { databasePath, useAnswer } from "../../server";
@@ -18,41 +18,106 @@ interface Report {
 
 function Storage({ database }: { database: string }) {
   const [started, setStarted] = useState<Started>();
-  const answer = useAnswer<{ BasePath: string; Results: { Report: Report }[] }>({ path: databasePath(database, "debug/storage/report") });
+  const answer = useAnswer<{ BasePath: string; Results: { Report: Report }[] }>({
+    path: databasePath(database, "debug/storage/report"),
+  });
   type Index = { Name: string; EntriesCount: number; Memory: { DiskSize: { SizeInBytes: number } } };
-  const indexes = (useAnswer<{ Results: Index[] }>({ path: databasePath(database, "indexes/stats") }).value?.Results ?? [])
-    .map((each) => ({ Name: `Index ${each.Name}`, NumberOfEntries: each.EntriesCount, AllocatedSpaceInBytes: each.Memory.DiskSize.SizeInBytes }));
+  const indexes = (
+    useAnswer<{ Results: Index[] }>({ path: databasePath(database, "indexes/stats") }).value?.Results ?? []
+  ).map((each) => ({
+    Name: `Index ${each.Name}`,
+    NumberOfEntries: each.EntriesCount,
+    AllocatedSpaceInBytes: each.Memory.DiskSize.SizeInBytes,
+  }));
   const total = (parts: Report["Trees"]) => parts.reduce((sum, each) => sum + each.AllocatedSpaceInBytes, 0);
   return (
     <>
       {started && <Operation id={started.OperationId} label="The compaction" />}
-      <Loaded answer={answer}>{({ BasePath: path, Results: [{ Report: { DataFile: file, Journals: journals, Trees: trees } }] }) => {
-        const parts = [...trees, ...indexes].filter((each) => each.AllocatedSpaceInBytes).toSorted((one, other) => other.AllocatedSpaceInBytes - one.AllocatedSpaceInBytes);
-        const whole = total(parts);
-        return (
-          <>
-            <Facts facts={{ "Data file": size(file.AllocatedSpaceInBytes), "Free space in the file": size(file.FreeSpaceInBytes), Journals: size(journals.AllocatedSpaceInBytes), Indexes: size(total(indexes)) }} />
-            <div class="bar">
-              <code class="grow quiet">{path}</code>
-              <Action<Started> label="Compact" needs="operator" title={`Compact ${database} on this node?`} done="The compaction has started." onDone={setStarted} call={post("admin/compact", { DatabaseName: database, Documents: true })}>
-                <p>It rewrites the data file without its {size(file.FreeSpaceInBytes)} of free space. It needs room for a second copy, and refuses writes briefly at the end.</p>
-              </Action>
-            </div>
-            <List label="Parts by size" rows={parts} columns={[
-              { title: "Part", kind: "wrap", cell: (each) => each.Name },
-              { title: "Entries", kind: "number", sort: (each) => each.NumberOfEntries, cell: (each) => count(each.NumberOfEntries) },
-              { title: "Size", kind: "number", sort: (each) => each.AllocatedSpaceInBytes, cell: (each) => <>{size(each.AllocatedSpaceInBytes)} <progress aria-label={`Share of ${each.Name}`} max={whole} value={each.AllocatedSpaceInBytes} /></> },
-            ]} />
-          </>
-        );
-      }}</Loaded>
+      <Loaded answer={answer}>
+        {({
+          BasePath: path,
+          Results: [
+            {
+              Report: { DataFile: file, Journals: journals, Trees: trees },
+            },
+          ],
+        }) => {
+          const parts = [...trees, ...indexes]
+            .filter((each) => each.AllocatedSpaceInBytes)
+            .toSorted((one, other) => other.AllocatedSpaceInBytes - one.AllocatedSpaceInBytes);
+          const whole = total(parts);
+          return (
+            <>
+              <Facts
+                facts={{
+                  "Data file": size(file.AllocatedSpaceInBytes),
+                  "Free space in the file": size(file.FreeSpaceInBytes),
+                  Journals: size(journals.AllocatedSpaceInBytes),
+                  Indexes: size(total(indexes)),
+                }}
+              />
+              <div class="bar">
+                <code class="grow quiet">{path}</code>
+                <Action<Started>
+                  label="Compact"
+                  needs="operator"
+                  title={`Compact ${database} on this node?`}
+                  done="The compaction has started."
+                  onDone={setStarted}
+                  call={post("admin/compact", { DatabaseName: database, Documents: true })}
+                >
+                  <p>
+                    It rewrites the data file without its {size(file.FreeSpaceInBytes)} of free space. It needs room for
+                    a second copy, and refuses writes briefly at the end.
+                  </p>
+                </Action>
+              </div>
+              <List
+                label="Parts by size"
+                rows={parts}
+                columns={[
+                  { title: "Part", kind: "wrap", cell: (each) => each.Name },
+                  {
+                    title: "Entries",
+                    kind: "number",
+                    sort: (each) => each.NumberOfEntries,
+                    cell: (each) => count(each.NumberOfEntries),
+                  },
+                  {
+                    title: "Size",
+                    kind: "number",
+                    sort: (each) => each.AllocatedSpaceInBytes,
+                    cell: (each) => (
+                      <>
+                        {size(each.AllocatedSpaceInBytes)}{" "}
+                        <progress aria-label={`Share of ${each.Name}`} max={whole} value={each.AllocatedSpaceInBytes} />
+                      </>
+                    ),
+                  },
+                ]}
+              />
+            </>
+          );
+        }}
+      </Loaded>
     </>
   );
 }
 
-const VIEWS: Record<string, typeof Storage> = { "Running queries": RunningQueries, "Slow queries": SlowQueries, Requests, Storage };
+const VIEWS: Record<string, typeof Storage> = {
+  "Running queries": RunningQueries,
+  "Slow queries": SlowQueries,
+  Requests,
+  Storage,
+};
 
 export function Activity({ database }: { database: string }) {
   const View = VIEWS[chosenTab(Object.keys(VIEWS))];
-  return <><Heading title="Activity" /><Tabs names={Object.keys(VIEWS)} /><View database={database} /></>;
+  return (
+    <>
+      <Heading title="Activity" />
+      <Tabs names={Object.keys(VIEWS)} />
+      <View database={database} />
+    </>
+  );
 }

@@ -1,7 +1,7 @@
 // Client certificates: their rights and their expiry; generate, upload, edit and delete them.
 import { dateOf } from "../../format";
 import { Action, type FieldSpec, type Values } from "../../parts/actions";
-import { Empty, Moment, download } from "../../parts/basics";
+import { download, Empty, Moment } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { pathOf, useAnswer } from "../../server";
 import { caller, may } from "../../session";
@@ -9,8 +9,17 @@ import { Badge, Loaded, numberOf, post, words } from "./shared";
 
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
-const ACCESSES = { Read: "Databases to read", ReadWrite: "Databases to read and write", Admin: "Databases to administer" };
-const CLEARANCES: Record<string, string> = { ValidUser: "User", Operator: "Operator", ClusterAdmin: "Cluster administrator", ClusterNode: "Cluster node" };
+const ACCESSES = {
+  Read: "Databases to read",
+  ReadWrite: "Databases to read and write",
+  Admin: "Databases to administer",
+};
+const CLEARANCES: Record<string, string> = {
+  ValidUser: "User",
+  Operator: "Operator",
+  ClusterAdmin: "Cluster administrator",
+  ClusterNode: "Cluster node",
+};
 
 interface Certificate {
   Name: string;
@@ -23,24 +32,40 @@ interface Certificate {
 
 function rightsFields(stored?: Certificate): FieldSpec[] {
   const offered = Object.entries(CLEARANCES).slice(0, may("clusterAdmin") ? 3 : 2);
-  const held = (access: string) => Object.entries(stored?.Permissions ?? {}).filter(([, each]) => each === access).map(([name]) => name).join(", ");
+  const held = (access: string) =>
+    Object.entries(stored?.Permissions ?? {})
+      .filter(([, each]) => each === access)
+      .map(([name]) => name)
+      .join(", ");
   return [
     { name: "Name", label: "Name", value: stored?.Name, required: true },
-    { name: "SecurityClearance", label: "Clearance", value: stored?.SecurityClearance, options: offered, hint: "A user has only the databases below, separated by commas. @kv is the key-value service." },
+    {
+      name: "SecurityClearance",
+      label: "Clearance",
+      value: stored?.SecurityClearance,
+      options: offered,
+      hint: "A user has only the databases below, separated by commas. @kv is the key-value service.",
+    },
     ...Object.entries(ACCESSES).map(([name, label]) => ({ name, label, value: held(name) })),
   ];
 }
 
 const rightsOf = (values: Values) => ({
-  Name: values.Name.trim(), SecurityClearance: values.SecurityClearance,
-  Permissions: Object.fromEntries(Object.keys(ACCESSES).flatMap((access) => words(values[access]).map((name) => [name, access]))),
+  Name: values.Name.trim(),
+  SecurityClearance: values.SecurityClearance,
+  Permissions: Object.fromEntries(
+    Object.keys(ACCESSES).flatMap((access) => words(values[access]).map((name) => [name, access])),
+  ),
 });
 
 function generate(values: Values) {
   const days = numberOf("The number of days", values.days);
   if (days && days > 36_500) throw new Error("A certificate can be valid for at most 36,500 days.");
   const NotAfter = days ? new Date(Date.now() + days * DAY_MS).toISOString() : null;
-  return { ...post("admin/certificates", { ...rightsOf(values), NotAfter, Password: values.Password || null }), as: "blob" as const };
+  return {
+    ...post("admin/certificates", { ...rightsOf(values), NotAfter, Password: values.Password || null }),
+    as: "blob" as const,
+  };
 }
 
 function Buttons({ certificate }: { certificate: Certificate }) {
@@ -48,42 +73,134 @@ function Buttons({ certificate }: { certificate: Certificate }) {
   if (clearance === "ClusterNode" || (clearance === "ClusterAdmin" && !may("clusterAdmin"))) return null;
   return (
     <>
-      <Action label="Edit" title={`Edit ${name}`} submit="Save" call={(values) => post("admin/certificates/edit", { ...rightsOf(values), Thumbprint, Disabled: Boolean(values.Disabled) })}
-        fields={[...rightsFields(certificate), { name: "Disabled", label: "Disabled", type: "checkbox", value: certificate.Disabled ? "true" : "" }]} />
-      <Action label="Delete" kind="danger" title={`Delete the certificate ${name}?`} typeToConfirm={name} call={{ method: "DELETE", path: pathOf("admin/certificates", { thumbprint: Thumbprint }) }}>
-        <p>All nodes close its connections and refuse it from then on.{Thumbprint === caller.value?.Thumbprint && " This browser uses it."}</p>
+      <Action
+        label="Edit"
+        title={`Edit ${name}`}
+        submit="Save"
+        call={(values) =>
+          post("admin/certificates/edit", { ...rightsOf(values), Thumbprint, Disabled: Boolean(values.Disabled) })
+        }
+        fields={[
+          ...rightsFields(certificate),
+          { name: "Disabled", label: "Disabled", type: "checkbox", value: certificate.Disabled ? "true" : "" },
+        ]}
+      />
+      <Action
+        label="Delete"
+        kind="danger"
+        title={`Delete the certificate ${name}?`}
+        typeToConfirm={name}
+        call={{ method: "DELETE", path: pathOf("admin/certificates", { thumbprint: Thumbprint }) }}
+      >
+        <p>
+          All nodes close its connections and refuse it from then on.
+          {Thumbprint === caller.value?.Thumbprint && " This browser uses it."}
+        </p>
       </Action>
     </>
   );
 }
 
 export function Certificates() {
-  const answer = useAnswer<{ Results: Certificate[]; LoadedServerCert?: string }>({ path: pathOf("admin/certificates", { metadataOnly: true }) });
+  const answer = useAnswer<{ Results: Certificate[]; LoadedServerCert?: string }>({
+    path: pathOf("admin/certificates", { metadataOnly: true }),
+  });
   function expiry({ NotAfter: end }: Certificate) {
     const days = (dateOf(end).getTime() - Date.now()) / DAY_MS;
-    return <><Moment utc={end} /> {days < EXPIRY_WARNING_DAYS && <Badge text={days < 0 ? "expired" : "expires soon"} isBad />}</>;
+    return (
+      <>
+        <Moment utc={end} />{" "}
+        {days < EXPIRY_WARNING_DAYS && <Badge text={days < 0 ? "expired" : "expires soon"} isBad />}
+      </>
+    );
   }
   return (
-    <Loaded answer={answer}>{({ Results: certificates, LoadedServerCert: own }) => own ? (
-      <>
-        <div class="bar">
-          <Action<Blob> label="Generate" title="Generate a client certificate" kind="primary" call={generate} done="The certificate was generated. Its key is only in the downloaded file."
-            onDone={(archive, { Name }) => download(`${Name.trim()}.zip`, archive)}
-            fields={[...rightsFields(), { name: "days", label: "Valid for, in days", placeholder: "the server's default" }, { name: "Password", label: "Password of the PFX file", type: "password" }]} />
-          <Action label="Register" title="Register a client certificate" fields={[...rightsFields(), { name: "Certificate", label: "Certificate, as PEM without its key", type: "textarea", required: true }]}
-            call={(values) => ({ method: "PUT", path: "admin/certificates", body: { ...rightsOf(values), Certificate: values.Certificate } })} />
-        </div>
-        <List label="Certificates" rows={certificates} keyOf={(each) => each.Thumbprint} columns={[
-          { title: "Name", kind: "wrap", sort: (each) => each.Name, cell: (each) => (
-            <>{each.Name} {each.Thumbprint === caller.value?.Thumbprint && <Badge text="yours" />} {each.Disabled && <Badge text="disabled" isBad />}<small>{each.Thumbprint}</small></>
-          ) },
-          { title: "Rights", kind: "wrap", cell: (each) => <>{CLEARANCES[each.SecurityClearance]}<small>{Object.entries(each.Permissions).map((pair) => pair.join(": ")).join(", ")}</small></> },
-          { title: "Expires", sort: (each) => each.NotAfter, cell: expiry },
-          { title: "Actions", kind: "actions", cell: (each) => <Buttons certificate={each} /> },
-        ]}><Empty title="No client certificate is registered"><p>Generate one for each application and person.</p></Empty></List>
-      </>
-    ) : (
-      <Empty title="This server does not use certificates"><p>Everyone who reaches its address may do everything. <code>pynori cert init</code> creates the certificates of a secured server.</p></Empty>
-    )}</Loaded>
+    <Loaded answer={answer}>
+      {({ Results: certificates, LoadedServerCert: own }) =>
+        own ? (
+          <>
+            <div class="bar">
+              <Action<Blob>
+                label="Generate"
+                title="Generate a client certificate"
+                kind="primary"
+                call={generate}
+                done="The certificate was generated. Its key is only in the downloaded file."
+                onDone={(archive, { Name }) => download(`${Name.trim()}.zip`, archive)}
+                fields={[
+                  ...rightsFields(),
+                  { name: "days", label: "Valid for, in days", placeholder: "the server's default" },
+                  { name: "Password", label: "Password of the PFX file", type: "password" },
+                ]}
+              />
+              <Action
+                label="Register"
+                title="Register a client certificate"
+                fields={[
+                  ...rightsFields(),
+                  {
+                    name: "Certificate",
+                    label: "Certificate, as PEM without its key",
+                    type: "textarea",
+                    required: true,
+                  },
+                ]}
+                call={(values) => ({
+                  method: "PUT",
+                  path: "admin/certificates",
+                  body: { ...rightsOf(values), Certificate: values.Certificate },
+                })}
+              />
+            </div>
+            <List
+              label="Certificates"
+              rows={certificates}
+              keyOf={(each) => each.Thumbprint}
+              columns={[
+                {
+                  title: "Name",
+                  kind: "wrap",
+                  sort: (each) => each.Name,
+                  cell: (each) => (
+                    <>
+                      {each.Name} {each.Thumbprint === caller.value?.Thumbprint && <Badge text="yours" />}{" "}
+                      {each.Disabled && <Badge text="disabled" isBad />}
+                      <small>{each.Thumbprint}</small>
+                    </>
+                  ),
+                },
+                {
+                  title: "Rights",
+                  kind: "wrap",
+                  cell: (each) => (
+                    <>
+                      {CLEARANCES[each.SecurityClearance]}
+                      <small>
+                        {Object.entries(each.Permissions)
+                          .map((pair) => pair.join(": "))
+                          .join(", ")}
+                      </small>
+                    </>
+                  ),
+                },
+                { title: "Expires", sort: (each) => each.NotAfter, cell: expiry },
+                { title: "Actions", kind: "actions", cell: (each) => <Buttons certificate={each} /> },
+              ]}
+            >
+              <Empty title="No client certificate is registered">
+                <p>Generate one for each application and person.</p>
+              </Empty>
+            </List>
+          </>
+        ) : (
+          <Empty title="This server does not use certificates">
+            <p>
+              Everyone who reaches its address may do everything. <code>pynori cert init</code> creates the certificates
+              of a secured server.
+            </p>
+          </Empty>
+        )
+      }
+    </Loaded>
   );
 }

@@ -20,7 +20,14 @@ interface NodeHistory {
   UptimeSeconds?: number;
   Samples?: Sample[];
   Latest?: Sample;
-  Databases?: { Name: string; Documents: number; WritesPerSecond: number; StaleIndexes: number; ReplicationLagSeconds: number; Conflicts: number }[];
+  Databases?: {
+    Name: string;
+    Documents: number;
+    WritesPerSecond: number;
+    StaleIndexes: number;
+    ReplicationLagSeconds: number;
+    Conflicts: number;
+  }[];
 }
 
 /** `samples` are by tag and then by time, rounded so that all nodes share one axis. */
@@ -30,19 +37,31 @@ const rate = (value: number) => value.toLocaleString("en", { notation: "compact"
 const percent = (value: number) => `${rate(value)} %`;
 
 const CHARTS: [string, string, (value: number) => string][] = [
-  ["Requests per second", "RequestsPerSecond", rate], ["Writes per second", "WritesPerSecond", rate], ["Latency, 99th percentile", "LatencyP99Ms", duration],
-  ["CPU, of one core", "CpuPercent", percent], ["Memory", "MemoryBytes", size], ["Errors per second", "ErrorsPerSecond", rate],
-  ["Queries per second", "QueriesPerSecond", rate], ["Indexed per second", "IndexedPerSecond", rate], ["Time of a disk sync", "SyncMs", duration],
-  ["Index lag", "IndexLagSeconds", seconds], ["Replication lag", "ReplicationLagSeconds", seconds], ["Free disk space", "DiskFreeBytes", size],
+  ["Requests per second", "RequestsPerSecond", rate],
+  ["Writes per second", "WritesPerSecond", rate],
+  ["Latency, 99th percentile", "LatencyP99Ms", duration],
+  ["CPU, of one core", "CpuPercent", percent],
+  ["Memory", "MemoryBytes", size],
+  ["Errors per second", "ErrorsPerSecond", rate],
+  ["Queries per second", "QueriesPerSecond", rate],
+  ["Indexed per second", "IndexedPerSecond", rate],
+  ["Time of a disk sync", "SyncMs", duration],
+  ["Index lag", "IndexLagSeconds", seconds],
+  ["Replication lag", "ReplicationLagSeconds", seconds],
+  ["Free disk space", "DiskFreeBytes", size],
 ];
 
 function merged(earlier: History | undefined, nodes: NodeHistory[]): History {
-  const samples = new Map(nodes.map(({ Tag: tag, Samples: fresh = [] }) => {
-    const timed = fresh.map((each) => [Math.round(dateOf(each.Time).getTime() / SAMPLE_MS) * SAMPLE_MS, each] as const);
-    const all = [...(earlier?.samples.get(tag) ?? []), ...timed];
-    const newest = Math.max(...all.map(([time]) => time));
-    return [tag, new Map(all.filter(([time]) => time > newest - HOUR_MS))];
-  }));
+  const samples = new Map(
+    nodes.map(({ Tag: tag, Samples: fresh = [] }) => {
+      const timed = fresh.map(
+        (each) => [Math.round(dateOf(each.Time).getTime() / SAMPLE_MS) * SAMPLE_MS, each] as const,
+      );
+      const all = [...(earlier?.samples.get(tag) ?? []), ...timed];
+      const newest = Math.max(...all.map(([time]) => time));
+      return [tag, new Map(all.filter(([time]) => time > newest - HOUR_MS))];
+    }),
+  );
   return { nodes, samples };
 }
 
@@ -56,7 +75,10 @@ function useHistory(isPaused: boolean): Answer<History> {
       if (!document.hidden || askedAt < 0) {
         const began = performance.now();
         const wanted = Math.ceil(Math.min(HOUR_MS, began - askedAt + 2 * SAMPLE_MS) / 1_000);
-        const { value, error } = await ask<{ Nodes: NodeHistory[] }>({ path: pathOf("admin/monitoring/history", { seconds: wanted }) }, controller.signal);
+        const { value, error } = await ask<{ Nodes: NodeHistory[] }>(
+          { path: pathOf("admin/monitoring/history", { seconds: wanted }) },
+          controller.signal,
+        );
         if (controller.signal.aborted) return;
         if (value) askedAt = began;
         setAnswer((last) => ({ error, value: value ? merged(last.value, value.Nodes) : last.value }));
@@ -78,12 +100,29 @@ function Charts({ history }: { history: History }) {
     const x = [...new Set(nodes.flatMap(([, samples]) => [...samples.keys()]))].toSorted((one, other) => one - other);
     // Rounding leaves out a time now and then, which is not a gap.
     const at = (samples: Map<number, Sample>, time: number) => samples.get(time) ?? samples.get(time - SAMPLE_MS);
-    return x.length < 2 ? [] : CHARTS.map(([label, name, format]) => (
-      { label, x, format, series: nodes.map(([tag, samples]) => ({ label: tag, values: x.map((time) => at(samples, time)?.[name] ?? null) })) }
-    ));
+    return x.length < 2
+      ? []
+      : CHARTS.map(([label, name, format]) => ({
+          label,
+          x,
+          format,
+          series: nodes.map(([tag, samples]) => ({
+            label: tag,
+            values: x.map((time) => at(samples, time)?.[name] ?? null),
+          })),
+        }));
   }, [history]);
   if (!charts.length) return <p class="note">The charts appear when the server has run for ten seconds.</p>;
-  return <div class="columns">{charts.map((each) => <section key={each.label} class="box"><h2>{each.label}</h2><Chart {...each} height={130} /></section>)}</div>;
+  return (
+    <div class="columns">
+      {charts.map((each) => (
+        <section key={each.label} class="box">
+          <h2>{each.label}</h2>
+          <Chart {...each} height={130} />
+        </section>
+      ))}
+    </div>
+  );
 }
 
 export function Dashboard() {
@@ -91,32 +130,82 @@ export function Dashboard() {
   const answer = useHistory(isPaused);
   const alerts = useAnswer<{ Alerts: unknown[] }>({ path: "alerts" }, 2 * SAMPLE_MS).value?.Alerts.length;
   const nodes = answer.value?.nodes.toSorted((one, other) => one.Tag.localeCompare(other.Tag)) ?? [];
-  const databases = nodes.flatMap(({ Tag, Databases: own = [] }) => own.map((each) => ({ Tag, ...each }))).toSorted((one, other) => one.Name.localeCompare(other.Name));
-  const latest = (title: string, name: string, format: (value: number) => string) =>
-    ({ title, kind: "number" as const, cell: ({ Latest: sample }: NodeHistory) => (sample?.[name] == null ? "–" : format(sample[name])) });
+  const databases = nodes
+    .flatMap(({ Tag, Databases: own = [] }) => own.map((each) => ({ Tag, ...each })))
+    .toSorted((one, other) => one.Name.localeCompare(other.Name));
+  const latest = (title: string, name: string, format: (value: number) => string) => ({
+    title,
+    kind: "number" as const,
+    cell: ({ Latest: sample }: NodeHistory) => (sample?.[name] == null ? "–" : format(sample[name])),
+  });
   return (
     <>
       <Heading title="Dashboard" note="The last hour of every node">
-        {Boolean(alerts) && <a class="badge warning" href={link("server", {})}>{counted(alerts!, "alert")}</a>}
-        <button type="button" onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</button>
+        {Boolean(alerts) && (
+          <a class="badge warning" href={link("server", {})}>
+            {counted(alerts!, "alert")}
+          </a>
+        )}
+        <button type="button" onClick={() => setPaused(!isPaused)}>
+          {isPaused ? "Resume" : "Pause"}
+        </button>
       </Heading>
       {!answer.value && <Pending answer={answer} />}
       {answer.value && (
         <>
-          <List label="Nodes" rows={nodes} columns={[
-            { title: "Node", cell: (each) => <strong>{each.Tag}</strong> },
-            { title: "State", kind: "wrap", cell: (each) => (each.Error ? <><Badge text="unreachable" isBad /><small>{each.Error}</small></> : `${each.Role}, up for ${seconds(each.UptimeSeconds!)}, version ${each.Version}`) },
-            latest("Requests/s", "RequestsPerSecond", rate), latest("Writes/s", "WritesPerSecond", rate), latest("CPU", "CpuPercent", percent),
-            latest("Memory", "MemoryBytes", size), latest("Free disk", "DiskFreeBytes", size),
-          ]} />
+          <List
+            label="Nodes"
+            rows={nodes}
+            columns={[
+              { title: "Node", cell: (each) => <strong>{each.Tag}</strong> },
+              {
+                title: "State",
+                kind: "wrap",
+                cell: (each) =>
+                  each.Error ? (
+                    <>
+                      <Badge text="unreachable" isBad />
+                      <small>{each.Error}</small>
+                    </>
+                  ) : (
+                    `${each.Role}, up for ${seconds(each.UptimeSeconds!)}, version ${each.Version}`
+                  ),
+              },
+              latest("Requests/s", "RequestsPerSecond", rate),
+              latest("Writes/s", "WritesPerSecond", rate),
+              latest("CPU", "CpuPercent", percent),
+              latest("Memory", "MemoryBytes", size),
+              latest("Free disk", "DiskFreeBytes", size),
+            ]}
+          />
           <Charts history={answer.value} />
           {databases.length > 0 && (
-            <List label="Loaded databases" rows={databases} columns={[
-              { title: "Database", sort: (each) => each.Name, cell: (each) => <a href={link("databases/group", { database: each.Name })}>{each.Name}</a> },
-              { title: "Node", sort: (each) => each.Tag, cell: (each) => each.Tag },
-              ...([["Documents", "Documents", count], ["Writes/s", "WritesPerSecond", rate], ["Stale indexes", "StaleIndexes", count], ["Replication lag", "ReplicationLagSeconds", seconds], ["Conflicts", "Conflicts", count]] as const)
-                .map(([title, name, format]) => ({ title, kind: "number" as const, sort: (each: (typeof databases)[0]) => each[name], cell: (each: (typeof databases)[0]) => format(each[name] ?? 0) })),
-            ]} />
+            <List
+              label="Loaded databases"
+              rows={databases}
+              columns={[
+                {
+                  title: "Database",
+                  sort: (each) => each.Name,
+                  cell: (each) => <a href={link("databases/group", { database: each.Name })}>{each.Name}</a>,
+                },
+                { title: "Node", sort: (each) => each.Tag, cell: (each) => each.Tag },
+                ...(
+                  [
+                    ["Documents", "Documents", count],
+                    ["Writes/s", "WritesPerSecond", rate],
+                    ["Stale indexes", "StaleIndexes", count],
+                    ["Replication lag", "ReplicationLagSeconds", seconds],
+                    ["Conflicts", "Conflicts", count],
+                  ] as const
+                ).map(([title, name, format]) => ({
+                  title,
+                  kind: "number" as const,
+                  sort: (each: (typeof databases)[0]) => each[name],
+                  cell: (each: (typeof databases)[0]) => format(each[name] ?? 0),
+                })),
+              ]}
+            />
           )}
         </>
       )}

@@ -2,12 +2,12 @@
 import { useContext } from "preact/hooks";
 import type { Json } from "../../json";
 import { Action, type FieldSpec, Form, type Values } from "../../parts/actions";
-import { Empty, Heading, KnownCollections, Tabs, chosenTab } from "../../parts/basics";
+import { chosenTab, Empty, Heading, KnownCollections, Tabs } from "../../parts/basics";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, Loaded, checkbox, numberOf, post, timespanOf, timespanText } from "./shared";
+import { Badge, checkbox, Facts, Loaded, numberOf, post, timespanOf, timespanText } from "./shared";
 
 interface Rule {
   Disabled?: boolean;
@@ -32,45 +32,117 @@ interface Props {
 
 const ruleFields = (rule?: Rule): FieldSpec[] => [
   { name: "isOn", label: "Keep revisions", ...checkbox(!rule?.Disabled) },
-  { name: "count", label: "At least this many of a document", placeholder: "all", value: String(rule?.MinimumRevisionsToKeep ?? "") },
-  { name: "age", label: "At least for", placeholder: "ever", hint: "Such as 30d.", value: timespanText(rule?.MinimumRevisionAgeToKeep ?? "") },
+  {
+    name: "count",
+    label: "At least this many of a document",
+    placeholder: "all",
+    value: String(rule?.MinimumRevisionsToKeep ?? ""),
+  },
+  {
+    name: "age",
+    label: "At least for",
+    placeholder: "ever",
+    hint: "Such as 30d.",
+    value: timespanText(rule?.MinimumRevisionAgeToKeep ?? ""),
+  },
   { name: "purges", label: "Delete the revisions of a deleted document", ...checkbox(rule?.PurgeOnDelete) },
 ];
 
 const ruleOf = ({ isOn, count, age, purges }: Values, earlier?: Rule): Rule => ({
-  ...earlier, Disabled: !isOn, MinimumRevisionsToKeep: numberOf("The number of revisions", count), MinimumRevisionAgeToKeep: timespanOf("The age", age), PurgeOnDelete: Boolean(purges),
+  ...earlier,
+  Disabled: !isOn,
+  MinimumRevisionsToKeep: numberOf("The number of revisions", count),
+  MinimumRevisionAgeToKeep: timespanOf("The age", age),
+  PurgeOnDelete: Boolean(purges),
 });
 
 function Revisions({ database, record }: Props) {
   const { Default: general, Collections: own } = record.Revisions ?? {};
   // The name "" stands for the default rule.
-  const rules = [...(general ? [["", general] as const] : []), ...Object.entries(own ?? {})].map(([name, rule]) => ({ name, rule }));
+  const rules = [...(general ? [["", general] as const] : []), ...Object.entries(own ?? {})].map(([name, rule]) => ({
+    name,
+    rule,
+  }));
   const titleOf = (name: string) => name || "All other collections";
-  const free = ["", ...Object.keys(useContext(KnownCollections)?.Collections ?? {})].filter((name) => !name.startsWith("@") && !rules.some((each) => each.name === name));
+  const free = ["", ...Object.keys(useContext(KnownCollections)?.Collections ?? {})].filter(
+    (name) => !name.startsWith("@") && !rules.some((each) => each.name === name),
+  );
   function save(name: string, rule?: Rule) {
     const all = [...rules.filter((each) => each.name !== name), ...(rule ? [{ name, rule }] : [])];
     const Collections = Object.fromEntries(all.filter((each) => each.name).map((each) => [each.name, each.rule]));
-    return post(databasePath(database, "admin/revisions/config"), { Default: all.find((each) => !each.name)?.rule ?? null, Collections });
+    return post(databasePath(database, "admin/revisions/config"), {
+      Default: all.find((each) => !each.name)?.rule ?? null,
+      Collections,
+    });
   }
   return (
     <>
-      <List label="Rules for revisions" rows={rules} keyOf={(each) => each.name} columns={[
-        { title: "Collection", cell: (each) => <>{titleOf(each.name)} {each.rule.Disabled && <Badge text="off" isPlain />}</> },
-        { title: "Kept at least", cell: ({ rule }) => [rule.MinimumRevisionsToKeep ?? "", timespanText(rule.MinimumRevisionAgeToKeep ?? "")].filter((each) => each !== "").join(", ") || "all" },
-        { title: "After a deletion", cell: ({ rule }) => (rule.PurgeOnDelete ? "deleted" : "kept") },
-        { title: "Actions", kind: "actions", cell: ({ name, rule }) => (
-          <>
-            <Action label="Edit" title={`Revisions: ${titleOf(name)}`} submit="Save" fields={ruleFields(rule)} call={(values) => save(name, ruleOf(values, rule))} />
-            <Action label="Remove" kind="danger" title={`Remove the rule for ${name || "all other collections"}?`} call={save(name)}>
-              <p>The revisions that exist are kept.</p>
-            </Action>
-          </>
-        ) },
-      ]}><Empty title="This database keeps no revisions"><p>Add a rule to keep the earlier versions of documents.</p></Empty></List>
+      <List
+        label="Rules for revisions"
+        rows={rules}
+        keyOf={(each) => each.name}
+        columns={[
+          {
+            title: "Collection",
+            cell: (each) => (
+              <>
+                {titleOf(each.name)} {each.rule.Disabled && <Badge text="off" isPlain />}
+              </>
+            ),
+          },
+          {
+            title: "Kept at least",
+            cell: ({ rule }) =>
+              [rule.MinimumRevisionsToKeep ?? "", timespanText(rule.MinimumRevisionAgeToKeep ?? "")]
+                .filter((each) => each !== "")
+                .join(", ") || "all",
+          },
+          { title: "After a deletion", cell: ({ rule }) => (rule.PurgeOnDelete ? "deleted" : "kept") },
+          {
+            title: "Actions",
+            kind: "actions",
+            cell: ({ name, rule }) => (
+              <>
+                <Action
+                  label="Edit"
+                  title={`Revisions: ${titleOf(name)}`}
+                  submit="Save"
+                  fields={ruleFields(rule)}
+                  call={(values) => save(name, ruleOf(values, rule))}
+                />
+                <Action
+                  label="Remove"
+                  kind="danger"
+                  title={`Remove the rule for ${name || "all other collections"}?`}
+                  call={save(name)}
+                >
+                  <p>The revisions that exist are kept.</p>
+                </Action>
+              </>
+            ),
+          },
+        ]}
+      >
+        <Empty title="This database keeps no revisions">
+          <p>Add a rule to keep the earlier versions of documents.</p>
+        </Empty>
+      </List>
       {free.length > 0 && (
         <div class="bar">
-          <Action label="Add rule" kind="primary" submit="Save" call={(values) => save(values.name, ruleOf(values))}
-            fields={[{ name: "name", label: "Collection", options: free.map((each) => [each, each || "All without a rule of their own"] as const) }, ...ruleFields()]} />
+          <Action
+            label="Add rule"
+            kind="primary"
+            submit="Save"
+            call={(values) => save(values.name, ruleOf(values))}
+            fields={[
+              {
+                name: "name",
+                label: "Collection",
+                options: free.map((each) => [each, each || "All without a rule of their own"] as const),
+              },
+              ...ruleFields(),
+            ]}
+          />
         </div>
       )}
     </>
@@ -88,59 +160,137 @@ const Expiration = ({ database, record }: Props) => (
     {TIME_RULES.map(([title, field, path, interval, label]) => (
       <section class="box" aria-label={title}>
         <h2>{title}</h2>
-        <Form label="Save" done={`${title} was saved.`} fields={[
-          { name: "isOn", label, ...checkbox(Boolean(record[field]) && !record[field]!.Disabled) },
-          { name: "every", label: "Check every, in seconds", placeholder: "60", value: String(record[field]?.[interval] ?? "") },
-        ]} call={({ isOn, every }) => post(databasePath(database, `admin/${path}/config`), {
-          Disabled: !isOn, [interval]: numberOf("The interval", every), MaxItemsToProcess: record[field]?.MaxItemsToProcess ?? null,
-        })} />
+        <Form
+          label="Save"
+          done={`${title} was saved.`}
+          fields={[
+            { name: "isOn", label, ...checkbox(Boolean(record[field]) && !record[field]!.Disabled) },
+            {
+              name: "every",
+              label: "Check every, in seconds",
+              placeholder: "60",
+              value: String(record[field]?.[interval] ?? ""),
+            },
+          ]}
+          call={({ isOn, every }) =>
+            post(databasePath(database, `admin/${path}/config`), {
+              Disabled: !isOn,
+              [interval]: numberOf("The interval", every),
+              MaxItemsToProcess: record[field]?.MaxItemsToProcess ?? null,
+            })
+          }
+        />
       </section>
     ))}
   </div>
 );
 
 const LIMITS = {
-  "Limits.MaxSizeInMb": "Size, in MB", "Limits.MaxConnections": "Connections", "Limits.MaxConcurrentRequests": "Concurrent requests",
-  "Limits.MaxQueryMemoryInMb": "Memory of queries, in MB", "Limits.MaxScriptMemoryInMb": "Memory of scripts, in MB",
+  "Limits.MaxSizeInMb": "Size, in MB",
+  "Limits.MaxConnections": "Connections",
+  "Limits.MaxConcurrentRequests": "Concurrent requests",
+  "Limits.MaxQueryMemoryInMb": "Memory of queries, in MB",
+  "Limits.MaxScriptMemoryInMb": "Memory of scripts, in MB",
 };
 
 function Limits({ database, record }: Props) {
   const stored = Object.entries(record.Settings ?? {});
   const isSame = (one: string, other: string) => one.trim().toLowerCase() === other.toLowerCase();
-  const fields = Object.entries(LIMITS).map(([name, label]) => ({ name, label, placeholder: "as on the server", value: String(stored.find(([each]) => isSame(each, name))?.[1] ?? "") }));
+  const fields = Object.entries(LIMITS).map(([name, label]) => ({
+    name,
+    label,
+    placeholder: "as on the server",
+    value: String(stored.find(([each]) => isSame(each, name))?.[1] ?? ""),
+  }));
   function call(values: Values) {
     const others = stored.filter(([name]) => !fields.some((each) => isSame(name, each.name)));
-    const given = fields.filter((each) => values[each.name].trim()).map(({ name, label }) => [name, String(numberOf(label, values[name]))]);
-    return { method: "PUT", path: databasePath(database, "admin/configuration/settings"), body: Object.fromEntries([...others, ...given]) };
+    const given = fields
+      .filter((each) => values[each.name].trim())
+      .map(({ name, label }) => [name, String(numberOf(label, values[name]))]);
+    return {
+      method: "PUT",
+      path: databasePath(database, "admin/configuration/settings"),
+      body: Object.fromEntries([...others, ...given]),
+    };
   }
-  if (!may("operator")) return <><Facts facts={Object.fromEntries(fields.map((each) => [each.label, each.value || each.placeholder]))} /><p class="quiet">Only an operator changes limits.</p></>;
-  return <div class="box narrow"><p class="quiet">Each applies on each node. 0 means no limit.</p><Form label="Save" done="The limits were saved." fields={fields} call={call} /></div>;
-}
-
-const READS = [["None", "from the first member"], ["RoundRobin", "from all members in turn"], ["FastestNode", "from the fastest member"]] as const;
-
-function Clients({ database, record: { Client: client } }: Props) {
-  const reads = READS.find(([name], number) => client?.ReadBalanceBehavior === name || client?.ReadBalanceBehavior === number)?.[0];
-  const call = ({ isOn, reads, requests }: Values) => ({
-    method: "PUT", path: databasePath(database, "admin/configuration/client"),
-    body: { ...client, Disabled: !isOn, ReadBalanceBehavior: reads || null, MaxNumberOfRequestsPerSession: numberOf("The number of requests", requests) },
-  });
+  if (!may("operator"))
+    return (
+      <>
+        <Facts facts={Object.fromEntries(fields.map((each) => [each.label, each.value || each.placeholder]))} />
+        <p class="quiet">Only an operator changes limits.</p>
+      </>
+    );
   return (
     <div class="box narrow">
-      <p class="quiet">Running clients of RavenDB take these settings over with their next request.</p>
-      <Form label="Save" done="The settings of clients were saved." call={call} fields={[
-        { name: "isOn", label: "Apply these settings", ...checkbox(!client?.Disabled) },
-        { name: "reads", label: "Clients read", value: reads ?? "", options: [["", "as each client chooses"], ...READS] },
-        { name: "requests", label: "Requests of a session, at most", placeholder: "as each client chooses", value: String(client?.MaxNumberOfRequestsPerSession ?? "") },
-      ]} />
+      <p class="quiet">Each applies on each node. 0 means no limit.</p>
+      <Form label="Save" done="The limits were saved." fields={fields} call={call} />
     </div>
   );
 }
 
-const VIEWS: Record<string, typeof Limits> = { Revisions, Expiration, Limits, Clients, Record: ({ record }) => <JsonView value={record as unknown as Json} /> };
+const READS = [
+  ["None", "from the first member"],
+  ["RoundRobin", "from all members in turn"],
+  ["FastestNode", "from the fastest member"],
+] as const;
+
+function Clients({ database, record: { Client: client } }: Props) {
+  const reads = READS.find(
+    ([name], number) => client?.ReadBalanceBehavior === name || client?.ReadBalanceBehavior === number,
+  )?.[0];
+  const call = ({ isOn, reads, requests }: Values) => ({
+    method: "PUT",
+    path: databasePath(database, "admin/configuration/client"),
+    body: {
+      ...client,
+      Disabled: !isOn,
+      ReadBalanceBehavior: reads || null,
+      MaxNumberOfRequestsPerSession: numberOf("The number of requests", requests),
+    },
+  });
+  return (
+    <div class="box narrow">
+      <p class="quiet">Running clients of RavenDB take these settings over with their next request.</p>
+      <Form
+        label="Save"
+        done="The settings of clients were saved."
+        call={call}
+        fields={[
+          { name: "isOn", label: "Apply these settings", ...checkbox(!client?.Disabled) },
+          {
+            name: "reads",
+            label: "Clients read",
+            value: reads ?? "",
+            options: [["", "as each client chooses"], ...READS],
+          },
+          {
+            name: "requests",
+            label: "Requests of a session, at most",
+            placeholder: "as each client chooses",
+            value: String(client?.MaxNumberOfRequestsPerSession ?? ""),
+          },
+        ]}
+      />
+    </div>
+  );
+}
+
+const VIEWS: Record<string, typeof Limits> = {
+  Revisions,
+  Expiration,
+  Limits,
+  Clients,
+  Record: ({ record }) => <JsonView value={record as unknown as Json} />,
+};
 
 export function DatabaseSettings({ database }: { database: string }) {
   const answer = useAnswer<Props["record"]>({ path: databasePath(database, "admin/record") });
   const View = VIEWS[chosenTab(Object.keys(VIEWS))];
-  return <><Heading title="Settings" /><Tabs names={Object.keys(VIEWS)} /><Loaded answer={answer}>{(record) => <View database={database} record={record} />}</Loaded></>;
+  return (
+    <>
+      <Heading title="Settings" />
+      <Tabs names={Object.keys(VIEWS)} />
+      <Loaded answer={answer}>{(record) => <View database={database} record={record} />}</Loaded>
+    </>
+  );
 }

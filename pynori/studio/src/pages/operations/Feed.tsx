@@ -3,12 +3,12 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { count } from "../../format";
 import { type Json, spell } from "../../json";
-import { Empty, Pending, download } from "../../parts/basics";
+import { download, Empty, Pending } from "../../parts/basics";
 import { List, type ListColumn } from "../../parts/List";
 import { route } from "../../route";
 import { type Answer, ask } from "../../server";
 import { nodeTag } from "../../session";
-import { Argument, NodeChoice, filtered, useNodeTags } from "./shared";
+import { Argument, filtered, NodeChoice, useNodeTags } from "./shared";
 
 const [POLL_MS, KEPT_MAX, SHOWN_MAX] = [1_000, 2_000, 200];
 
@@ -29,12 +29,24 @@ function usePages<Entry>(path: string, tags: string[], isPaused: boolean) {
     const controller = new AbortController();
     async function poll(node: string) {
       const after = cursors.current.get(node);
-      const query = new URLSearchParams({ ...(node && { node }), ...(after !== undefined && { after: String(after) }) });
-      const { value, error, status } = await ask<Page<Entry>>({ path: `${path}${path.includes("?") ? "&" : "?"}${query}` }, controller.signal);
+      const query = new URLSearchParams({
+        ...(node && { node }),
+        ...(after !== undefined && { after: String(after) }),
+      });
+      const { value, error, status } = await ask<Page<Entry>>(
+        { path: `${path}${path.includes("?") ? "&" : "?"}${query}` },
+        controller.signal,
+      );
       if (controller.signal.aborted) return;
       if (value) cursors.current.set(node, value.Cursor);
       const joined = (last?: Page<Entry>) =>
-        (value ? { ...value, Missed: value.Missed + (last?.Missed ?? 0), Entries: [...value.Entries.toReversed(), ...(last?.Entries ?? [])].slice(0, KEPT_MAX) } : last);
+        value
+          ? {
+              ...value,
+              Missed: value.Missed + (last?.Missed ?? 0),
+              Entries: [...value.Entries.toReversed(), ...(last?.Entries ?? [])].slice(0, KEPT_MAX),
+            }
+          : last;
       setAnswers((last) => ({ ...last, [node]: { error, status, value: joined(last[node]?.value) } }));
       setTimeout(poll, error ? 5 * POLL_MS : POLL_MS, node);
     }
@@ -55,16 +67,32 @@ interface Props<Entry> {
   empty: (page: Page<Entry>) => string;
 }
 
-function Entries<Entry>({ label, path, tags, columns, timeOf, hides, controls, empty }: Props<Entry> & { tags: string[] }) {
+function Entries<Entry>({
+  label,
+  path,
+  tags,
+  columns,
+  timeOf,
+  hides,
+  controls,
+  empty,
+}: Props<Entry> & { tags: string[] }) {
   const [isPaused, setPaused] = useState(false);
   const answers = usePages<Entry>(path, tags, isPaused);
   const pages = Object.entries(answers).flatMap(([tag, { value }]) => (value ? [{ tag, ...value }] : []));
   const page = pages.find((each) => each.tag === nodeTag.value) ?? pages[0];
-  const nodes = new Map(pages.flatMap(({ tag, Entries: entries }) => entries.filter((each) => !hides?.(each)).map((each) => [each, tag] as const)));
-  const kept = [...nodes.keys()].toSorted((one, other) => Number(timeOf(one) < timeOf(other)) - Number(timeOf(one) > timeOf(other)));
+  const nodes = new Map(
+    pages.flatMap(({ tag, Entries: entries }) =>
+      entries.filter((each) => !hides?.(each)).map((each) => [each, tag] as const),
+    ),
+  );
+  const kept = [...nodes.keys()].toSorted(
+    (one, other) => Number(timeOf(one) < timeOf(other)) - Number(timeOf(one) > timeOf(other)),
+  );
   const rows = route.value.given.filter ? filtered(kept, (each) => Object.values(each as object).join(" ")) : kept;
   const missed = pages.reduce((sum, each) => sum + each.Missed, 0);
-  const lineOf = (entry: Entry) => `${spell({ ...(tags.length > 1 && { Node: nodes.get(entry) }), ...entry } as Json)}\n`;
+  const lineOf = (entry: Entry) =>
+    `${spell({ ...(tags.length > 1 && { Node: nodes.get(entry) }), ...entry } as Json)}\n`;
   return (
     <>
       <div class="bar filters">
@@ -72,18 +100,40 @@ function Entries<Entry>({ label, path, tags, columns, timeOf, hides, controls, e
         <Argument name="filter" label="Filter" />
         {page && controls?.(page, rows)}
         <span class="grow" />
-        <button type="button" onClick={() => setPaused(!isPaused)}>{isPaused ? "Resume" : "Pause"}</button>
-        <button type="button" disabled={!rows.length} onClick={() => download(`${label.toLowerCase().replace(" ", "-")}.jsonl`, rows.toReversed().map(lineOf))}>Download</button>
+        <button type="button" onClick={() => setPaused(!isPaused)}>
+          {isPaused ? "Resume" : "Pause"}
+        </button>
+        <button
+          type="button"
+          disabled={!rows.length}
+          onClick={() => download(`${label.toLowerCase().replace(" ", "-")}.jsonl`, rows.toReversed().map(lineOf))}
+        >
+          Download
+        </button>
       </div>
       {Object.values(answers).map((each) => each.error && each.status && <Pending answer={each} />)}
       {!Object.keys(answers).length && <Pending answer={{}} />}
       {page && (
-        <List label={label} rows={rows.slice(0, SHOWN_MAX)} columns={tags.length > 1 ? columns.toSpliced(1, 0, { title: "Node", cell: (each) => nodes.get(each) }) : columns}>
-          <Empty title={kept.length ? "Nothing matches the filter" : `No ${label.toLowerCase()} yet`}><p>{empty(page)}</p></Empty>
+        <List
+          label={label}
+          rows={rows.slice(0, SHOWN_MAX)}
+          columns={
+            tags.length > 1 ? columns.toSpliced(1, 0, { title: "Node", cell: (each) => nodes.get(each) }) : columns
+          }
+        >
+          <Empty title={kept.length ? "Nothing matches the filter" : `No ${label.toLowerCase()} yet`}>
+            <p>{empty(page)}</p>
+          </Empty>
         </List>
       )}
-      {rows.length > SHOWN_MAX && <p class="quiet">The newest {SHOWN_MAX} of {count(rows.length)} are shown. Filter them, or download all.</p>}
-      {missed > 0 && <p class="quiet">{count(missed)} entries were missed, because they came faster than they were fetched.</p>}
+      {rows.length > SHOWN_MAX && (
+        <p class="quiet">
+          The newest {SHOWN_MAX} of {count(rows.length)} are shown. Filter them, or download all.
+        </p>
+      )}
+      {missed > 0 && (
+        <p class="quiet">{count(missed)} entries were missed, because they came faster than they were fetched.</p>
+      )}
     </>
   );
 }

@@ -17,5 +17,12 @@ export function useTest<Value>(label: string, call: () => Call) {
       setAnswer({ error: (error as Error).message });
     }
   }
-  return { answer, button: <button ref={button} type="button" aria-busy={isBusy} onClick={() => isBusy || run()}>{label}</button> };
+  return {
+    answer,
+    button: (
+      <button ref={button} type="button" aria-busy={isBusy} onClick={() => isBusy || run()}>
+        {label}
+      </button>
+    ),
+  };
 }

@@ -2,16 +2,33 @@
 import { type Arguments, link } from "../../route";
 
 const OF_DATABASE: [RegExp, string, Arguments?][] = [
-  [/^index/, "indexes"], [/^(backup|etl|task|cdc|subscription)/, "tasks"], [/^(replication|instance|link|rehab)/, "group"], [/^conflicts/, "conflicts"],
-  [/^merge-script/, "conflicts", { view: "Rules" }], [/^slow-queries/, "activity", { view: "Slow queries" }], [/^(quota|limit)/, "settings", { view: "Limits" }],
+  [/^index/, "indexes"],
+  [/^(backup|etl|task|cdc|subscription)/, "tasks"],
+  [/^(replication|instance|link|rehab)/, "group"],
+  [/^conflicts/, "conflicts"],
+  [/^merge-script/, "conflicts", { view: "Rules" }],
+  [/^slow-queries/, "activity", { view: "Slow queries" }],
+  [/^(quota|limit)/, "settings", { view: "Limits" }],
 ];
 
 const OF_SERVER: [RegExp, string, Arguments?][] = [
-  [/^(node|majority|drained)/, "cluster"], [/^snapshots/, "key-value", { view: "Snapshots" }], [/^shards/, "key-value"],
-  [/^certificate/, "server", { view: "Certificates" }], [/disk$/, "server", { view: "Storage" }], [/^memory/, "dashboard"],
+  [/^(node|majority|drained)/, "cluster"],
+  [/^snapshots/, "key-value", { view: "Snapshots" }],
+  [/^shards/, "key-value"],
+  [/^certificate/, "server", { view: "Certificates" }],
+  [/disk$/, "server", { view: "Storage" }],
+  [/^memory/, "dashboard"],
 ];
 
-export function alertLink({ Kind, Database: database, Text }: { Kind: string; Database?: string | null; Text: string }): string | undefined {
+export function alertLink({
+  Kind,
+  Database: database,
+  Text,
+}: {
+  Kind: string;
+  Database?: string | null;
+  Text: string;
+}): string | undefined {
   const kind = Kind === "link" && Text.includes("external replication") ? "task" : Kind;
   const [, page, given] = (database ? OF_DATABASE : OF_SERVER).find(([pattern]) => pattern.test(kind)) ?? [];
   return database ? link(`databases/${page ?? "documents"}`, { database, ...given }) : page && link(page, given ?? {});

@@ -6,10 +6,13 @@ import { go, unsaved } from "../../route";
 export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
   const [draft, setDraft] = useState(first);
   useEffect(() => () => void (unsaved.isThere = false), []);
-  return [draft, (changed) => {
-    unsaved.isThere = true;
-    setDraft((last) => ({ ...last, ...changed }));
-  }];
+  return [
+    draft,
+    (changed) => {
+      unsaved.isThere = true;
+      setDraft((last) => ({ ...last, ...changed }));
+    },
+  ];
 }
 
 export function leave(address: string): void {
@@ -29,4 +32,5 @@ export function useKept<Value>(value: Value | undefined, key?: string): Value | 
 }
 
 /** The collection that the example in a new definition reads. */
-export const useFirstCollection = () => Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";
+export const useFirstCollection = () =>
+  Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";

@@ -5,45 +5,122 @@ import { Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { link, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
-import { Badge, Loaded, NodeChoice, POLL_MS, figure, post, seconds } from "./shared";
+import { Badge, figure, Loaded, NodeChoice, POLL_MS, post, seconds } from "./shared";
 
-export const useReport = <Value,>(name: string, everyMs?: number) => useAnswer<Value>({ path: pathOf(`admin/monitoring/${name}`, { node: route.value.given.node }) }, everyMs);
+export const useReport = <Value,>(name: string, everyMs?: number) =>
+  useAnswer<Value>({ path: pathOf(`admin/monitoring/${name}`, { node: route.value.given.node }) }, everyMs);
 
 export function RunningQueries({ database }: { database?: string }) {
   type Query = { Database: string; Id: number; Index: string; DurationMs: number; IsStreaming: boolean; Query: string };
   const answer = useAnswer<{ Nodes: { Tag: string; Error?: string; Queries?: Query[] }[] }>(
-    { path: database ? databasePath(database, "admin/queries") : "admin/monitoring/queries" }, 1_000);
-  const cancel = (query: Query & { node: string }) => post(databasePath(query.Database, "admin/queries/cancel", { node: query.node, indexName: query.Index, id: query.Id }));
+    { path: database ? databasePath(database, "admin/queries") : "admin/monitoring/queries" },
+    1_000,
+  );
+  const cancel = (query: Query & { node: string }) =>
+    post(
+      databasePath(query.Database, "admin/queries/cancel", { node: query.node, indexName: query.Index, id: query.Id }),
+    );
   return (
-    <Loaded answer={answer}>{({ Nodes: nodes }) => (
-      <>
-        {nodes.map((each) => each.Error && <p class="error">{each.Error}</p>)}
-        <List label="Running queries" keyOf={(each) => `${each.node} ${each.Database} ${each.Id}`}
-          rows={nodes.flatMap(({ Tag: node, Queries: own = [] }) => own.map((each) => ({ node, ...each }))).toSorted((one, other) => other.DurationMs - one.DurationMs)} columns={[
-            { title: "Query", kind: "wrap", cell: (each) => <><code>{each.Query}</code><small>{each.Database} · {each.Index}{each.IsStreaming && " · streaming"}</small></> },
-            { title: "Node", cell: (each) => each.node }, figure("Running for", "DurationMs", duration),
-            { title: "Actions", kind: "actions", cell: (each) => (
-              <Action<{ WasRunning: boolean }> label="Cancel" kind="danger" call={cancel(each)} done="The query was cancelled." check={(told) => !told.WasRunning && "The query had already ended."} />
-            ) },
-          ]}><Empty title="No query is running"><p>Those that took long are under Slow queries.</p></Empty></List>
-      </>
-    )}</Loaded>
+    <Loaded answer={answer}>
+      {({ Nodes: nodes }) => (
+        <>
+          {nodes.map((each) => each.Error && <p class="error">{each.Error}</p>)}
+          <List
+            label="Running queries"
+            keyOf={(each) => `${each.node} ${each.Database} ${each.Id}`}
+            rows={nodes
+              .flatMap(({ Tag: node, Queries: own = [] }) => own.map((each) => ({ node, ...each })))
+              .toSorted((one, other) => other.DurationMs - one.DurationMs)}
+            columns={[
+              {
+                title: "Query",
+                kind: "wrap",
+                cell: (each) => (
+                  <>
+                    <code>{each.Query}</code>
+                    <small>
+                      {each.Database} · {each.Index}
+                      {each.IsStreaming && " · streaming"}
+                    </small>
+                  </>
+                ),
+              },
+              { title: "Node", cell: (each) => each.node },
+              figure("Running for", "DurationMs", duration),
+              {
+                title: "Actions",
+                kind: "actions",
+                cell: (each) => (
+                  <Action<{ WasRunning: boolean }>
+                    label="Cancel"
+                    kind="danger"
+                    call={cancel(each)}
+                    done="The query was cancelled."
+                    check={(told) => !told.WasRunning && "The query had already ended."}
+                  />
+                ),
+              },
+            ]}
+          >
+            <Empty title="No query is running">
+              <p>Those that took long are under Slow queries.</p>
+            </Empty>
+          </List>
+        </>
+      )}
+    </Loaded>
   );
 }
 
 export function Indexing() {
-  type Index = Record<"Database" | "Name", string> & Record<"Errors" | "Documents" | "DurationMs" | "MsPerDocument" | "LongestBatchMs" | "LagSeconds", number> & { IsStale: boolean };
+  type Index = Record<"Database" | "Name", string> &
+    Record<"Errors" | "Documents" | "DurationMs" | "MsPerDocument" | "LongestBatchMs" | "LagSeconds", number> & {
+      IsStale: boolean;
+    };
   return (
     <>
-      <div class="bar filters"><NodeChoice /><span class="quiet">The recent batches of each index, the most expensive first.</span></div>
-      <Loaded answer={useReport<{ Indexes: Index[] }>("indexes", POLL_MS)}>{({ Indexes: indexes }) => (
-        <List label="Cost of indexes" rows={indexes} columns={[
-          { title: "Index", kind: "wrap", cell: (each) => <><a href={link("databases/indexes", { database: each.Database, name: each.Name })}>{each.Name}</a><small>{each.Database}</small></> },
-          { title: "State", cell: (each) => (each.IsStale ? <Badge text={`${seconds(each.LagSeconds)} behind`} isBad /> : <Badge text="up to date" />) },
-          figure("Time", "DurationMs", duration), figure("Documents", "Documents", count), figure("Per document", "MsPerDocument", (ms) => `${count(Math.round(ms * 1_000))} µs`),
-          figure("Longest batch", "LongestBatchMs", duration), figure("Errors", "Errors", count),
-        ]}><Empty title="No loaded database of this node has an index"><p>A query creates one when it needs it.</p></Empty></List>
-      )}</Loaded>
+      <div class="bar filters">
+        <NodeChoice />
+        <span class="quiet">The recent batches of each index, the most expensive first.</span>
+      </div>
+      <Loaded answer={useReport<{ Indexes: Index[] }>("indexes", POLL_MS)}>
+        {({ Indexes: indexes }) => (
+          <List
+            label="Cost of indexes"
+            rows={indexes}
+            columns={[
+              {
+                title: "Index",
+                kind: "wrap",
+                cell: (each) => (
+                  <>
+                    <a href={link("databases/indexes", { database: each.Database, name: each.Name })}>{each.Name}</a>
+                    <small>{each.Database}</small>
+                  </>
+                ),
+              },
+              {
+                title: "State",
+                cell: (each) =>
+                  each.IsStale ? (
+                    <Badge text={`${seconds(each.LagSeconds)} behind`} isBad />
+                  ) : (
+                    <Badge text="up to date" />
+                  ),
+              },
+              figure("Time", "DurationMs", duration),
+              figure("Documents", "Documents", count),
+              figure("Per document", "MsPerDocument", (ms) => `${count(Math.round(ms * 1_000))} µs`),
+              figure("Longest batch", "LongestBatchMs", duration),
+              figure("Errors", "Errors", count),
+            ]}
+          >
+            <Empty title="No loaded database of this node has an index">
+              <p>A query creates one when it needs it.</p>
+            </Empty>
+          </List>
+        )}
+      </Loaded>
     </>
   );
 }
@@ -52,41 +129,99 @@ export function Threads() {
   type Thread = { Id: number; Name: string; State: string; CpuSeconds: number; Stack: string[] };
   return (
     <>
-      <div class="bar filters"><NodeChoice /><span class="quiet">Threads of the engine have no stack.</span></div>
-      <Loaded answer={useReport<{ Threads: Thread[] }>("threads", POLL_MS)}>{({ Threads: threads }) => (
-        <List label="Threads" rows={threads} keyOf={(each) => each.Id} columns={[
-          { title: "Thread", sort: (each) => each.Name, cell: (each) => <>{each.Name}<small>{each.Id}</small></> },
-          { title: "State", cell: (each) => each.State }, figure("CPU time", "CpuSeconds", seconds),
-          { title: "Stack", kind: "wrap", cell: ({ Stack: stack }) => stack.length > 0 && (
-            <details><summary>{stack.at(-1)!.replace(/.*\//, "")}</summary><pre>{stack.toReversed().join("\n")}</pre></details>
-          ) },
-        ]} />
-      )}</Loaded>
+      <div class="bar filters">
+        <NodeChoice />
+        <span class="quiet">Threads of the engine have no stack.</span>
+      </div>
+      <Loaded answer={useReport<{ Threads: Thread[] }>("threads", POLL_MS)}>
+        {({ Threads: threads }) => (
+          <List
+            label="Threads"
+            rows={threads}
+            keyOf={(each) => each.Id}
+            columns={[
+              {
+                title: "Thread",
+                sort: (each) => each.Name,
+                cell: (each) => (
+                  <>
+                    {each.Name}
+                    <small>{each.Id}</small>
+                  </>
+                ),
+              },
+              { title: "State", cell: (each) => each.State },
+              figure("CPU time", "CpuSeconds", seconds),
+              {
+                title: "Stack",
+                kind: "wrap",
+                cell: ({ Stack: stack }) =>
+                  stack.length > 0 && (
+                    <details>
+                      <summary>{stack.at(-1)!.replace(/.*\//, "")}</summary>
+                      <pre>{stack.toReversed().join("\n")}</pre>
+                    </details>
+                  ),
+              },
+            ]}
+          />
+        )}
+      </Loaded>
     </>
   );
 }
 
 export function Storage() {
   type Times = Record<"Count" | "MeanMs" | "P50Ms" | "P99Ms", number>;
-  type Usage = { Name: string } & Record<"SizeBytes" | "Commits" | "Syncs" | "JournalBytes" | "Checkpoints" | "QueuedTransactions", number>;
+  type Usage = { Name: string } & Record<
+    "SizeBytes" | "Commits" | "Syncs" | "JournalBytes" | "Checkpoints" | "QueuedTransactions",
+    number
+  >;
   const titles: Record<string, string> = { LargeSync: "Sync of a large write" };
   const answer = useReport<{ Times: Record<string, Times>; Databases: Usage[] }>("storage", POLL_MS);
   return (
     <>
-      <div class="bar"><NodeChoice /></div>
-      <Loaded answer={answer}>{({ Times: times, Databases: databases }) => (
-        <>
-          <List label="Disk operations" rows={Object.entries(times).map(([name, each]) => ({ name, ...each }))} columns={[
-            { title: "Disk operation", cell: (each) => titles[each.name] ?? each.name }, figure("Count", "Count", count), figure("Mean", "MeanMs", duration),
-            figure("Median", "P50Ms", duration), figure("99th percentile", "P99Ms", duration),
-          ]} />
-          <List label="Storage of the loaded databases" rows={databases} columns={[
-            { title: "Database", sort: (each) => each.Name, cell: (each) => <a href={link("databases/activity", { database: each.Name, view: "Storage" })}>{each.Name}</a> },
-            figure("Size", "SizeBytes", size), figure("Commits", "Commits", count), figure("Syncs", "Syncs", count), figure("Written to journals", "JournalBytes", size),
-            figure("Checkpoints", "Checkpoints", count), figure("Queued", "QueuedTransactions", count),
-          ]}><Empty title="No database is loaded on this node" /></List>
-        </>
-      )}</Loaded>
+      <div class="bar">
+        <NodeChoice />
+      </div>
+      <Loaded answer={answer}>
+        {({ Times: times, Databases: databases }) => (
+          <>
+            <List
+              label="Disk operations"
+              rows={Object.entries(times).map(([name, each]) => ({ name, ...each }))}
+              columns={[
+                { title: "Disk operation", cell: (each) => titles[each.name] ?? each.name },
+                figure("Count", "Count", count),
+                figure("Mean", "MeanMs", duration),
+                figure("Median", "P50Ms", duration),
+                figure("99th percentile", "P99Ms", duration),
+              ]}
+            />
+            <List
+              label="Storage of the loaded databases"
+              rows={databases}
+              columns={[
+                {
+                  title: "Database",
+                  sort: (each) => each.Name,
+                  cell: (each) => (
+                    <a href={link("databases/activity", { database: each.Name, view: "Storage" })}>{each.Name}</a>
+                  ),
+                },
+                figure("Size", "SizeBytes", size),
+                figure("Commits", "Commits", count),
+                figure("Syncs", "Syncs", count),
+                figure("Written to journals", "JournalBytes", size),
+                figure("Checkpoints", "Checkpoints", count),
+                figure("Queued", "QueuedTransactions", count),
+              ]}
+            >
+              <Empty title="No database is loaded on this node" />
+            </List>
+          </>
+        )}
+      </Loaded>
     </>
   );
 }

@@ -18,7 +18,15 @@ export interface Topology {
   Quorum: number;
   Topology: Record<"AllNodes" | "Members" | "Promotables" | "Watchers", Record<string, string>>;
   Drained: string[];
-  Status: Record<string, { Connected: boolean; SilentForMs?: number; EntriesBehind?: number; Gossip?: { ReachedBy: string[]; RoundTripMs?: number } }>;
+  Status: Record<
+    string,
+    {
+      Connected: boolean;
+      SilentForMs?: number;
+      EntriesBehind?: number;
+      Gossip?: { ReachedBy: string[]; RoundTripMs?: number };
+    }
+  >;
 }
 
 export const useTopology = (everyMs?: number) => useAnswer<Topology>({ path: "cluster/topology" }, everyMs);
@@ -56,10 +64,18 @@ export const post = (path: string, body?: object): Call => ({ method: "POST", pa
 
 export const seconds = (value: number) => duration(value * 1_000);
 
-export const words = (text: string) => text.split(/[\n,]/).map((each) => each.trim()).filter(Boolean);
+export const words = (text: string) =>
+  text
+    .split(/[\n,]/)
+    .map((each) => each.trim())
+    .filter(Boolean);
 
 /** People also paste the address of a node's Studio, or leave out the scheme. */
-export const addressOf = (typed: string) => typed.trim().replace(/^(?!\w+:\/\/)/, `${location.protocol}//`).replace(/\/studio(\/.*)?$/, "");
+export const addressOf = (typed: string) =>
+  typed
+    .trim()
+    .replace(/^(?!\w+:\/\/)/, `${location.protocol}//`)
+    .replace(/\/studio(\/.*)?$/, "");
 
 /** The number in a field, or null if it is empty. */
 export function numberOf(label: string, text: string): number | null {
@@ -69,7 +85,18 @@ export function numberOf(label: string, text: string): number | null {
 }
 
 const UNIT_SECONDS: Record<string, number> = {
-  s: 1, sec: 1, second: 1, m: 60, min: 60, minute: 60, h: 3_600, hour: 3_600, d: 86_400, day: 86_400, w: 604_800, week: 604_800,
+  s: 1,
+  sec: 1,
+  second: 1,
+  m: 60,
+  min: 60,
+  minute: 60,
+  h: 3_600,
+  hour: 3_600,
+  d: 86_400,
+  day: 86_400,
+  w: 604_800,
+  week: 604_800,
 };
 
 /** "14d", "90 min" or the server's own form "14.00:00:00", as the server reads it; null if the field is empty. */
@@ -77,7 +104,8 @@ export function timespanOf(label: string, given: string): string | null {
   const text = given.trim();
   if (!text || /^(\d+\.)?\d\d:\d\d:\d\d(\.\d+)?$/.test(text)) return text || null;
   const [, amount, unit] = /^(\d{1,7}) ?(?!ms$)([a-z]+?)s?$/.exec(text.toLowerCase()) ?? [];
-  if (!Object.hasOwn(UNIT_SECONDS, unit ?? "")) throw new Error(`${label} must be a duration such as 30m, 12h or 14d, got '${text}'.`);
+  if (!Object.hasOwn(UNIT_SECONDS, unit ?? ""))
+    throw new Error(`${label} must be a duration such as 30m, 12h or 14d, got '${text}'.`);
   const total = Number(amount) * UNIT_SECONDS[unit];
   return `${Math.floor(total / 86_400)}.${new Date((total % 86_400) * 1_000).toISOString().slice(11, 19)}`;
 }
@@ -91,7 +119,13 @@ export function timespanText(given?: string | null): string {
   return total ? `${total / UNIT_SECONDS[unit]}${unit}` : "";
 }
 
-export function Loaded<Value>({ answer, children }: { answer: Answer<Value>; children: (value: Value) => ComponentChildren }) {
+export function Loaded<Value>({
+  answer,
+  children,
+}: {
+  answer: Answer<Value>;
+  children: (value: Value) => ComponentChildren;
+}) {
   return answer.value ? <>{children(answer.value)}</> : <Pending answer={answer} />;
 }
 
@@ -100,21 +134,54 @@ export const Badge = ({ text, isBad, isPlain }: { text: string; isBad?: boolean;
 );
 
 export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
-  return <dl class="facts box">{Object.entries(facts).map(([name, value]) => <div><dt>{name}</dt><dd>{value ?? "–"}</dd></div>)}</dl>;
+  return (
+    <dl class="facts box">
+      {Object.entries(facts).map(([name, value]) => (
+        <div>
+          <dt>{name}</dt>
+          <dd>{value ?? "–"}</dd>
+        </div>
+      ))}
+    </dl>
+  );
 }
 
 export function Ago({ utc }: { utc?: string | null }) {
   if (!utc) return <span class="quiet">never</span>;
   const ms = Date.now() - dateOf(utc).getTime();
   const text = Math.abs(ms) < 5_000 ? "just now" : ms > 0 ? `${duration(ms)} ago` : `in ${duration(-ms)}`;
-  return <time dateTime={utc} title={`${dateOf(utc).toLocaleString()} (${utc})`}>{text}</time>;
+  return (
+    <time dateTime={utc} title={`${dateOf(utc).toLocaleString()} (${utc})`}>
+      {text}
+    </time>
+  );
 }
 
-export const Clock = ({ utc }: { utc: string }) => <time dateTime={utc} title={utc}>{dateOf(utc).toLocaleTimeString()}</time>;
+export const Clock = ({ utc }: { utc: string }) => (
+  <time dateTime={utc} title={utc}>
+    {dateOf(utc).toLocaleTimeString()}
+  </time>
+);
 
 /** A field whose value is an argument of the address. */
-export function Argument({ name, otherwise = "", ...rest }: { name: string; otherwise?: string; label: string; options?: FieldSpec["options"]; placeholder?: string }) {
-  return <Field {...rest} value={route.value.given[name] ?? otherwise} onChange={(value) => replace(linkWith({ [name]: value }))} />;
+export function Argument({
+  name,
+  otherwise = "",
+  ...rest
+}: {
+  name: string;
+  otherwise?: string;
+  label: string;
+  options?: FieldSpec["options"];
+  placeholder?: string;
+}) {
+  return (
+    <Field
+      {...rest}
+      value={route.value.given[name] ?? otherwise}
+      onChange={(value) => replace(linkWith({ [name]: value }))}
+    />
+  );
 }
 
 /** Undefined until they are known. */
@@ -125,12 +192,23 @@ export function useNodeTags(): string[] | undefined {
 
 export function NodeChoice({ offersAll }: { offersAll?: boolean }) {
   const tags = useNodeTags() ?? [];
-  return tags.length > 1 ? <Argument name="node" label="Node" options={offersAll ? [["", "All"], ...tags] : tags} otherwise={offersAll ? "" : nodeTag.value} /> : null;
+  return tags.length > 1 ? (
+    <Argument
+      name="node"
+      label="Node"
+      options={offersAll ? [["", "All"], ...tags] : tags}
+      otherwise={offersAll ? "" : nodeTag.value}
+    />
+  ) : null;
 }
 
 /** A column of figures, by which a list can be sorted. */
-export const figure = <Name extends string>(title: string, name: Name, format: (value: number) => string) =>
-  ({ title, kind: "number" as const, sort: (row: Record<Name, number>) => row[name], cell: (row: Record<Name, number>) => (row[name] == null ? "–" : format(row[name])) });
+export const figure = <Name extends string>(title: string, name: Name, format: (value: number) => string) => ({
+  title,
+  kind: "number" as const,
+  sort: (row: Record<Name, number>) => row[name],
+  cell: (row: Record<Name, number>) => (row[name] == null ? "–" : format(row[name])),
+});
 
 /** The value of a checkbox among fields. */
 export const checkbox = (isOn?: unknown) => ({ type: "checkbox", value: isOn ? "true" : "" });
@@ -142,7 +220,22 @@ export function filtered<Row>(rows: readonly Row[], textOf: (row: Row) => string
 }
 
 /** Opens the Studio of a node in a new tab. Its address comes from the cluster, so only HTTP is linked. This node may be behind a proxy. */
-export function NodeLink({ tag, url, hash, children }: { tag: string; url?: string; hash: string; children: ComponentChildren }) {
-  const href = tag === nodeTag.value ? hash : url && /^https?:\/\//.test(url) ? `${url}/studio/index.html${hash}` : undefined;
-  return <a href={href} target="_blank" rel="noreferrer">{children}</a>;
+export function NodeLink({
+  tag,
+  url,
+  hash,
+  children,
+}: {
+  tag: string;
+  url?: string;
+  hash: string;
+  children: ComponentChildren;
+}) {
+  const href =
+    tag === nodeTag.value ? hash : url && /^https?:\/\//.test(url) ? `${url}/studio/index.html${hash}` : undefined;
+  return (
+    <a href={href} target="_blank" rel="noreferrer">
+      {children}
+    </a>
+  );
 }

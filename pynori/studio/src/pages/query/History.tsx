@@ -15,17 +15,23 @@ interface Past {
   isKept?: boolean;
 }
 
-export const historyOf = (database: string) => recall<Past[]>(`queries/${database}`, []).toSorted((one, other) => Number(!one.isKept) - Number(!other.isKept));
+export const historyOf = (database: string) =>
+  recall<Past[]>(`queries/${database}`, []).toSorted((one, other) => Number(!one.isKept) - Number(!other.isKept));
 
 export function addToHistory(database: string, query: string, parameters: string): void {
   const all = historyOf(database);
   const same = all.find((each) => each.query === query && each.parameters === parameters);
   const next = [{ ...same, query, parameters, time: new Date().toISOString() }, ...all.filter((each) => each !== same)];
-  remember(`queries/${database}`, [...next.filter((each) => each.isKept), ...next.filter((each) => !each.isKept).slice(0, HISTORY_MAX)]);
+  remember(`queries/${database}`, [
+    ...next.filter((each) => each.isKept),
+    ...next.filter((each) => !each.isKept).slice(0, HISTORY_MAX),
+  ]);
 }
 
 export const PastLink = ({ past: { query, parameters }, onClick }: { past: Past; onClick?: () => void }) => (
-  <a href={linkWithin("databases/query", { query, parameters })} onClick={onClick}><code>{query}</code></a>
+  <a href={linkWithin("databases/query", { query, parameters })} onClick={onClick}>
+    <code>{query}</code>
+  </a>
 );
 
 export function History({ database }: { database: string }) {
@@ -33,25 +39,40 @@ export function History({ database }: { database: string }) {
   const close = () => setRows(undefined);
   const store = (next: Past[]) => (remember(`queries/${database}`, next), setRows(next));
   const star = (past: Past) => (
-    <button type="button" aria-label="Keep" aria-pressed={Boolean(past.isKept)} onClick={() => store(rows!.with(rows!.indexOf(past), { ...past, isKept: !past.isKept }))}>
+    <button
+      type="button"
+      aria-label="Keep"
+      aria-pressed={Boolean(past.isKept)}
+      onClick={() => store(rows!.with(rows!.indexOf(past), { ...past, isKept: !past.isKept }))}
+    >
       {past.isKept ? "★" : "☆"}
     </button>
   );
   return (
     <>
-      <button type="button" onClick={() => setRows(historyOf(database))}>History</button>
+      <button type="button" onClick={() => setRows(historyOf(database))}>
+        History
+      </button>
       {rows && (
         <Dialog title="Queries from this browser" isWide onClose={close}>
           <List
-            label="History" rows={rows}
+            label="History"
+            rows={rows}
             columns={[
               { title: "Query", kind: "wrap", cell: (past) => <PastLink past={past} onClick={close} /> },
-              { title: "Last run", cell: (each) => <Moment utc={each.time} /> }, { title: "Keep", kind: "actions", cell: star },
+              { title: "Last run", cell: (each) => <Moment utc={each.time} /> },
+              { title: "Keep", kind: "actions", cell: star },
             ]}
           >
             <Empty title="No query has been run yet" />
           </List>
-          {rows.some((each) => !each.isKept) && <div><button type="button" onClick={() => store(rows.filter((each) => each.isKept))}>Clear those without a star</button></div>}
+          {rows.some((each) => !each.isKept) && (
+            <div>
+              <button type="button" onClick={() => store(rows.filter((each) => each.isKept))}>
+                Clear those without a star
+              </button>
+            </div>
+          )}
         </Dialog>
       )}
     </>

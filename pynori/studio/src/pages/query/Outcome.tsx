@@ -3,17 +3,17 @@ import { useContext, useMemo, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type Json, type JsonObject, metadata, spell } from "../../json";
 import { Action } from "../../parts/actions";
-import { Empty, KnownCollections, Pending, Tabs, chosenTab, lazy } from "../../parts/basics";
+import { chosenTab, Empty, KnownCollections, lazy, Pending, Tabs } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { JsonView } from "../../parts/JsonView";
 import { Operation, type Started } from "../../parts/Operation";
 import { Table } from "../../parts/Table";
-import { PAGE_SIZES, go, linkWith, linkWithin, paging } from "../../route";
+import { go, linkWith, linkWithin, PAGE_SIZES, paging } from "../../route";
 import { type Call, databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { editable } from "../documents/stored";
-import { Bars, ResultChart, flattened } from "./pictures";
-import { isNarrowed, isReshaped, patchOf, sourceOf, withTimings, withUpdate, withoutIncludes } from "./rql";
+import { Bars, flattened, ResultChart } from "./pictures";
+import { isNarrowed, isReshaped, patchOf, sourceOf, withoutIncludes, withTimings, withUpdate } from "./rql";
 
 const EXTRAS = ["Includes", "Highlightings", "Explanations"] as const;
 const STALE_WAIT = "00:00:15";
@@ -40,7 +40,8 @@ interface Span {
   Timings: Record<string, Span> | null;
 }
 
-const bodyOf = ({ query, parameters }: Asked, rest = "") => `{"Query": ${JSON.stringify(query)}, "QueryParameters": ${parameters}${rest}}`;
+const bodyOf = ({ query, parameters }: Asked, rest = "") =>
+  `{"Query": ${JSON.stringify(query)}, "QueryParameters": ${parameters}${rest}}`;
 
 /** The results that the server skips. Start would not count from a query's own `limit`; then a page asks for all up to its end. */
 const skippedOf = (query: string) => (isNarrowed(query) ? 0 : paging().start);
@@ -56,31 +57,61 @@ export function callOf(asked: Asked): Call {
 
 function Plan({ asked }: { asked: Asked }) {
   const path = databasePath(asked.database, "queries", { debug: "explain" });
-  const plan = useAnswer<{ Results: { Index: string; Reason: string }[] }>(may("server") ? { path, body: bodyOf(asked) } : undefined);
-  const timed = useAnswer<{ Timings?: Span }>({ ...callOf({ ...asked, query: withTimings(asked.query) }), as: undefined });
+  const plan = useAnswer<{ Results: { Index: string; Reason: string }[] }>(
+    may("server") ? { path, body: bodyOf(asked) } : undefined,
+  );
+  const timed = useAnswer<{ Timings?: Span }>({
+    ...callOf({ ...asked, query: withTimings(asked.query) }),
+    as: undefined,
+  });
   const bars = (name: string, span: Span, prefix = ""): Parameters<typeof Bars>[0]["bars"] => [
     { name, value: span.DurationInMs, text: `${span.DurationInMs.toFixed(2)} ms` },
-    ...Object.entries(span.Timings ?? {}).flatMap(([inner, each]) => bars(prefix + inner, each, `${prefix}${inner} › `)),
+    ...Object.entries(span.Timings ?? {}).flatMap(([inner, each]) =>
+      bars(prefix + inner, each, `${prefix}${inner} › `),
+    ),
   ];
   return (
     <>
-      {plan.value?.Results.map((each) => <p>It reads <strong>{each.Index}</strong>, because {each.Reason}.</p>)}
-      {!timed.value ? <Pending answer={timed} /> : timed.value.Timings && <Bars label="Timings" bars={bars("Total", timed.value.Timings)} />}
+      {plan.value?.Results.map((each) => (
+        <p>
+          It reads <strong>{each.Index}</strong>, because {each.Reason}.
+        </p>
+      ))}
+      {!timed.value ? (
+        <Pending answer={timed} />
+      ) : (
+        timed.value.Timings && <Bars label="Timings" bars={bars("Total", timed.value.Timings)} />
+      )}
     </>
   );
 }
 
 /** What the index holds for the results. */
 function Entries({ asked }: { asked: Asked }) {
-  const answer = useAnswer<Found>({ ...callOf(asked), path: databasePath(asked.database, "queries", { debug: "entries" }) });
-  return answer.value ? <Table rows={answer.value.Results.slice(paging().start - skippedOf(asked.query)).slice(0, paging().size)} /> : <Pending answer={answer} />;
+  const answer = useAnswer<Found>({
+    ...callOf(asked),
+    path: databasePath(asked.database, "queries", { debug: "entries" }),
+  });
+  return answer.value ? (
+    <Table rows={answer.value.Results.slice(paging().start - skippedOf(asked.query)).slice(0, paging().size)} />
+  ) : (
+    <Pending answer={answer} />
+  );
 }
 
 function NoMatch({ query }: { query: string }) {
   const { name = "", isIndex } = sourceOf(query);
   const known = useContext(KnownCollections);
-  const isMissing = known && !isIndex && name !== "@all_docs" && !Object.keys(known.Collections).some((each) => each.toLowerCase() === name.toLowerCase());
-  return <Empty title="Nothing matches"><p>{isMissing ? `There is no collection ${name}.` : "Check the field names: they are case-sensitive."}</p></Empty>;
+  const isMissing =
+    known &&
+    !isIndex &&
+    name !== "@all_docs" &&
+    !Object.keys(known.Collections).some((each) => each.toLowerCase() === name.toLowerCase());
+  return (
+    <Empty title="Nothing matches">
+      <p>{isMissing ? `There is no collection ${name}.` : "Check the field names: they are case-sensitive."}</p>
+    </Empty>
+  );
 }
 
 /** What a patch would do to one of its documents. Nothing is stored. */
@@ -88,19 +119,34 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
   const [chosen, setChosen] = useState(ids[0]);
   const id = ids.includes(chosen) ? chosen : ids[0];
   const body = `{"Patch": {"Script": ${JSON.stringify(script)}, "Values": ${asked.parameters}}}`;
-  const answer = useAnswer<{ OriginalDocument: Json; ModifiedDocument: Json; Debug?: { Info: string[]; Actions: { PutDocument: { Id: string }[]; DeleteDocument: string[] } } }>(
-    { method: "PATCH", path: databasePath(asked.database, "docs", { id, test: true }), body, as: "exact" });
+  const answer = useAnswer<{
+    OriginalDocument: Json;
+    ModifiedDocument: Json;
+    Debug?: { Info: string[]; Actions: { PutDocument: { Id: string }[]; DeleteDocument: string[] } };
+  }>({ method: "PATCH", path: databasePath(asked.database, "docs", { id, test: true }), body, as: "exact" });
   const { OriginalDocument, ModifiedDocument, Debug } = answer.value ?? {};
   const text = (document?: Json) => (document ? editable(spell(document)) : "");
   const lines = [
-    ...Debug?.Info ?? [], ...Debug?.Actions.PutDocument.map((each) => `It would store ${each.Id}.`) ?? [],
-    ...Debug?.Actions.DeleteDocument.map((each) => `It would delete ${each}.`) ?? [],
+    ...(Debug?.Info ?? []),
+    ...(Debug?.Actions.PutDocument.map((each) => `It would store ${each.Id}.`) ?? []),
+    ...(Debug?.Actions.DeleteDocument.map((each) => `It would delete ${each}.`) ?? []),
   ];
   return (
     <>
-      <label class="bar">Tried on <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>{ids.map((each) => <option value={each}>{each}</option>)}</select></label>
+      <label class="bar">
+        Tried on{" "}
+        <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>
+          {ids.map((each) => (
+            <option value={each}>{each}</option>
+          ))}
+        </select>
+      </label>
       {lines.length > 0 && <pre class="note">{lines.join("\n")}</pre>}
-      {answer.value ? <Diff before={text(OriginalDocument)} after={text(ModifiedDocument)} /> : <Pending answer={answer} />}
+      {answer.value ? (
+        <Diff before={text(OriginalDocument)} after={text(ModifiedDocument)} />
+      ) : (
+        <Pending answer={answer} />
+      )}
     </>
   );
 }
@@ -108,12 +154,24 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
 function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   const { start, size } = paging();
   const turn = (label: string, to: number, isThere: boolean) =>
-    isThere ? <a class="button" href={linkWith({ start: `${to}` })}>{label}</a> : <button disabled>{label}</button>;
+    isThere ? (
+      <a class="button" href={linkWith({ start: `${to}` })}>
+        {label}
+      </a>
+    ) : (
+      <button disabled>{label}</button>
+    );
   return (
     <>
       <span class="quiet">{shown ? `${count(start + 1)}–${count(start + shown)}` : "No more"}</span>
-      <select aria-label="Page size" value={size} onChange={(event) => go(linkWith({ size: event.currentTarget.value }))}>
-        {PAGE_SIZES.map((each) => <option value={each}>{count(each)} a page</option>)}
+      <select
+        aria-label="Page size"
+        value={size}
+        onChange={(event) => go(linkWith({ size: event.currentTarget.value }))}
+      >
+        {PAGE_SIZES.map((each) => (
+          <option value={each}>{count(each)} a page</option>
+        ))}
       </select>
       {turn("Previous", Math.max(0, start - size), start > 0)}
       {turn("Next", start + size, hasMore)}
@@ -121,15 +179,31 @@ function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   );
 }
 
-function Changes({ asked, hit, onStarted }: { asked: Asked; hit: string; onStarted: (started: Started & { label: string }) => void }) {
+function Changes({
+  asked,
+  hit,
+  onStarted,
+}: {
+  asked: Asked;
+  hit: string;
+  onStarted: (started: Started & { label: string }) => void;
+}) {
   const isPatch = Boolean(patchOf(asked.query));
   const verb = isPatch ? "Patch" : "Delete";
   const path = databasePath(asked.database, "queries", { staleTimeout: STALE_WAIT });
   return (
     <Action<Started>
-      label={`${verb} these`} kind={isPatch ? "primary" : "danger"} needs="write" submit={verb} done=""
+      label={`${verb} these`}
+      kind={isPatch ? "primary" : "danger"}
+      needs="write"
+      submit={verb}
+      done=""
       title={`${verb} ${hit.startsWith("so far") ? `all that match, ${hit},` : hit} of ${sourceOf(asked.query).name}?`}
-      call={isPatch ? { method: "PATCH", path, body: `{"Query": ${bodyOf(asked)}}` } : { method: "DELETE", path, body: bodyOf(asked) }}
+      call={
+        isPatch
+          ? { method: "PATCH", path, body: `{"Query": ${bodyOf(asked)}}` }
+          : { method: "DELETE", path, body: bodyOf(asked) }
+      }
       onDone={(started) => onStarted({ ...started, label: isPatch ? "The patch" : "The deletion" })}
     >
       <pre class="note">{asked.query}</pre>
@@ -153,23 +227,53 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
   const isOfIndex = !/^(collection\/|AllDocs$)/.test(found.IndexName) && may("server");
   const areDocuments = !isReshaped(query) && rows.length > 0 && rows.every((row) => metadata(row, "@id"));
   const extras = EXTRAS.filter((name) => Object.keys(found[name] ?? {}).length);
-  const views = patch ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"] : ["Table", "JSON", "Chart", "Map", "Plan", ...(isOfIndex && !isReshaped(query) ? ["Index entries"] : []), ...extras];
+  const views = patch
+    ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"]
+    : [
+        "Table",
+        "JSON",
+        "Chart",
+        "Map",
+        "Plan",
+        ...(isOfIndex && !isReshaped(query) ? ["Index entries"] : []),
+        ...extras,
+      ];
   const view = chosenTab(views);
-  const exported = (format: string) => urlOf(databasePath(database, "streams/queries", { query: withoutIncludes(query), parameters, format }));
+  const exported = (format: string) =>
+    urlOf(databasePath(database, "streams/queries", { query: withoutIncludes(query), parameters, format }));
   const index = <code>{found.IndexName}</code>;
   return (
     <>
       <div class="bar">
         <p class="quiet grow" role="status">
-          <strong>{patch ? `It would patch ${hit}` : hasMore && isNarrowed(query) ? `${count(total)} found` : counted(total, "result")}</strong>
+          <strong>
+            {patch
+              ? `It would patch ${hit}`
+              : hasMore && isNarrowed(query)
+                ? `${count(total)} found`
+                : counted(total, "result")}
+          </strong>
           {`${patch ? ", found" : ""} in ${spell(found.DurationInMs)} ms from `}
           {!isOfIndex ? index : <a href={linkWithin("databases/indexes", { name: found.IndexName })}>{index}</a>}{" "}
-          {found.IsStale && <span class="badge warning">The index is still catching up, so results may be missing</span>}
+          {found.IsStale && (
+            <span class="badge warning">The index is still catching up, so results may be missing</span>
+          )}
         </p>
         {!patch && total > 0 && may("server") && (
-          <><a class="button" href={exported("csv")} download="results.csv">Export CSV</a><a class="button" href={exported("jsonl")} download="results.jsonl">Export JSON</a></>
+          <>
+            <a class="button" href={exported("csv")} download="results.csv">
+              Export CSV
+            </a>
+            <a class="button" href={exported("jsonl")} download="results.jsonl">
+              Export JSON
+            </a>
+          </>
         )}
-        {!patch && areDocuments && may("write") && <a class="button" href={linkWith({ query: withUpdate(query), view: "", start: "" })}>Write a patch</a>}
+        {!patch && areDocuments && may("write") && (
+          <a class="button" href={linkWith({ query: withUpdate(query), view: "", start: "" })}>
+            Write a patch
+          </a>
+        )}
         {(patch ? total > 0 : areDocuments) && <Changes asked={asked} hit={hit} onStarted={setStarted} />}
       </div>
       {started && (
@@ -177,13 +281,32 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
           {({ Total }) => `${started.label} is complete: ${counted(Total, "document")}.`}
         </Operation>
       )}
-      <div class="bar"><Tabs names={views} keepsPage /><span class="grow" />{(start > 0 || hasMore || size > PAGE_SIZES[0]) && <Paging shown={rows.length} hasMore={hasMore} />}</div>
-      {view === "Plan" ? <Plan asked={asked} />
-        : !rows.length ? <NoMatch query={query} />
-        : view === "Index entries" ? <Entries asked={asked} />
-        : view === "Trial" ? <Trial asked={asked} script={patch!.script} ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))} />
-        : view === "Table" ? <Table rows={flat} isSortable={!start && !hasMore} /> : view === "Chart" ? <ResultChart results={rows} /> : view === "Map" ? <ResultMap results={rows} />
-        : <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />}
+      <div class="bar">
+        <Tabs names={views} keepsPage />
+        <span class="grow" />
+        {(start > 0 || hasMore || size > PAGE_SIZES[0]) && <Paging shown={rows.length} hasMore={hasMore} />}
+      </div>
+      {view === "Plan" ? (
+        <Plan asked={asked} />
+      ) : !rows.length ? (
+        <NoMatch query={query} />
+      ) : view === "Index entries" ? (
+        <Entries asked={asked} />
+      ) : view === "Trial" ? (
+        <Trial
+          asked={asked}
+          script={patch!.script}
+          ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))}
+        />
+      ) : view === "Table" ? (
+        <Table rows={flat} isSortable={!start && !hasMore} />
+      ) : view === "Chart" ? (
+        <ResultChart results={rows} />
+      ) : view === "Map" ? (
+        <ResultMap results={rows} />
+      ) : (
+        <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />
+      )}
     </>
   );
 }

@@ -8,8 +8,8 @@ import { Editor } from "../../parts/heavy";
 import { go, linkWith, route } from "../../route";
 import { type Answer, asCurl, ask, databasePath, useAnswer } from "../../server";
 import { completion } from "./completion";
-import { History, PastLink, addToHistory, historyOf } from "./History";
-import { type Found, Outcome, callOf } from "./Outcome";
+import { addToHistory, History, historyOf, PastLink } from "./History";
+import { callOf, type Found, Outcome } from "./Outcome";
 import { markOf, patchOf } from "./rql";
 
 const EXAMPLES_MAX = 3;
@@ -25,14 +25,31 @@ function problemWith(parameters: string): string | undefined {
 }
 
 function Examples({ database }: { database: string }) {
-  const largest = Object.entries(useContext(KnownCollections)?.Collections ?? {}).sort(([, one], [, other]) => other - one);
+  const largest = Object.entries(useContext(KnownCollections)?.Collections ?? {}).sort(
+    ([, one], [, other]) => other - one,
+  );
   const past = historyOf(database).slice(0, PAST_SHOWN);
   const queries = [...largest.slice(0, EXAMPLES_MAX).map(([name]) => queryOf(name)), `${queryOf()} limit 10`];
   return (
     <Empty title="Write a query, or start with one of these">
-      {past.map((each) => <p><PastLink past={each} /></p>)}
-      {queries.filter((query) => !past.some((each) => each.query === query)).map((query) => <p><a href={linkWith({ query })}><code>{query}</code></a></p>)}
-      <p>Ctrl+Space completes names. A query that ends with <code>{"update { this.Seen = true }"}</code> previews a patch.</p>
+      {past.map((each) => (
+        <p>
+          <PastLink past={each} />
+        </p>
+      ))}
+      {queries
+        .filter((query) => !past.some((each) => each.query === query))
+        .map((query) => (
+          <p>
+            <a href={linkWith({ query })}>
+              <code>{query}</code>
+            </a>
+          </p>
+        ))}
+      <p>
+        Ctrl+Space completes names. A query that ends with <code>{"update { this.Seen = true }"}</code> previews a
+        patch.
+      </p>
     </Empty>
   );
 }
@@ -44,7 +61,10 @@ function useSyntaxMark(database: string, text: string): Mark | undefined {
     if (!text.trim()) return;
     const controller = new AbortController();
     const timer = setTimeout(async () => {
-      const { value } = await ask<{ Error: string | null }>({ path: databasePath(database, "queries/check"), body: { Query: text } }, controller.signal);
+      const { value } = await ask<{ Error: string | null }>(
+        { path: databasePath(database, "queries/check"), body: { Query: text } },
+        controller.signal,
+      );
       const mark = markOf(text, value?.Error ?? undefined);
       if (value) setFound({ text, mark: mark && mark.from < text.trimEnd().length ? mark : undefined });
     }, TYPING_PAUSE_MS);
@@ -82,18 +102,37 @@ function QueryForm({ database, query, parameters, error, isRunning, onRun, onCan
   return (
     <form class="editor" onSubmit={run}>
       <Editor
-        label="RQL" language="rql" placeholder="For example: from Products where Price > $least order by Name" complete={complete} takesFocus={!query}
-        value={draft.query} onChange={(text) => setDraft((last) => ({ ...last, query: text }))} onSubmit={run} mark={markOf(query, refusal) ?? typo}
+        label="RQL"
+        language="rql"
+        placeholder="For example: from Products where Price > $least order by Name"
+        complete={complete}
+        takesFocus={!query}
+        value={draft.query}
+        onChange={(text) => setDraft((last) => ({ ...last, query: text }))}
+        onSubmit={run}
+        mark={markOf(query, refusal) ?? typo}
       />
       <div class="bar">
-        <label for="parameters" class="quiet">Parameters</label>
+        <label for="parameters" class="quiet">
+          Parameters
+        </label>
         <input
-          id="parameters" class="grow" placeholder='For example {"least": 10}' spellcheck={false} value={draft.parameters}
+          id="parameters"
+          class="grow"
+          placeholder='For example {"least": 10}'
+          spellcheck={false}
+          value={draft.parameters}
           onInput={(event) => setDraft({ ...draft, parameters: event.currentTarget.value })}
           onKeyDown={(key) => key.key === "Enter" && run(key)}
         />
-        {isRunning && <button type="button" class="waiting" onClick={onCancel}>Cancel the query</button>}
-        <button class="primary" aria-busy={isRunning}>{patchOf(draft.query) ? "Preview" : "Run"} <kbd aria-hidden>Ctrl+Enter</kbd></button>
+        {isRunning && (
+          <button type="button" class="waiting" onClick={onCancel}>
+            Cancel the query
+          </button>
+        )}
+        <button class="primary" aria-busy={isRunning}>
+          {patchOf(draft.query) ? "Preview" : "Run"} <kbd aria-hidden>Ctrl+Enter</kbd>
+        </button>
       </div>
       {typo && !refusal && <p class="trouble">{typo.message}</p>}
     </form>
@@ -112,13 +151,32 @@ export function Query({ database }: { database: string }) {
   const isRunning = Boolean(call) && !isCancelled && (answer === run.over || !(answer.value || answer.error));
   return (
     <>
-      <Heading title="Query">{call && <Copy label="Copy as curl" text={asCurl(call)} />}<History database={database} /></Heading>
+      <Heading title="Query">
+        {call && <Copy label="Copy as curl" text={asCurl(call)} />}
+        <History database={database} />
+      </Heading>
       <QueryForm
-        database={database} query={query} parameters={parameters} error={answer.error} isRunning={isRunning}
-        onRun={() => setRun({ over: answer })} onCancel={() => setRun({ cancelled: call!.body })}
+        database={database}
+        query={query}
+        parameters={parameters}
+        error={answer.error}
+        isRunning={isRunning}
+        onRun={() => setRun({ over: answer })}
+        onCancel={() => setRun({ cancelled: call!.body })}
       />
-      {error ? <Problem error={error} /> : !call ? <Examples database={database} /> : isCancelled ? <p class="note" role="status">The query was cancelled.</p>
-        : answer.value ? <Outcome key={`${query} ${parameters}`} asked={asked} found={answer.value} /> : <Pending answer={answer} />}
+      {error ? (
+        <Problem error={error} />
+      ) : !call ? (
+        <Examples database={database} />
+      ) : isCancelled ? (
+        <p class="note" role="status">
+          The query was cancelled.
+        </p>
+      ) : answer.value ? (
+        <Outcome key={`${query} ${parameters}`} asked={asked} found={answer.value} />
+      ) : (
+        <Pending answer={answer} />
+      )}
     </>
   );
 }

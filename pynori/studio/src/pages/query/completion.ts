@@ -7,13 +7,17 @@ import { ask, databasePath } from "../../server";
 import { listing } from "../documents/pagesOf";
 import { sourceOf } from "./rql";
 
-const FUNCTIONS = `array average avg boost cmpxchg count counter counterRaw counters custom embedding.f32 embedding.f32_i1
+const FUNCTIONS =
+  `array average avg boost cmpxchg count counter counterRaw counters custom embedding.f32 embedding.f32_i1
   embedding.f32_i8 embedding.forDoc embedding.i1 embedding.i8 embedding.Raw embedding.text embedding.text_i1
   embedding.text_i8 endsWith exact exists explanations facet fuzzy getMetadata highlight hybrid id intersect key
   lucene max min moreLikeThis now proximity random regex revisions score search spatial.circle spatial.contains
   spatial.disjoint spatial.distance spatial.intersects spatial.point spatial.within spatial.wkt startsWith suggest
   sum timeseries timings today vector.search verbatim`.split(/\s+/);
-const KEYWORDS = "from,where,and,or,not,in,all in,between,group by,order by,desc,load,as,select,distinct,include,filter,limit,offset,update,true,false,null".split(",");
+const KEYWORDS =
+  "from,where,and,or,not,in,all in,between,group by,order by,desc,load,as,select,distinct,include,filter,limit,offset,update,true,false,null".split(
+    ",",
+  );
 const SAMPLE_SIZE = 50;
 const PLAIN_NAME = /^[\p{L}_@][\p{L}\w]*$/u;
 
@@ -24,16 +28,28 @@ const WORDS: Completion[] = [
 
 export function completion(database: string, collections: string[]): CompletionSource {
   const known = new Map<string, Promise<Completion[]>>();
-  const indexes = async () => (await ask<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) })).value?.Results ?? [];
+  const indexes = async () =>
+    (await ask<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) })).value
+      ?.Results ?? [];
 
   async function fields(name: string, isIndex?: boolean): Promise<Completion[]> {
     if (isIndex && !(await indexes()).some((each) => each.toLowerCase() === name.toLowerCase())) return [];
-    const call = isIndex ? { path: databasePath(database, "queries", { debug: "entries" }), body: { Query: `from index ${quoted(name)}`, PageSize: SAMPLE_SIZE } }
+    const call = isIndex
+      ? {
+          path: databasePath(database, "queries", { debug: "entries" }),
+          body: { Query: `from index ${quoted(name)}`, PageSize: SAMPLE_SIZE },
+        }
       : listing(database, name === "@all_docs" ? undefined : name, 0, SAMPLE_SIZE);
     const { value, error } = await ask<{ Results: JsonObject[] }>(call);
     if (error) known.delete(`${isIndex} ${name}`);
-    return fieldsOf(value?.Results ?? []).filter(({ path }) => !path.endsWith("[]"))
-      .map(({ path, types }) => ({ label: path, detail: [...types.keys()].join(", "), boost: 1, apply: fieldName(path) }));
+    return fieldsOf(value?.Results ?? [])
+      .filter(({ path }) => !path.endsWith("[]"))
+      .map(({ path, types }) => ({
+        label: path,
+        detail: [...types.keys()].join(", "),
+        boost: 1,
+        apply: fieldName(path),
+      }));
   }
 
   return async (context) => {
@@ -52,6 +68,8 @@ export function completion(database: string, collections: string[]): CompletionS
     if (name && !known.has(key)) known.set(key, fields(name, isIndex));
     const options = (await known.get(key)) ?? [];
     const owner = [alias, "this"].find((each) => each && word.text.startsWith(`${each}.`));
-    return owner ? { from: word.from + owner.length + 1, options } : { from: word.from, options: [...options, ...WORDS] };
+    return owner
+      ? { from: word.from + owner.length + 1, options }
+      : { from: word.from, options: [...options, ...WORDS] };
   };
 }

@@ -2,8 +2,8 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import world from "world-atlas/countries-110m.json";
 import { counted } from "../../format";
-import { type Json, type JsonObject, isNumber, isObject, metadata, spell } from "../../json";
-import { Empty, documentLink } from "../../parts/basics";
+import { isNumber, isObject, type Json, type JsonObject, metadata, spell } from "../../json";
+import { documentLink, Empty } from "../../parts/basics";
 
 const MARGIN = 30; // pixels
 const SCALE_MIN = 0.8; // pixels for a degree
@@ -16,12 +16,17 @@ type Location = [longitude: number, latitude: number];
 
 /** The first location within a value: a latitude beside a longitude, or a point in GeoJSON or WKT. */
 function locationOf(value: Json): Location | undefined {
-  let pair: (Json | undefined)[] = typeof value === "string" ? POINT.exec(value)?.slice(1) ?? [] : [];
+  let pair: (Json | undefined)[] = typeof value === "string" ? (POINT.exec(value)?.slice(1) ?? []) : [];
   if (isObject(value)) {
     const named = (name: RegExp) => Object.entries(value).find(([each]) => name.test(each))?.[1];
-    pair = value.type === "Point" && Array.isArray(value.coordinates) ? value.coordinates : [named(/^(lon|lng|long|longitude)$/i), named(/^lat(itude)?$/i)];
+    pair =
+      value.type === "Point" && Array.isArray(value.coordinates)
+        ? value.coordinates
+        : [named(/^(lon|lng|long|longitude)$/i), named(/^lat(itude)?$/i)];
   }
-  const [longitude, latitude] = [0, 1].map((index) => (isNumber(pair[index]) || (pair[index] && typeof pair[index] === "string") ? Number(`${pair[index]}`) : NaN));
+  const [longitude, latitude] = [0, 1].map((index) =>
+    isNumber(pair[index]) || (pair[index] && typeof pair[index] === "string") ? Number(`${pair[index]}`) : NaN,
+  );
   if (Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180) return [longitude, latitude];
   return isObject(value) || Array.isArray(value) ? Object.values(value).map(locationOf).find(Boolean) : undefined;
 }
@@ -33,13 +38,17 @@ function land(): string {
     const at = [0, 0];
     return arc.map((step) => step.map((each, axis) => (at[axis] += each) * scale[axis] + translate[axis]));
   });
-  const rings = world.objects.countries.geometries.flatMap((each) => (each.type === "Polygon" ? each.arcs : each.arcs.flat()) as number[][]);
-  return rings.map((ring) => {
-    const points = ring.flatMap((index) => (index < 0 ? arcs[~index].toReversed() : arcs[index]));
-    let [last] = points[0];
-    // A ring that crosses 180° goes on beyond it.
-    return `M${points.map(([x, y]) => `${(last = x + 360 * Math.round((last - x) / 360)).toFixed(2)} ${y.toFixed(2)}`).join(" ")}Z`;
-  }).join("");
+  const rings = world.objects.countries.geometries.flatMap(
+    (each) => (each.type === "Polygon" ? each.arcs : each.arcs.flat()) as number[][],
+  );
+  return rings
+    .map((ring) => {
+      const points = ring.flatMap((index) => (index < 0 ? arcs[~index].toReversed() : arcs[index]));
+      let [last] = points[0];
+      // A ring that crosses 180° goes on beyond it.
+      return `M${points.map(([x, y]) => `${((last = x + 360 * Math.round((last - x) / 360))).toFixed(2)} ${y.toFixed(2)}`).join(" ")}Z`;
+    })
+    .join("");
 }
 
 /** What is at the centre, and the pixels for a degree of latitude. */
@@ -59,20 +68,30 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
     return () => observer.disconnect();
   }, []);
   const countries = useMemo(land, []);
-  const [[west, east], [south, north]] = [0, 1].map((axis) => [Math.min, Math.max].map((pick) => pick(...points.map(({ at }) => at[axis]))));
+  const [[west, east], [south, north]] = [0, 1].map((axis) =>
+    [Math.min, Math.max].map((pick) => pick(...points.map(({ at }) => at[axis]))),
+  );
   const narrowing = Math.max(0.3, Math.cos(((south + north) * Math.PI) / 360));
   const bounded = (scale: number) => Math.min(SCALE_MAX, Math.max(SCALE_MIN, scale));
   const extent = (degrees: number) => (north > south || east > west ? degrees : 10); // one place is shown with its surroundings
-  const fit = Math.min((height - 2 * MARGIN) / extent(north - south), (width - 2 * MARGIN) / narrowing / extent(east - west));
+  const fit = Math.min(
+    (height - 2 * MARGIN) / extent(north - south),
+    (width - 2 * MARGIN) / narrowing / extent(east - west),
+  );
   const view = moved ?? { x: (west + east) / 2, y: (south + north) / 2, scale: bounded(fit || 0) };
   const across = view.scale * narrowing;
   const xOf = (longitude: number) => width / 2 + (longitude - view.x) * across;
   const yOf = (latitude: number) => height / 2 - (latitude - view.y) * view.scale;
-  const pan = (right: number, down: number) => setView({ ...view, x: view.x - right / across, y: view.y + down / view.scale });
+  const pan = (right: number, down: number) =>
+    setView({ ...view, x: view.x - right / across, y: view.y + down / view.scale });
   /** The place at these pixels from the centre stays where it is. */
   function zoom(factor: number, right = 0, down = 0) {
     const share = 1 - view.scale / bounded(view.scale * factor);
-    setView({ x: view.x + (right / across) * share, y: view.y - (down / view.scale) * share, scale: bounded(view.scale * factor) });
+    setView({
+      x: view.x + (right / across) * share,
+      y: view.y - (down / view.scale) * share,
+      scale: bounded(view.scale * factor),
+    });
   }
   function onWheel(event: WheelEvent) {
     const { left, top } = svg.current!.getBoundingClientRect();
@@ -81,27 +100,69 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
   }
   function onKeyDown(event: KeyboardEvent) {
     const step = { ArrowLeft: [60, 0], ArrowRight: [-60, 0], ArrowUp: [0, 60], ArrowDown: [0, -60] }[event.key];
-    if (step) (event.preventDefault(), pan(step[0], step[1]));
+    if (step) event.preventDefault(), pan(step[0], step[1]);
   }
   const step = GRID_STEPS.find((each) => each * across > 70) ?? 90;
   const lines = (middle: number, limit: number) =>
-    Array.from({ length: 31 }, (_, index) => Number(((Math.round(middle / step) + index - 15) * step).toFixed(4))).filter((each) => Math.abs(each) <= limit);
+    Array.from({ length: 31 }, (_, index) =>
+      Number(((Math.round(middle / step) + index - 15) * step).toFixed(4)),
+    ).filter((each) => Math.abs(each) <= limit);
   return (
     <section class="map" tabIndex={0} aria-label={`Map of ${counted(points.length, "location")}`} onKeyDown={onKeyDown}>
-      <svg ref={svg} onWheel={onWheel} onPointerMove={(event) => event.buttons === 1 && pan(event.movementX, event.movementY)}>
-        {view.scale <= LAND_SCALE_MAX && <path class="land" d={countries} transform={`translate(${xOf(0)} ${yOf(0)}) scale(${across} ${-view.scale})`} />}
-        {lines(view.y, 90).map((each) => <><path d={`M0 ${yOf(each)}H${width}`} /><text x={4} y={yOf(each) - 4}>{Math.abs(each)}° {each < 0 ? "S" : "N"}</text></>)}
-        {lines(view.x, 180).map((each) => <><path d={`M${xOf(each)} 0V${height}`} /><text x={xOf(each) + 4} y={height - 5}>{Math.abs(each)}° {each < 0 ? "W" : "E"}</text></>)}
+      <svg
+        ref={svg}
+        onWheel={onWheel}
+        onPointerMove={(event) => event.buttons === 1 && pan(event.movementX, event.movementY)}
+      >
+        {view.scale <= LAND_SCALE_MAX && (
+          <path
+            class="land"
+            d={countries}
+            transform={`translate(${xOf(0)} ${yOf(0)}) scale(${across} ${-view.scale})`}
+          />
+        )}
+        {lines(view.y, 90).map((each) => (
+          <>
+            <path d={`M0 ${yOf(each)}H${width}`} />
+            <text x={4} y={yOf(each) - 4}>
+              {Math.abs(each)}° {each < 0 ? "S" : "N"}
+            </text>
+          </>
+        ))}
+        {lines(view.x, 180).map((each) => (
+          <>
+            <path d={`M${xOf(each)} 0V${height}`} />
+            <text x={xOf(each) + 4} y={height - 5}>
+              {Math.abs(each)}° {each < 0 ? "W" : "E"}
+            </text>
+          </>
+        ))}
         {points.map(({ at: [x, y], row }) => {
           const id = metadata(row, "@id");
-          const dot = <circle cx={xOf(x)} cy={yOf(y)} r={5}><title>{`${id || spell(row).slice(0, 80)} (${y}, ${x})`}</title></circle>;
-          return id ? <a href={documentLink(id)} aria-label={id}>{dot}</a> : dot;
+          const dot = (
+            <circle cx={xOf(x)} cy={yOf(y)} r={5}>
+              <title>{`${id || spell(row).slice(0, 80)} (${y}, ${x})`}</title>
+            </circle>
+          );
+          return id ? (
+            <a href={documentLink(id)} aria-label={id}>
+              {dot}
+            </a>
+          ) : (
+            dot
+          );
         })}
       </svg>
       <div class="bar">
-        <button type="button" aria-label="Zoom in" onClick={() => zoom(2)}>+</button>
-        <button type="button" aria-label="Zoom out" onClick={() => zoom(0.5)}>−</button>
-        <button type="button" onClick={() => setView(undefined)}>Fit</button>
+        <button type="button" aria-label="Zoom in" onClick={() => zoom(2)}>
+          +
+        </button>
+        <button type="button" aria-label="Zoom out" onClick={() => zoom(0.5)}>
+          −
+        </button>
+        <button type="button" onClick={() => setView(undefined)}>
+          Fit
+        </button>
       </div>
     </section>
   );
@@ -109,6 +170,11 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
 
 export function ResultMap({ results }: { results: JsonObject[] }) {
   const points = results.flatMap((row) => [locationOf(row)].flatMap((at) => (at ? [{ at, row }] : [])));
-  return points.length ? <Points points={points} />
-    : <Empty title="No result has a location"><p>The map shows objects with a Latitude and a Longitude, and points in GeoJSON or WKT.</p></Empty>;
+  return points.length ? (
+    <Points points={points} />
+  ) : (
+    <Empty title="No result has a location">
+      <p>The map shows objects with a Latitude and a Longitude, and points in GeoJSON or WKT.</p>
+    </Empty>
+  );
 }

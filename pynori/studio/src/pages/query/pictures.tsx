@@ -1,7 +1,7 @@
 // Results as a chart.
 import { fieldsOf } from "../../fields";
 import { dateOf } from "../../format";
-import { type Json, type JsonObject, isNumber, isObject, metadata, valueAt } from "../../json";
+import { isNumber, isObject, type Json, type JsonObject, metadata, valueAt } from "../../json";
 import { Field } from "../../parts/actions";
 import { Empty } from "../../parts/basics";
 import { Chart } from "../../parts/heavy";
@@ -18,7 +18,9 @@ export function Bars({ label, bars }: { label: string; bars: { name: string; val
       {bars.map(({ name, value, text }) => (
         <>
           <bdi title={name}>{name}</bdi>
-          <span><span class={value < 0 ? "negative" : ""} style={{ width: `${(100 * Math.abs(value)) / most}%` }} /></span>
+          <span>
+            <span class={value < 0 ? "negative" : ""} style={{ width: `${(100 * Math.abs(value)) / most}%` }} />
+          </span>
           <span class="number">{text ?? value.toLocaleString("en")}</span>
         </>
       ))}
@@ -31,20 +33,43 @@ export function flattened(rows: JsonObject[]): JsonObject[] {
   const innerOf = (row: JsonObject) => {
     const [list, keys] = "Name" in row ? [row.Values, ["Range"]] : [row.Results, ["From", "Timestamp"]];
     const isInner = (each: Json) => isObject(each) && keys.some((key) => key in each);
-    const isBare = Object.keys(row).every((name) => ["Name", "Values", "Results", "Count", "RemainingHits", "RemainingTermsCount", "RemainingTerms", "@metadata"].includes(name));
+    const isBare = Object.keys(row).every((name) =>
+      [
+        "Name",
+        "Values",
+        "Results",
+        "Count",
+        "RemainingHits",
+        "RemainingTermsCount",
+        "RemainingTerms",
+        "@metadata",
+      ].includes(name),
+    );
     return isBare && Array.isArray(list) && list.every(isInner) ? (list as JsonObject[]) : undefined;
   };
   if (!rows.every(innerOf)) return rows;
-  const single = (value: Json) => (Array.isArray(value) && value.length < 2 ? value[0] ?? null : value);
-  return rows.flatMap((row) => innerOf(row)!.map((inner) => ({
-    ...Object.fromEntries(Object.entries(inner).filter(([, value]) => value !== null).map(([name, value]) => [name, single(value)])),
-    ...("Name" in row ? { Facet: row.Name } : { "@metadata": { "@id": metadata(row, "@id") } }),
-  })));
+  const single = (value: Json) => (Array.isArray(value) && value.length < 2 ? (value[0] ?? null) : value);
+  return rows.flatMap((row) =>
+    innerOf(row)!.map((inner) => ({
+      ...Object.fromEntries(
+        Object.entries(inner)
+          .filter(([, value]) => value !== null)
+          .map(([name, value]) => [name, single(value)]),
+      ),
+      ...("Name" in row ? { Facet: row.Name } : { "@metadata": { "@id": metadata(row, "@id") } }),
+    })),
+  );
 }
 
 /** A time series with several values has a list in the place of each figure. */
-const spread = (row: JsonObject): JsonObject => Object.fromEntries(Object.entries(row).flatMap(([name, value]) =>
-  (Array.isArray(value) && value.length < 10 && value.every(isNumber) ? value.map((each, index) => [`${name} ${index + 1}`, each]) : [[name, value]])));
+const spread = (row: JsonObject): JsonObject =>
+  Object.fromEntries(
+    Object.entries(row).flatMap(([name, value]) =>
+      Array.isArray(value) && value.length < 10 && value.every(isNumber)
+        ? value.map((each, index) => [`${name} ${index + 1}`, each])
+        : [[name, value]],
+    ),
+  );
 
 export function ResultChart({ results }: { results: JsonObject[] }) {
   const rows = flattened(results).map(spread);
@@ -52,15 +77,25 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
   const having = (type: string) => fields.filter((each) => each.types.has(type)).map((each) => each.path);
   const [numbers, times] = [having("number"), having("timestamp")];
   if (!numbers.length) {
-    return <Empty title="A chart needs a number"><p>For example: <code>from Orders group by Company select Company, count()</code></p></Empty>;
+    return (
+      <Empty title="A chart needs a number">
+        <p>
+          For example: <code>from Orders group by Company select Company, count()</code>
+        </p>
+      </Empty>
+    );
   }
   const labels = [...times, ...having("string"), ...numbers, "@id"];
   const { given } = route.value;
-  const x = labels.find((each) => each === given.x) ?? (labels[0] === numbers[0] && numbers.length < 2 ? "@id" : labels[0]);
+  const x =
+    labels.find((each) => each === given.x) ?? (labels[0] === numbers[0] && numbers.length < 2 ? "@id" : labels[0]);
   const y = numbers.find((each) => each === given.y) ?? numbers.find((each) => each !== x) ?? x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
   const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
-  const timed = points.map(({ name, value }) => ({ time: +dateOf(name), value })).filter((each) => !Number.isNaN(each.time)).sort((one, other) => one.time - other.time);
+  const timed = points
+    .map(({ name, value }) => ({ time: +dateOf(name), value }))
+    .filter((each) => !Number.isNaN(each.time))
+    .sort((one, other) => one.time - other.time);
   return (
     <>
       <div class="bar">
@@ -69,8 +104,22 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
         {!times.includes(x) && points.length > BARS_MAX && <span class="quiet">The first {BARS_MAX} rows</span>}
       </div>
       {times.includes(x) ? (
-        <div class="box"><Chart label={`${y} by ${x}`} x={timed.map((each) => each.time)} series={[{ label: y, values: timed.map((each) => each.value) }]} height={260} /></div>
-      ) : <Bars label={`${y} by ${x}`} bars={points.slice(0, BARS_MAX).map(({ name, value }) => ({ name, value: value ?? 0, text: value === null ? "none" : undefined }))} />}
+        <div class="box">
+          <Chart
+            label={`${y} by ${x}`}
+            x={timed.map((each) => each.time)}
+            series={[{ label: y, values: timed.map((each) => each.value) }]}
+            height={260}
+          />
+        </div>
+      ) : (
+        <Bars
+          label={`${y} by ${x}`}
+          bars={points
+            .slice(0, BARS_MAX)
+            .map(({ name, value }) => ({ name, value: value ?? 0, text: value === null ? "none" : undefined }))}
+        />
+      )}
     </>
   );
 }

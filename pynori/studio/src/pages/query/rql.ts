@@ -8,13 +8,20 @@ const CLAUSES = /^(where|group|order|load|select|include|limit|offset|update|fil
 /** The query with spaces in the place of its strings, its comments and all that is within brackets. */
 function outline(query: string): string {
   let depth = 0;
-  return query.replace(LITERAL, (each) => " ".repeat(each.length))
-    .replace(/[^]/g, (each) => (("({".includes(each) ? depth++ : ")}".includes(each) ? --depth : depth) > 0 ? " " : each));
+  return query
+    .replace(LITERAL, (each) => " ".repeat(each.length))
+    .replace(/[^]/g, (each) =>
+      ("({".includes(each) ? depth++ : ")}".includes(each) ? --depth : depth) > 0 ? " " : each,
+    );
 }
 
 export function sourceOf(query: string): { name?: string; isIndex?: boolean; alias?: string } {
   const [, index, single, double, bare, alias] = SOURCE.exec(query.slice(outline(query).search(/\bfrom\b/i))) ?? [];
-  return { name: single?.replace(/\\(.)/g, "$1") ?? double ?? bare, isIndex: Boolean(index), alias: alias && !CLAUSES.test(alias) ? alias : undefined };
+  return {
+    name: single?.replace(/\\(.)/g, "$1") ?? double ?? bare,
+    isIndex: Boolean(index),
+    alias: alias && !CLAUSES.test(alias) ? alias : undefined,
+  };
 }
 
 /** Of a patch: the query that finds its documents, and a script that does to one document what the patch would. */
@@ -25,7 +32,9 @@ export function patchOf(query: string): { finder: string; script: string } | und
   const end = update.index + update[0].length;
   const { alias } = sourceOf(query);
   const load = /\bload\s[^]*/i.exec(shape.slice(0, update.index));
-  const loads = [...(load?.[0] ?? "").matchAll(/([\w.[\]]+)\s+as\s+(\w+)/gi)].map(([, path, name]) => `var ${name} = load(${path.replace(/\[\]$/, "")}); `);
+  const loads = [...(load?.[0] ?? "").matchAll(/([\w.[\]]+)\s+as\s+(\w+)/gi)].map(
+    ([, path, name]) => `var ${name} = load(${path.replace(/\[\]$/, "")}); `,
+  );
   const functions = query.slice(0, shape.search(/\bfrom\b/i)).replace(/\bdeclare\s+(?=function\b)/gi, "");
   return {
     finder: query.slice(0, load?.index ?? update.index) + query.slice(end),
@@ -56,7 +65,9 @@ export function withTimings(query: string): string {
   const shape = outline(query);
   const include = /\binclude\b/i.exec(shape);
   if (/\btimings\s*\(/i.test(shape)) return query;
-  return include ? `${query.slice(0, include.index)}include timings(),${query.slice(include.index + include[0].length)}` : `${query}\ninclude timings()`;
+  return include
+    ? `${query.slice(0, include.index)}include timings(),${query.slice(include.index + include[0].length)}`
+    : `${query}\ninclude timings()`;
 }
 
 /** The place that an error of the server names: by its line and column, or else by a name that it quotes. */
@@ -65,7 +76,7 @@ export function markOf(query: string, error?: string): Mark | undefined {
   const message = error?.split("\n")[0] ?? "";
   if (line) {
     const lines = query.split("\n");
-    const before = [...lines[Number(line) - 1] ?? ""].slice(0, Number(column) - 1).join(""); // the server counts code points
+    const before = [...(lines[Number(line) - 1] ?? "")].slice(0, Number(column) - 1).join(""); // the server counts code points
     const from = lines.slice(0, Number(line) - 1).reduce((sum, each) => sum + each.length + 1, before.length);
     return { from, to: from + (/^[\p{L}\w]+/u.exec(query.slice(from))?.[0].length ?? 1), message };
   }

@@ -11,8 +11,16 @@ import { type Answer, ask, databasePath } from "../../server";
 import { PREVIEW_SIZE_BYTES, Run } from "./running";
 
 const NOUNS: Record<string, string> = {
-  Documents: "document", Attachments: "attachment", RevisionDocuments: "revision", CounterGroups: "counter group", TimeSeries: "time series segment",
-  Indexes: "index definition", CompareExchange: "compare-exchange value", Subscriptions: "subscription", Conflicts: "conflicting version", Tombstones: "deletion",
+  Documents: "document",
+  Attachments: "attachment",
+  RevisionDocuments: "revision",
+  CounterGroups: "counter group",
+  TimeSeries: "time series segment",
+  Indexes: "index definition",
+  CompareExchange: "compare-exchange value",
+  Subscriptions: "subscription",
+  Conflicts: "conflicting version",
+  Tombstones: "deletion",
 };
 
 interface Preview {
@@ -32,7 +40,9 @@ function Previewed({ preview, isCut }: { preview: Preview; isCut: boolean }) {
   const collections = Object.entries(preview.Collections).sort(([, one], [, other]) => other.Count - one.Count);
   const [name, setName] = useState(collections[0]?.[0]);
   const rows = collections.find(([each]) => each === name)?.[1].Documents ?? [];
-  const parts = Object.entries(NOUNS).flatMap(([kind, noun]) => (preview.Counts[kind] ? [counted(preview.Counts[kind], noun)] : []));
+  const parts = Object.entries(NOUNS).flatMap(([kind, noun]) =>
+    preview.Counts[kind] ? [counted(preview.Counts[kind], noun)] : [],
+  );
   return (
     <>
       <h2>Preview</h2>
@@ -41,16 +51,36 @@ function Previewed({ preview, isCut }: { preview: Preview; isCut: boolean }) {
         {preview.Counts.DatabaseRecord ? ", and database settings" : ""}. Nothing is stored yet.
       </p>
       {!isCut && <Problem error={preview.Error ?? undefined} />}
-      {preview.Indexes.length > 0 && <p class="bar">Indexes: {preview.Indexes.map((each) => <span class="badge plain">{each}</span>)}</p>}
+      {preview.Indexes.length > 0 && (
+        <p class="bar">
+          Indexes:{" "}
+          {preview.Indexes.map((each) => (
+            <span class="badge plain">{each}</span>
+          ))}
+        </p>
+      )}
       {rows.length > 0 && (
         <>
           <div class="bar">
-            <Field label="Collection" value={name} onChange={setName} options={collections.map(([each, { Count }]) => [each, `${each} (${count(Count)})`])} />
+            <Field
+              label="Collection"
+              value={name}
+              onChange={setName}
+              options={collections.map(([each, { Count }]) => [each, `${each} (${count(Count)})`])}
+            />
           </div>
           <div class="fields" role="group" aria-label="Columns and types">
-            {fieldsOf(rows, 1).map(({ path, types }) => <p><strong>{path}</strong><br /><span class="quiet">{[...types.keys()].join(" or ")}</span></p>)}
+            {fieldsOf(rows, 1).map(({ path, types }) => (
+              <p>
+                <strong>{path}</strong>
+                <br />
+                <span class="quiet">{[...types.keys()].join(" or ")}</span>
+              </p>
+            ))}
           </div>
-          <div class="sample"><Table key={name} rows={rows} hasLinks={false} /></div>
+          <div class="sample">
+            <Table key={name} rows={rows} hasLinks={false} />
+          </div>
         </>
       )}
     </>
@@ -64,7 +94,16 @@ function Result({ imported: { Documents: documents, LeftOut: leftOut } }: { impo
         Imported {counted(documents.ReadCount - documents.SkippedCount - documents.ErroredCount, "document")}.{" "}
         <a href={linkWithin("databases/documents")}>Show the documents</a>
       </p>
-      {leftOut.length > 0 && <section class="box" aria-label="Left out"><h2>Left out</h2><ul>{leftOut.map((each) => <li>{each}</li>)}</ul></section>}
+      {leftOut.length > 0 && (
+        <section class="box" aria-label="Left out">
+          <h2>Left out</h2>
+          <ul>
+            {leftOut.map((each) => (
+              <li>{each}</li>
+            ))}
+          </ul>
+        </section>
+      )}
     </>
   );
 }
@@ -74,17 +113,34 @@ export function DumpImport({ database, file }: { database: string; file: File })
   const [imported, setImported] = useState<Imported>();
   useEffect(() => {
     const controller = new AbortController();
-    const call = { path: databasePath(database, "smuggler/preview"), body: file.slice(0, PREVIEW_SIZE_BYTES), as: "exact" as const };
+    const call = {
+      path: databasePath(database, "smuggler/preview"),
+      body: file.slice(0, PREVIEW_SIZE_BYTES),
+      as: "exact" as const,
+    };
     ask<Preview>(call, controller.signal).then(setAnswer);
     return () => controller.abort();
   }, []);
-  const callOf = (operationId?: number) => ({ path: databasePath(database, "smuggler/import", { operationId }), body: file });
+  const callOf = (operationId?: number) => ({
+    path: databasePath(database, "smuggler/import", { operationId }),
+    body: file,
+  });
   return (
     <>
       <p>The documents and indexes of the dump replace those of {database} that have the same ids and names.</p>
-      <Run database={database} callOf={callOf} disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES} onResult={setImported} />
-      {imported ? <Result imported={imported} />
-        : answer.value ? <Previewed preview={answer.value} isCut={file.size > PREVIEW_SIZE_BYTES} /> : <Pending answer={answer} />}
+      <Run
+        database={database}
+        callOf={callOf}
+        disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES}
+        onResult={setImported}
+      />
+      {imported ? (
+        <Result imported={imported} />
+      ) : answer.value ? (
+        <Previewed preview={answer.value} isCut={file.size > PREVIEW_SIZE_BYTES} />
+      ) : (
+        <Pending answer={answer} />
+      )}
     </>
   );
 }

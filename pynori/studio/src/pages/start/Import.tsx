@@ -12,7 +12,11 @@ const DUMP_NAME = /\.ravendb(dump|-(full|incremental)-backup)$/i;
 /** A dump under another name is found out by its preview as a table. */
 function FileImport({ database, file }: { database: string; file: File }) {
   const [isDump, setDump] = useState(DUMP_NAME.test(file.name));
-  return isDump ? <DumpImport database={database} file={file} /> : <TableImport database={database} file={file} onDump={() => setDump(true)} />;
+  return isDump ? (
+    <DumpImport database={database} file={file} />
+  ) : (
+    <TableImport database={database} file={file} onDump={() => setDump(true)} />
+  );
 }
 
 export function Import({ database }: { database: string }) {
@@ -22,18 +26,31 @@ export function Import({ database }: { database: string }) {
   return (
     <>
       <Heading title="Import" note={file && `${file.name}, ${size(file.size)}`} />
-      <FileDrop many isSmall={Boolean(file)} onFiles={(taken) => setChosen({ files: taken, index: 0, round: round + 1 })}>
+      <FileDrop
+        many
+        isSmall={Boolean(file)}
+        onFiles={(taken) => setChosen({ files: taken, index: 0, round: round + 1 })}
+      >
         {file ? "Drop or choose another file" : "Drop or choose a file: CSV, JSON, Excel or a RavenDB dump"}
       </FileDrop>
       {files.length > 1 && (
         <div class="bar" role="group" aria-label="Files">
           {files.map((each, place) => (
-            <button type="button" aria-pressed={place === index} onClick={() => setChosen({ files, index: place, round })}>{each.name}</button>
+            <button
+              type="button"
+              aria-pressed={place === index}
+              onClick={() => setChosen({ files, index: place, round })}
+            >
+              {each.name}
+            </button>
           ))}
         </div>
       )}
-      {file ? <FileImport key={`${round} ${index}`} database={database} file={file} />
-        : <p class="quiet">You see the columns, their types and the first rows before anything is stored.</p>}
+      {file ? (
+        <FileImport key={`${round} ${index}`} database={database} file={file} />
+      ) : (
+        <p class="quiet">You see the columns, their types and the first rows before anything is stored.</p>
+      )}
     </>
   );
 }

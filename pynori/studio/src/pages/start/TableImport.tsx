@@ -3,13 +3,13 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type JsonObject, member } from "../../json";
 import { Field, type Values } from "../../parts/actions";
-import { Pending, download } from "../../parts/basics";
+import { download, Pending } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Table } from "../../parts/Table";
 import { linkWithin } from "../../route";
 import { type Answer, ask, databasePath } from "../../server";
 import { stemOf } from "./creating";
-import { Advice, LISTS, OPTIONS, type OnAdvice } from "./importOptions";
+import { Advice, LISTS, type OnAdvice, OPTIONS } from "./importOptions";
 import { PREVIEW_SIZE_BYTES, Run } from "./running";
 
 const PEEK_SIZE_BYTES = 65_536;
@@ -23,7 +23,14 @@ interface Rejection {
 }
 
 interface Preview {
-  File: { Kind: string; Encoding?: string; Separator?: string; Sheet?: string; HeadingLine?: number; Columns?: Record<string, string> };
+  File: {
+    Kind: string;
+    Encoding?: string;
+    Separator?: string;
+    Sheet?: string;
+    HeadingLine?: number;
+    Columns?: Record<string, string>;
+  };
   Notes: string[];
   RowsRead: number;
   IsWholeFile: boolean;
@@ -42,15 +49,30 @@ interface Imported {
 function Remarks({ of: { Notes, RejectedRows: rows }, onAdvice }: { of: Preview | Imported; onAdvice: OnAdvice }) {
   return (
     <>
-      {Notes.map((each) => <p class="note"><Advice text={each} onAdvice={onAdvice} /></p>)}
+      {Notes.map((each) => (
+        <p class="note">
+          <Advice text={each} onAdvice={onAdvice} />
+        </p>
+      ))}
       {rows.length > 0 && (
         <>
           <div class="bar">
             <h2 class="grow">{counted(rows.length, "rejected row")}</h2>
-            <button type="button" onClick={() => download("rejected.jsonl", rows.map((each) => `${JSON.stringify(each)}\n`))}>Save them</button>
+            <button
+              type="button"
+              onClick={() =>
+                download(
+                  "rejected.jsonl",
+                  rows.map((each) => `${JSON.stringify(each)}\n`),
+                )
+              }
+            >
+              Save them
+            </button>
           </div>
           <List
-            label="Rejected rows" rows={rows.slice(0, REJECTED_SHOWN)}
+            label="Rejected rows"
+            rows={rows.slice(0, REJECTED_SHOWN)}
             columns={[
               { title: "Line", kind: "number", cell: (row) => `${row.line}` },
               { title: "Reason", kind: "wrap", cell: (row) => <Advice text={row.reason} onAdvice={onAdvice} /> },
@@ -70,14 +92,32 @@ function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Valu
     <>
       <div class="bar">
         <h2>Preview</h2>
-        <p class="quiet">{facts.filter(Boolean).join(" · ")} · {preview.IsWholeFile ? "" : "more than "}{counted(preview.RowsRead, "row")}. Nothing is stored yet.</p>
+        <p class="quiet">
+          {facts.filter(Boolean).join(" · ")} · {preview.IsWholeFile ? "" : "more than "}
+          {counted(preview.RowsRead, "row")}. Nothing is stored yet.
+        </p>
       </div>
-      {rows.length > 0 && <div class="sample"><Table rows={rows} hasLinks={false} /></div>}
+      {rows.length > 0 && (
+        <div class="sample">
+          <Table rows={rows} hasLinks={false} />
+        </div>
+      )}
       <div class="fields" role="group" aria-label="Columns and types">
         {Object.entries(Columns).map(([name, type]) => {
           const chosen = `${member(types, name) ?? ""}`;
-          return HeadingLine == null ? <p><strong>{name}</strong><br /><span class="quiet">{type}</span></p> : (
-            <Field label={name} value={chosen} options={[["", chosen ? "Detect" : `${type} (detected)`], ...TYPES]} onChange={(to) => onAdvice("type", `${name}=${to}`)} />
+          return HeadingLine == null ? (
+            <p>
+              <strong>{name}</strong>
+              <br />
+              <span class="quiet">{type}</span>
+            </p>
+          ) : (
+            <Field
+              label={name}
+              value={chosen}
+              options={[["", chosen ? "Detect" : `${type} (detected)`], ...TYPES]}
+              onChange={(to) => onAdvice("type", `${name}=${to}`)}
+            />
           );
         })}
       </div>
@@ -93,13 +133,19 @@ function usePreview(path: string, file: File, onExport: () => void): Answer<Prev
   useEffect(() => {
     const controller = new AbortController();
     const isCut = file.size > PREVIEW_SIZE_BYTES && !/\.(xlsx|xlsm|zip)$/i.test(file.name);
-    const timer = setTimeout(async () => {
-      const isExport = isFirst.current && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
-      isFirst.current = false;
-      if (isExport) return onExport();
-      const found = await ask<Preview>({ path, body: isCut ? file.slice(0, PREVIEW_SIZE_BYTES) : file, as: "exact" }, controller.signal);
-      if (!controller.signal.aborted) setAnswer(found);
-    }, isFirst.current ? 0 : TYPING_PAUSE_MS);
+    const timer = setTimeout(
+      async () => {
+        const isExport = isFirst.current && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
+        isFirst.current = false;
+        if (isExport) return onExport();
+        const found = await ask<Preview>(
+          { path, body: isCut ? file.slice(0, PREVIEW_SIZE_BYTES) : file, as: "exact" },
+          controller.signal,
+        );
+        if (!controller.signal.aborted) setAnswer(found);
+      },
+      isFirst.current ? 0 : TYPING_PAUSE_MS,
+    );
     return () => (controller.abort(), clearTimeout(timer));
   }, [path]);
   return answer;
@@ -110,10 +156,14 @@ export function TableImport({ database, file, onDump }: { database: string; file
   const [types, setTypes] = useState<Values>({});
   const [imported, setImported] = useState<Imported>();
   const form = useRef<HTMLDivElement>(null);
-  const valuesOf = (name: string, text: string) => (LISTS.includes(name) ? text.split(";").map((each) => each.trim()) : [text]).filter(Boolean);
+  const valuesOf = (name: string, text: string) =>
+    (LISTS.includes(name) ? text.split(";").map((each) => each.trim()) : [text]).filter(Boolean);
   const given = {
-    name: file.name, ...Object.fromEntries(Object.entries(options).map(([name, text]) => [name, valuesOf(name, text)])),
-    type: Object.entries(types).filter(([, type]) => type).map((each) => each.join("=")),
+    name: file.name,
+    ...Object.fromEntries(Object.entries(options).map(([name, text]) => [name, valuesOf(name, text)])),
+    type: Object.entries(types)
+      .filter(([, type]) => type)
+      .map((each) => each.join("=")),
   };
   const path = databasePath(database, "import", { ...given, "dry-run": true });
   const answer = usePreview(path, file, () => setOptions({}));
@@ -125,12 +175,24 @@ export function TableImport({ database, file, onDump }: { database: string; file
     if (value === undefined) {
       form.current!.querySelector("details")!.open = true;
       form.current!.querySelector<HTMLElement>(`[name="${name}"]`)?.focus();
-    } else if (name === "type") setTypes({ ...types, [value.slice(0, value.lastIndexOf("="))]: value.slice(value.lastIndexOf("=") + 1) });
-    else setOptions({ ...options, [name]: LISTS.includes(name) && options[name] ? `${options[name]}; ${value}` : value });
+    } else if (name === "type")
+      setTypes({ ...types, [value.slice(0, value.lastIndexOf("="))]: value.slice(value.lastIndexOf("=") + 1) });
+    else
+      setOptions({ ...options, [name]: LISTS.includes(name) && options[name] ? `${options[name]}; ${value}` : value });
   };
-  const bound = (name: string) => ({ name, value: options[name], onChange: (value: string) => setOptions({ ...options, [name]: value }) });
-  const columns = new Set([...Object.keys(answer.value?.File.Columns ?? {}), ...valuesOf("", options["id-field"] ?? "")]);
-  const callOf = (id?: number) => ({ path: databasePath(database, "import", { ...given, "operation-id": id }), body: file });
+  const bound = (name: string) => ({
+    name,
+    value: options[name],
+    onChange: (value: string) => setOptions({ ...options, [name]: value }),
+  });
+  const columns = new Set([
+    ...Object.keys(answer.value?.File.Columns ?? {}),
+    ...valuesOf("", options["id-field"] ?? ""),
+  ]);
+  const callOf = (id?: number) => ({
+    path: databasePath(database, "import", { ...given, "operation-id": id }),
+    body: file,
+  });
   return (
     <>
       <div class="stack" ref={form}>
@@ -140,23 +202,48 @@ export function TableImport({ database, file, onDump }: { database: string; file
         </div>
         <details>
           <summary>How the file is read</summary>
-          <div class="fields">{OPTIONS.map((each) => <Field {...each} {...bound(each.name)} />)}</div>
+          <div class="fields">
+            {OPTIONS.map((each) => (
+              <Field {...each} {...bound(each.name)} />
+            ))}
+          </div>
         </details>
       </div>
-      <Run database={database} callOf={callOf} disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES} onResult={setImported} />
+      <Run
+        database={database}
+        callOf={callOf}
+        disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES}
+        onResult={setImported}
+      />
       {imported ? (
         <>
           <p class="note" role="status">
-            Imported {counted(imported.Stored, "document")}{imported.Replaced ? `, of which ${count(imported.Replaced)} replaced existing ones` : ""}.{" "}
+            Imported {counted(imported.Stored, "document")}
+            {imported.Replaced ? `, of which ${count(imported.Replaced)} replaced existing ones` : ""}.{" "}
             <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
           </p>
           <Remarks of={imported} onAdvice={onAdvice} />
         </>
       ) : (
         <>
-          {error && <p class="error" role="alert">{answer.status === 400 && "The file cannot be read: "}<Advice text={error} onAdvice={onAdvice} /></p>}
-          {answer.value ? <Previewed preview={answer.value} types={types} onAdvice={onAdvice} /> : !error && <Pending answer={answer} />}
-          {answer.error && Object.values(types).some(Boolean) && <div><button type="button" onClick={() => setTypes({})}>Detect all types again</button></div>}
+          {error && (
+            <p class="error" role="alert">
+              {answer.status === 400 && "The file cannot be read: "}
+              <Advice text={error} onAdvice={onAdvice} />
+            </p>
+          )}
+          {answer.value ? (
+            <Previewed preview={answer.value} types={types} onAdvice={onAdvice} />
+          ) : (
+            !error && <Pending answer={answer} />
+          )}
+          {answer.error && Object.values(types).some(Boolean) && (
+            <div>
+              <button type="button" onClick={() => setTypes({})}>
+                Detect all types again
+              </button>
+            </div>
+          )}
         </>
       )}
     </>

@@ -1,7 +1,7 @@
 // The three ways to a first database: an empty one, the sample, and one for a file.
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
-import { Action, Dialog, type FieldSpec, Form, type Values, perform } from "../../parts/actions";
+import { Action, Dialog, type FieldSpec, Form, perform, type Values } from "../../parts/actions";
 import { Problem } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
 import { go, link } from "../../route";
@@ -12,11 +12,18 @@ import { nodeTag } from "../../session";
 export const droppedFiles = signal<File[]>([]);
 
 /** Fills an empty database with the data of `pynori serve --sample`. */
-export const sampleCall = (database: string): Call => ({ method: "POST", path: databasePath(database, "studio/sample-data", { own: true }) });
+export const sampleCall = (database: string): Call => ({
+  method: "POST",
+  path: databasePath(database, "studio/sample-data", { own: true }),
+});
 
 /** The name of a file without its endings, as a name of a database or a collection. RavenDB's is "Dump of NAME DATE". */
 export function stemOf(file: File): string {
-  const words = file.name.normalize().replace(/^Dump of (\S+) .*/, "$1").replace(/(\.[a-z][\w-]*)+$/i, "").match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
+  const words = file.name
+    .normalize()
+    .replace(/^Dump of (\S+) .*/, "$1")
+    .replace(/(\.[a-z][\w-]*)+$/i, "")
+    .match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
   return words.map((each) => each[0].toUpperCase() + each.slice(1)).join("");
 }
 
@@ -29,29 +36,44 @@ function unused(name: string, taken: string[]): string {
 }
 
 function creation({ name, copies = "1", ...rest }: Values): Call {
-  const Members = Object.keys(rest).filter((each) => each.startsWith("node ") && rest[each]).map((each) => each.slice(5));
+  const Members = Object.keys(rest)
+    .filter((each) => each.startsWith("node ") && rest[each])
+    .map((each) => each.slice(5));
   return {
-    method: "PUT", path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
+    method: "PUT",
+    path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
     body: { DatabaseName: name.trim(), Topology: Members.length ? { Members } : undefined },
   };
 }
 
 /** The page goes on to fill this database, so it must be on this node. A node outside a cluster has no tag yet. */
-const creationHere = ({ name }: Values) => creation({ name, [`node ${nodeTag.value}`]: /^\w+$/.test(nodeTag.value ?? "") ? "true" : "" });
+const creationHere = ({ name }: Values) =>
+  creation({ name, [`node ${nodeTag.value}`]: /^\w+$/.test(nodeTag.value ?? "") ? "true" : "" });
 
 export function CreateDatabase() {
   const topology = useAnswer<{ Topology: { AllNodes: Record<string, string> } }>({ path: "cluster/topology" }).value;
   const nodes = Object.keys(topology?.Topology.AllNodes ?? {}).sort();
-  const placement: FieldSpec[] = nodes.length < 2 ? [] : [
-    {
-      name: "copies", label: "Replication factor", value: `${Math.min(3, nodes.length)}`, options: nodes.map((_, index) => `${index + 1}`),
-      hint: "So many nodes keep the database. The cluster chooses them, unless you do below.",
-    },
-    ...nodes.map((tag) => ({ name: `node ${tag}`, label: `On node ${tag}`, type: "checkbox" })),
-  ];
+  const placement: FieldSpec[] =
+    nodes.length < 2
+      ? []
+      : [
+          {
+            name: "copies",
+            label: "Replication factor",
+            value: `${Math.min(3, nodes.length)}`,
+            options: nodes.map((_, index) => `${index + 1}`),
+            hint: "So many nodes keep the database. The cluster chooses them, unless you do below.",
+          },
+          ...nodes.map((tag) => ({ name: `node ${tag}`, label: `On node ${tag}`, type: "checkbox" })),
+        ];
   return (
     <Action
-      label="Create database" kind="primary" needs="operator" submit="Create" call={creation} done="The database is created."
+      label="Create database"
+      kind="primary"
+      needs="operator"
+      submit="Create"
+      call={creation}
+      done="The database is created."
       fields={[{ name: "name", label: "Name", required: true }, ...placement]}
     />
   );
@@ -62,14 +84,17 @@ export function LoadSample({ taken }: { taken: string[] }) {
   async function load() {
     const database = unused("Sample", taken);
     setState({ isBusy: true });
-    const error = (await perform("Create database", creationHere({ name: database }))).error
-      ?? (await perform("Load the sample", sampleCall(database))).error;
+    const error =
+      (await perform("Create database", creationHere({ name: database }))).error ??
+      (await perform("Load the sample", sampleCall(database))).error;
     setState({ error });
     if (!error) go(link("databases/documents", { database }));
   }
   return (
     <>
-      <button type="button" disabled={state.isBusy} onClick={load}>{state.isBusy ? "Loading the sample …" : "Load the sample"}</button>
+      <button type="button" disabled={state.isBusy} onClick={load}>
+        {state.isBusy ? "Loading the sample …" : "Load the sample"}
+      </button>
       <Problem error={state.error} />
     </>
   );
@@ -83,17 +108,30 @@ export function DatabaseForFile({ taken }: { taken: string[] }) {
   }
   return (
     <>
-      <FileDrop many onFiles={setFiles}>Drop or choose a file to import: CSV, JSON, Excel or a RavenDB dump</FileDrop>
+      <FileDrop many onFiles={setFiles}>
+        Drop or choose a file to import: CSV, JSON, Excel or a RavenDB dump
+      </FileDrop>
       {files.length > 0 && (
-        <Dialog title={`A database for ${files.length > 1 ? `${files.length} files` : files[0].name}`} onClose={() => setFiles([])}>
+        <Dialog
+          title={`A database for ${files.length > 1 ? `${files.length} files` : files[0].name}`}
+          onClose={() => setFiles([])}
+        >
           <Form<{ Name: string }>
-            label="Create and preview" call={creationHere} onDone={({ Name }) => open(Name)}
+            label="Create and preview"
+            call={creationHere}
+            onDone={({ Name }) => open(Name)}
             fields={[{ name: "name", label: "Name", value: unused(stemOf(files[0]), taken), required: true }]}
           />
           {taken.length > 0 && (
             <div class="field" role="group" aria-labelledby="existing">
               <span id="existing">Or preview it in an existing database</span>
-              <div class="bar">{taken.map((name) => <button type="button" onClick={() => open(name)}>{name}</button>)}</div>
+              <div class="bar">
+                {taken.map((name) => (
+                  <button type="button" onClick={() => open(name)}>
+                    {name}
+                  </button>
+                ))}
+              </div>
             </div>
           )}
         </Dialog>

@@ -24,10 +24,18 @@ export const OPTIONS: FieldSpec[] = [
 /** Options whose field holds several values, with semicolons between them. */
 export const LISTS = ["date-format", "null"];
 
-const NAMED: FieldSpec[] = [...OPTIONS, { name: "collection", label: "Collection" }, { name: "id-field", label: "Id column" }, { name: "type", label: "Type" }];
+const NAMED: FieldSpec[] = [
+  ...OPTIONS,
+  { name: "collection", label: "Collection" },
+  { name: "id-field", label: "Id column" },
+  { name: "type", label: "Type" },
+];
 const QUOTED = String.raw`'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"`;
 // What stands in quotes by itself comes from the file, and is passed over.
-const FLAG = new RegExp(String.raw`(?<!\S)(?:${QUOTED}|--([a-z-]+)(?:[ =](${QUOTED}|(?:point|comma|none|\d+)\b|\.(?= )|(?<==)\S+))?)`, "g");
+const FLAG = new RegExp(
+  String.raw`(?<!\S)(?:${QUOTED}|--([a-z-]+)(?:[ =](${QUOTED}|(?:point|comma|none|\d+)\b|\.(?= )|(?<==)\S+))?)`,
+  "g",
+);
 
 /** Gets an option with the value that was advised, or without one if the reader has to choose it. */
 export type OnAdvice = (name: string, value?: string) => void;
@@ -41,8 +49,19 @@ export function Advice({ text, onAdvice }: { text: string; onAdvice: OnAdvice })
     const value = given?.replace(/^(['"])(.*)\1$/s, "$2").replace(/\\(['"\\])/g, "$1");
     const shown = option.options?.find((each) => each[0] === value && typeof each !== "string")?.[1] ?? value;
     const onClick = () => onAdvice(name, option.type === "checkbox" ? "true" : value);
-    parts.push(text.slice(end, index), <button type="button" class="inline" onClick={onClick}>{option.label}{shown && `: ${shown}`}</button>);
+    parts.push(
+      text.slice(end, index),
+      <button type="button" class="inline" onClick={onClick}>
+        {option.label}
+        {shown && `: ${shown}`}
+      </button>,
+    );
     end = index + whole.length;
   }
-  return <>{parts}{text.slice(end)}</>;
+  return (
+    <>
+      {parts}
+      {text.slice(end)}
+    </>
+  );
 }

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { perform } from "../../parts/actions";
 import { Copy, Problem } from "../../parts/basics";
 import { Operation } from "../../parts/Operation";
-import { type Call, asCurl, ask, databasePath } from "../../server";
+import { asCurl, ask, type Call, databasePath } from "../../server";
 
 export const PREVIEW_SIZE_BYTES = 16 * 2 ** 20; // only so much of a file is sent for a preview, if its beginning can be read alone
 const QUIET_MS = 500; // the server knows the operation once the upload has begun, and a small file is done by then
@@ -33,7 +33,15 @@ export function Run<Result>({ database, callOf, disabled, onResult }: Props<Resu
   return (
     <>
       <div class="bar">
-        <button type="button" class="primary" disabled={disabled} aria-busy={state.isBusy} onClick={() => state.isBusy || start()}>Import</button>
+        <button
+          type="button"
+          class="primary"
+          disabled={disabled}
+          aria-busy={state.isBusy}
+          onClick={() => state.isBusy || start()}
+        >
+          Import
+        </button>
         <Copy label="Copy as curl" text={() => asCurl(callOf())} />
       </div>
       {state.id !== undefined && <Operation id={state.id} database={database} label="The import" />}

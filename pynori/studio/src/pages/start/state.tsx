@@ -13,7 +13,13 @@ export const isRemote = (database: Database) => database.State.includes("not on 
 export const refusalOf = ({ Status }: { Status: { Reason?: string }[] }) => Status[0].Reason;
 
 export const Enable = ({ name }: { name: string }) => (
-  <Action label="Enable" needs="operator" call={{ path: "admin/databases/enable", body: { DatabaseNames: [name] } }} check={refusalOf} done={`${name} is enabled.`} />
+  <Action
+    label="Enable"
+    needs="operator"
+    call={{ path: "admin/databases/enable", body: { DatabaseNames: [name] } }}
+    check={refusalOf}
+    done={`${name} is enabled.`}
+  />
 );
 
 /** The nodes that have it. If this one is not among them, each is a link to `page` there. */
@@ -22,11 +28,25 @@ export function Holders({ database, page }: { database: Database; page: string }
   const isSilent = (tag: string) => Status[tag]?.LastStatus === "NotResponding";
   return (
     <>
-      {Members.map(({ NodeTag, NodeUrl }) => isSilent(NodeTag) ? <span class="badge warning">{NodeTag} does not respond</span>
-        : isRemote(database) && /^https?:/.test(NodeUrl ?? "") ? <a class="badge" href={`${NodeUrl}/studio/index.html${page}`}>Open on node {NodeTag}</a>
-        : <span class="badge plain">Node {NodeTag}</span>)}
-      {Promotables.map(({ NodeTag }) => <span class="badge plain">{NodeTag} is catching up</span>)}
-      {Rehabs.map(({ NodeTag }) => <span class="badge warning">{NodeTag} {isSilent(NodeTag) ? "does not respond" : "is in rehab"}</span>)}
+      {Members.map(({ NodeTag, NodeUrl }) =>
+        isSilent(NodeTag) ? (
+          <span class="badge warning">{NodeTag} does not respond</span>
+        ) : isRemote(database) && /^https?:/.test(NodeUrl ?? "") ? (
+          <a class="badge" href={`${NodeUrl}/studio/index.html${page}`}>
+            Open on node {NodeTag}
+          </a>
+        ) : (
+          <span class="badge plain">Node {NodeTag}</span>
+        ),
+      )}
+      {Promotables.map(({ NodeTag }) => (
+        <span class="badge plain">{NodeTag} is catching up</span>
+      ))}
+      {Rehabs.map(({ NodeTag }) => (
+        <span class="badge warning">
+          {NodeTag} {isSilent(NodeTag) ? "does not respond" : "is in rehab"}
+        </span>
+      ))}
     </>
   );
 }
@@ -38,14 +58,30 @@ export function NotServed({ name, database }: { name: string; database?: Databas
     <>
       <Heading title={name} />
       {!database ? (
-        <Empty title={`There is no database ${name}${isTenant() ? " that your certificate may read" : ""}`}><p><a href="#databases">Show the databases</a></p></Empty>
-      ) : database.Disabled ? <Empty title="This database is disabled"><p>Its data is kept.</p><div><Enable name={name} /></div></Empty>
-        : isRemote(database) ? (
-          <Empty title="This database is not on this node">
-            <p class="bar"><Holders database={database} page={link(page, given)} /></p>
-            <p>To keep a copy here, add this node to its <a href={link("databases/group", { database: name })}>group</a>.</p>
-          </Empty>
-        ) : <Problem error={`This database cannot be opened: ${database.LoadError}`} />}
+        <Empty title={`There is no database ${name}${isTenant() ? " that your certificate may read" : ""}`}>
+          <p>
+            <a href="#databases">Show the databases</a>
+          </p>
+        </Empty>
+      ) : database.Disabled ? (
+        <Empty title="This database is disabled">
+          <p>Its data is kept.</p>
+          <div>
+            <Enable name={name} />
+          </div>
+        </Empty>
+      ) : isRemote(database) ? (
+        <Empty title="This database is not on this node">
+          <p class="bar">
+            <Holders database={database} page={link(page, given)} />
+          </p>
+          <p>
+            To keep a copy here, add this node to its <a href={link("databases/group", { database: name })}>group</a>.
+          </p>
+        </Empty>
+      ) : (
+        <Problem error={`This database cannot be opened: ${database.LoadError}`} />
+      )}
     </>
   );
 }

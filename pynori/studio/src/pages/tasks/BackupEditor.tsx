@@ -16,35 +16,92 @@ export interface Backup extends Common, Destinations {
   FullBackupFrequency?: string | null;
   IncrementalBackupFrequency?: string | null;
   TimeZone?: string | null;
-  RetentionPolicy?: { Disabled?: boolean; MinimumBackupAgeToKeep?: string | null; MinimumBackupCountToKeep?: number | null } | null;
+  RetentionPolicy?: {
+    Disabled?: boolean;
+    MinimumBackupAgeToKeep?: string | null;
+    MinimumBackupCountToKeep?: number | null;
+  } | null;
 }
 
-const TYPES = [["Backup", "Backup: smaller; a restore rebuilds the indexes"], ["Snapshot", "Snapshot: with the indexes; faster to restore"]] as const;
+const TYPES = [
+  ["Backup", "Backup: smaller; a restore rebuilds the indexes"],
+  ["Snapshot", "Snapshot: with the indexes; faster to restore"],
+] as const;
 
 export const newBackup = (): Backup => ({
-  Name: "", BackupType: "Backup", FullBackupFrequency: "0 2 * * *", IncrementalBackupFrequency: "0 * * * *", LocalSettings: { FolderPath: "" },
-  TimeZone: Intl.DateTimeFormat().resolvedOptions().timeZone, RetentionPolicy: { MinimumBackupAgeToKeep: "14.00:00:00" },
+  Name: "",
+  BackupType: "Backup",
+  FullBackupFrequency: "0 2 * * *",
+  IncrementalBackupFrequency: "0 * * * *",
+  LocalSettings: { FolderPath: "" },
+  TimeZone: Intl.DateTimeFormat().resolvedOptions().timeZone,
+  RetentionPolicy: { MinimumBackupAgeToKeep: "14.00:00:00" },
 });
 
 /** What all schedules of backups and snapshots have. `made` gives the definition, or throws an Error. */
-export function useBackup<Definition extends Backup>(first: Definition, options: { testPath: string; isEncrypted?: boolean; isOnlyFull?: boolean }) {
+export function useBackup<Definition extends Backup>(
+  first: Definition,
+  options: { testPath: string; isEncrypted?: boolean; isOnlyFull?: boolean },
+) {
   const policy = first.RetentionPolicy?.Disabled ? undefined : first.RetentionPolicy;
   const [draft, change] = useDraft<Backup>(first);
-  const [kept, keep] = useDraft({ age: timespanText(policy?.MinimumBackupAgeToKeep), count: String(policy?.MinimumBackupCountToKeep || "") });
+  const [kept, keep] = useDraft({
+    age: timespanText(policy?.MinimumBackupAgeToKeep),
+    count: String(policy?.MinimumBackupCountToKeep || ""),
+  });
   function made() {
-    const [age, count] = [timespanOf("The time to keep backups", kept.age), numberOf("The number of backups", kept.count)];
-    return { ...draft, RetentionPolicy: { ...draft.RetentionPolicy, Disabled: !age && !count, MinimumBackupAgeToKeep: age, MinimumBackupCountToKeep: count } } as Definition;
+    const [age, count] = [
+      timespanOf("The time to keep backups", kept.age),
+      numberOf("The number of backups", kept.count),
+    ];
+    return {
+      ...draft,
+      RetentionPolicy: {
+        ...draft.RetentionPolicy,
+        Disabled: !age && !count,
+        MinimumBackupAgeToKeep: age,
+        MinimumBackupCountToKeep: count,
+      },
+    } as Definition;
   }
   const fields = (
     <>
       <DestinationFields draft={draft} change={change} {...options} />
-      <Schedule label={options.isOnlyFull ? "Snapshots" : "Full backups"} value={draft.FullBackupFrequency} onChange={(value) => change({ FullBackupFrequency: value })} />
-      {!options.isOnlyFull && <Schedule label="Incremental backups" value={draft.IncrementalBackupFrequency} onChange={(value) => change({ IncrementalBackupFrequency: value })} />}
+      <Schedule
+        label={options.isOnlyFull ? "Snapshots" : "Full backups"}
+        value={draft.FullBackupFrequency}
+        onChange={(value) => change({ FullBackupFrequency: value })}
+      />
+      {!options.isOnlyFull && (
+        <Schedule
+          label="Incremental backups"
+          value={draft.IncrementalBackupFrequency}
+          onChange={(value) => change({ IncrementalBackupFrequency: value })}
+        />
+      )}
       <div class="columns">
-        <Field label="Keep backups for" value={kept.age} placeholder="ever" hint="Such as 14d." onChange={(age) => keep({ age })} />
+        <Field
+          label="Keep backups for"
+          value={kept.age}
+          placeholder="ever"
+          hint="Such as 14d."
+          onChange={(age) => keep({ age })}
+        />
         <Field label="Keep at least this many full ones" value={kept.count} onChange={(count) => keep({ count })} />
-        <Field label="Time zone" value={draft.TimeZone ?? ""} placeholder="the server's" onChange={(value) => change({ TimeZone: value || null })} />
-        {!options.isOnlyFull && <Field label="Type" value={draft.BackupType ?? "Backup"} options={TYPES} onChange={(BackupType) => change({ BackupType })} />}
+        <Field
+          label="Time zone"
+          value={draft.TimeZone ?? ""}
+          placeholder="the server's"
+          onChange={(value) => change({ TimeZone: value || null })}
+        />
+        {!options.isOnlyFull && (
+          <Field
+            label="Type"
+            value={draft.BackupType ?? "Backup"}
+            options={TYPES}
+            onChange={(BackupType) => change({ BackupType })}
+          />
+        )}
       </div>
     </>
   );
@@ -52,33 +109,60 @@ export function useBackup<Definition extends Backup>(first: Definition, options:
 }
 
 function useTarget(database: string) {
-  return { testPath: databasePath(database, "admin/backup/test"), isEncrypted: Boolean(useGroup(database)?.IsEncrypted) };
+  return {
+    testPath: databasePath(database, "admin/backup/test"),
+    isEncrypted: Boolean(useGroup(database)?.IsEncrypted),
+  };
 }
 
 export function BackupEditor({ stored, ...props }: EditorProps<Backup>) {
   const { draft, change, made, fields } = useBackup(stored ?? newBackup(), useTarget(props.database));
-  if (!may("operator") && (stored?.S3Settings || stored?.BackupEncryptionSettings?.EncryptionMode === "UseProvidedKey")) {
+  if (
+    !may("operator") &&
+    (stored?.S3Settings || stored?.BackupEncryptionSettings?.EncryptionMode === "UseProvidedKey")
+  ) {
     return <p class="note">This task has keys that your certificate may not read, so only an operator can edit it.</p>;
   }
-  return <TaskFrame {...props} draft={draft} change={change} call={() => post(databasePath(props.database, "admin/periodic-backup"), made())}>{fields}</TaskFrame>;
+  return (
+    <TaskFrame
+      {...props}
+      draft={draft}
+      change={change}
+      call={() => post(databasePath(props.database, "admin/periodic-backup"), made())}
+    >
+      {fields}
+    </TaskFrame>
+  );
 }
 
 /** It needs no majority of the cluster. */
 export function BackupOnce({ database, onClose }: { database: string; onClose: () => void }) {
-  const [draft, setDraft] = useState<Destinations & { BackupType: string }>({ BackupType: "Backup", LocalSettings: { FolderPath: "" } });
+  const [draft, setDraft] = useState<Destinations & { BackupType: string }>({
+    BackupType: "Backup",
+    LocalSettings: { FolderPath: "" },
+  });
   const [started, setStarted] = useState<Started>();
   const target = useTarget(database);
   const change = (changed: Partial<typeof draft>) => setDraft((last) => ({ ...last, ...changed }));
   return (
     <Dialog title={`Back up ${database} once, on this node`} onClose={onClose}>
       {started ? (
-        <Operation<{ Messages: string[] }> id={started.OperationId} database={database} label={`The backup of ${database}`}>
+        <Operation<{ Messages: string[] }>
+          id={started.OperationId}
+          database={database}
+          label={`The backup of ${database}`}
+        >
           {({ Messages: messages }) => <>The backup is complete. {messages.join(". ")}</>}
         </Operation>
       ) : (
         <Form<Started> label="Back up" call={post(databasePath(database, "admin/backup"), draft)} onDone={setStarted}>
           <DestinationFields draft={draft} change={change} {...target} />
-          <Field label="Type" value={draft.BackupType} options={TYPES} onChange={(BackupType) => change({ BackupType })} />
+          <Field
+            label="Type"
+            value={draft.BackupType}
+            options={TYPES}
+            onChange={(BackupType) => change({ BackupType })}
+          />
         </Form>
       )}
     </Dialog>

@@ -27,8 +27,15 @@ interface SourceTable extends Named {
 const pascal = (name: string) => name.replace(/(?:^|_)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 
 const mappingOf = ({ SourceTableSchema, SourceTableName, PrimaryKeyColumns, Columns }: SourceTable) => ({
-  CollectionName: pascal(SourceTableName), SourceTableSchema, SourceTableName, PrimaryKeyColumns,
-  Columns: Columns.map((each) => ({ Column: each.Name, Name: pascal(each.Name), ...(each.SuggestedType !== "Default" && { Type: each.SuggestedType }) })),
+  CollectionName: pascal(SourceTableName),
+  SourceTableSchema,
+  SourceTableName,
+  PrimaryKeyColumns,
+  Columns: Columns.map((each) => ({
+    Column: each.Name,
+    Name: pascal(each.Name),
+    ...(each.SuggestedType !== "Default" && { Type: each.SuggestedType }),
+  })),
 });
 
 function tablesOf(text: string): Named[] {
@@ -42,15 +49,28 @@ function tablesOf(text: string): Named[] {
 }
 
 export function CaptureEditor({ stored, ...props }: EditorProps<Common & { Tables: Named[] }>) {
-  const [{ text, error, ...draft }, change] = useDraft({ Name: "", ...stored, text: JSON.stringify(stored?.Tables ?? [], null, 2), error: "" });
+  const [{ text, error, ...draft }, change] = useDraft({
+    Name: "",
+    ...stored,
+    text: JSON.stringify(stored?.Tables ?? [], null, 2),
+    error: "",
+  });
   const { ConnectionStringName = "" } = draft;
   const task = () => ({ ...draft, Tables: tablesOf(text) });
-  const ask = (path: string, body: object) => post(databasePath(props.database, `admin/cdc-sink/${path}`), { ConnectionStringName, ...body });
-  const schema = useTest<{ Tables: SourceTable[]; Errors: string[] }>("List the source's tables", () => ask("schema", {}));
-  const check = useTest<{ Success: boolean; Error?: string; Warnings: string[] }>("Check the source", () => ask("dry-run", { Configuration: task() }));
+  const ask = (path: string, body: object) =>
+    post(databasePath(props.database, `admin/cdc-sink/${path}`), { ConnectionStringName, ...body });
+  const schema = useTest<{ Tables: SourceTable[]; Errors: string[] }>("List the source's tables", () =>
+    ask("schema", {}),
+  );
+  const check = useTest<{ Success: boolean; Error?: string; Warnings: string[] }>("Check the source", () =>
+    ask("dry-run", { Configuration: task() }),
+  );
   const test = useTest<{ Results: Json[]; Errors: string[] }>("Test the last table", () => {
     const { SourceTableSchema = "public", SourceTableName = "" } = task().Tables.at(-1) ?? {};
-    return { ...ask("test", { Configuration: task(), SourceTableSchema, SourceTableName, MaxRows: TEST_ROWS }), as: "exact" };
+    return {
+      ...ask("test", { Configuration: task(), SourceTableSchema, SourceTableName, MaxRows: TEST_ROWS }),
+      as: "exact",
+    };
   });
   function add(table: SourceTable) {
     try {
@@ -59,26 +79,82 @@ export function CaptureEditor({ stored, ...props }: EditorProps<Common & { Table
       change({ error: (thrown as Error).message });
     }
   }
-  const call = () => ({ method: "PUT", path: databasePath(props.database, "admin/cdc-sink", { id: draft.TaskId }), body: task() });
+  const call = () => ({
+    method: "PUT",
+    path: databasePath(props.database, "admin/cdc-sink", { id: draft.TaskId }),
+    body: task(),
+  });
   return (
-    <TaskFrame {...props} draft={draft} change={change} call={call} buttons={<>{check.button}{test.button}</>}>
-      <div class="bar"><strong class="grow">Tables</strong>{schema.button}</div>
+    <TaskFrame
+      {...props}
+      draft={draft}
+      change={change}
+      call={call}
+      buttons={
+        <>
+          {check.button}
+          {test.button}
+        </>
+      }
+    >
+      <div class="bar">
+        <strong class="grow">Tables</strong>
+        {schema.button}
+      </div>
       {schema.answer && (
-        <Loaded answer={schema.answer}>{({ Tables: tables, Errors: errors }) => (
-          <>
-            <Problem error={errors.join("\n")} />
-            <List label="Tables of the source" rows={tables} columns={[
-              { title: "Table", cell: (each) => each.SourceTableName },
-              { title: "Columns", kind: "wrap", cell: (each) => each.UnsupportedReason ?? each.Columns.map((column) => column.Name).join(", ") },
-              { title: "Actions", kind: "actions", cell: (each) => <button type="button" disabled={Boolean(each.UnsupportedReason)} onClick={() => add(each)}>Add</button> },
-            ]}><p class="quiet">The schema public has no tables.</p></List>
-          </>
-        )}</Loaded>
+        <Loaded answer={schema.answer}>
+          {({ Tables: tables, Errors: errors }) => (
+            <>
+              <Problem error={errors.join("\n")} />
+              <List
+                label="Tables of the source"
+                rows={tables}
+                columns={[
+                  { title: "Table", cell: (each) => each.SourceTableName },
+                  {
+                    title: "Columns",
+                    kind: "wrap",
+                    cell: (each) => each.UnsupportedReason ?? each.Columns.map((column) => column.Name).join(", "),
+                  },
+                  {
+                    title: "Actions",
+                    kind: "actions",
+                    cell: (each) => (
+                      <button type="button" disabled={Boolean(each.UnsupportedReason)} onClick={() => add(each)}>
+                        Add
+                      </button>
+                    ),
+                  },
+                ]}
+              >
+                <p class="quiet">The schema public has no tables.</p>
+              </List>
+            </>
+          )}
+        </Loaded>
       )}
       <Problem error={error} />
       <Editor label="Tables" language="json" lines={8} value={text} onChange={(value) => change({ text: value })} />
-      {check.answer && <Loaded answer={check.answer}>{(told) => (told.Success ? <p class="note" role="status">The source can be captured. {told.Warnings.join(" ")}</p> : <Problem error={told.Error} />)}</Loaded>}
-      {test.answer && <Loaded answer={test.answer}>{({ Results: results, Errors: errors }) => (errors.length ? <Problem error={errors.join("\n")} /> : <JsonView value={results} />)}</Loaded>}
+      {check.answer && (
+        <Loaded answer={check.answer}>
+          {(told) =>
+            told.Success ? (
+              <p class="note" role="status">
+                The source can be captured. {told.Warnings.join(" ")}
+              </p>
+            ) : (
+              <Problem error={told.Error} />
+            )
+          }
+        </Loaded>
+      )}
+      {test.answer && (
+        <Loaded answer={test.answer}>
+          {({ Results: results, Errors: errors }) =>
+            errors.length ? <Problem error={errors.join("\n")} /> : <JsonView value={results} />
+          }
+        </Loaded>
+      )}
     </TaskFrame>
   );
 }

@@ -5,7 +5,7 @@ import { Empty, Problem } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Loaded, addressOf, post, words } from "../operations/shared";
+import { addressOf, Loaded, post, words } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { type Bucket, bucketFields, bucketOf } from "./destination";
 import type { StringType } from "./kinds";
@@ -32,64 +32,118 @@ interface Target {
   made: (values: Values, stored?: Connection) => Partial<Connection>;
 }
 
-const one = (label: string, value: string | undefined, placeholder: string): FieldSpec => ({ name: "address", label, value, placeholder, required: true });
+const one = (label: string, value: string | undefined, placeholder: string): FieldSpec => ({
+  name: "address",
+  label,
+  value,
+  placeholder,
+  required: true,
+});
 
 /** A value that was not edited stays as it is stored, since it may have several lines. */
-const optionsOf = (text: string, stored?: Connection) => Object.fromEntries(text.split("\n").filter((each) => each.trim()).map((line, index) => {
-  const [, name, value] = /^\s*([^=\s]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
-  if (!name) throw new Error(`Option ${index + 1} must have the form name=value.`);
-  const earlier = stored?.KafkaConnectionSettings?.ConnectionOptions?.[name];
-  return [name, earlier !== undefined && String(earlier).replaceAll("\n", "\\n") === value ? earlier : value];
-}));
+const optionsOf = (text: string, stored?: Connection) =>
+  Object.fromEntries(
+    text
+      .split("\n")
+      .filter((each) => each.trim())
+      .map((line, index) => {
+        const [, name, value] = /^\s*([^=\s]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
+        if (!name) throw new Error(`Option ${index + 1} must have the form name=value.`);
+        const earlier = stored?.KafkaConnectionSettings?.ConnectionOptions?.[name];
+        return [name, earlier !== undefined && String(earlier).replaceAll("\n", "\\n") === value ? earlier : value];
+      }),
+  );
 
 const TARGETS: Target[] = [
   {
-    title: "Pynori or RavenDB", type: "Raven",
+    title: "Pynori or RavenDB",
+    type: "Raven",
     fields: (stored) => [
-      { ...one("URLs", stored?.TopologyDiscoveryUrls?.join(", "), "http://10.0.1.1:8080"), hint: "Of one or more nodes, separated by commas." },
+      {
+        ...one("URLs", stored?.TopologyDiscoveryUrls?.join(", "), "http://10.0.1.1:8080"),
+        hint: "Of one or more nodes, separated by commas.",
+      },
       { name: "database", label: "Database", value: stored?.Database, required: true },
     ],
-    made: ({ address, database }) => ({ TopologyDiscoveryUrls: words(address).map(addressOf), Database: database.trim() }),
+    made: ({ address, database }) => ({
+      TopologyDiscoveryUrls: words(address).map(addressOf),
+      Database: database.trim(),
+    }),
   },
   {
-    title: "SQL database", type: "Sql",
+    title: "SQL database",
+    type: "Sql",
     fields: (stored) => [
       one("Connection string", stored?.ConnectionString, "postgresql://user:password@host/database"),
-      { name: "factory", label: "Factory name", value: stored?.FactoryName ?? "", hint: "Only for a string in the form of ADO.NET, such as Npgsql." },
+      {
+        name: "factory",
+        label: "Factory name",
+        value: stored?.FactoryName ?? "",
+        hint: "Only for a string in the form of ADO.NET, such as Npgsql.",
+      },
     ],
     made: ({ address, factory }) => ({ ConnectionString: address.trim(), FactoryName: factory.trim() || null }),
   },
   {
-    title: "Folder", type: "Olap", matches: (stored) => !stored.S3Settings,
+    title: "Folder",
+    type: "Olap",
+    matches: (stored) => !stored.S3Settings,
     fields: (stored) => [one("Folder", stored?.LocalSettings?.FolderPath, "/srv/lake")],
     made: ({ address }) => ({ LocalSettings: { FolderPath: address.trim() } }),
   },
-  { title: "S3 bucket", type: "Olap", fields: (stored) => bucketFields(stored?.S3Settings), made: (values, stored) => ({ S3Settings: bucketOf(values, stored?.S3Settings) }) },
   {
-    title: "Kafka", type: "Queue", matches: (stored) => stored.BrokerType === "Kafka",
+    title: "S3 bucket",
+    type: "Olap",
+    fields: (stored) => bucketFields(stored?.S3Settings),
+    made: (values, stored) => ({ S3Settings: bucketOf(values, stored?.S3Settings) }),
+  },
+  {
+    title: "Kafka",
+    type: "Queue",
+    matches: (stored) => stored.BrokerType === "Kafka",
     fields: (stored) => [
       one("Bootstrap servers", stored?.KafkaConnectionSettings?.BootstrapServers, "broker1:9092,broker2:9092"),
       {
-        name: "options", label: "Options", type: "textarea", placeholder: "security.protocol=SASL_SSL", hint: "Of librdkafka, one name=value in each line.",
-        value: Object.entries(stored?.KafkaConnectionSettings?.ConnectionOptions ?? {}).map(([name, value]) => `${name}=${String(value).replaceAll("\n", "\\n")}`).join("\n"),
+        name: "options",
+        label: "Options",
+        type: "textarea",
+        placeholder: "security.protocol=SASL_SSL",
+        hint: "Of librdkafka, one name=value in each line.",
+        value: Object.entries(stored?.KafkaConnectionSettings?.ConnectionOptions ?? {})
+          .map(([name, value]) => `${name}=${String(value).replaceAll("\n", "\\n")}`)
+          .join("\n"),
       },
     ],
     made: ({ address, options }, stored) => ({
-      BrokerType: "Kafka", KafkaConnectionSettings: { ...stored?.KafkaConnectionSettings, BootstrapServers: address.trim(), ConnectionOptions: optionsOf(options, stored) },
+      BrokerType: "Kafka",
+      KafkaConnectionSettings: {
+        ...stored?.KafkaConnectionSettings,
+        BootstrapServers: address.trim(),
+        ConnectionOptions: optionsOf(options, stored),
+      },
     }),
   },
   {
-    title: "RabbitMQ", type: "Queue",
-    fields: (stored) => [one("URL", stored?.RabbitMqConnectionSettings?.ConnectionString, "amqp://user:password@host/")],
-    made: ({ address }) => ({ BrokerType: "RabbitMq", RabbitMqConnectionSettings: { ConnectionString: address.trim() } }),
+    title: "RabbitMQ",
+    type: "Queue",
+    fields: (stored) => [
+      one("URL", stored?.RabbitMqConnectionSettings?.ConnectionString, "amqp://user:password@host/"),
+    ],
+    made: ({ address }) => ({
+      BrokerType: "RabbitMq",
+      RabbitMqConnectionSettings: { ConnectionString: address.trim() },
+    }),
   },
 ];
 
-const targetOf = (stored: Connection) => TARGETS.find((each) => each.type === stored.Type && (each.matches?.(stored) ?? true));
+const targetOf = (stored: Connection) =>
+  TARGETS.find((each) => each.type === stored.Type && (each.matches?.(stored) ?? true));
 
 /** Reading them is audited, so they are not polled. */
 export function useConnections(database: string) {
-  const answer = useAnswer<Record<string, Record<string, Connection>>>({ path: databasePath(database, "admin/connection-strings") });
+  const answer = useAnswer<Record<string, Record<string, Connection>>>({
+    path: databasePath(database, "admin/connection-strings"),
+  });
   const listed = ([list, named]: [string, Record<string, Connection>]) =>
     Object.values(named ?? {}).map((each) => ({ ...each, Type: list.replace("ConnectionStrings", "") as StringType }));
   return { ...answer, value: answer.value && Object.entries(answer.value).flatMap(listed) };
@@ -101,7 +155,17 @@ export function useConnectionTest(database: string, connection: () => Partial<Co
     return post(databasePath(database, "admin/connection-strings/test"), connection());
   });
   const result = answer && (
-    <Loaded answer={answer}>{(told) => (told.Success ? <p class="note" role="status">This node reaches {told.Address}.</p> : <Problem error={told.Error} />)}</Loaded>
+    <Loaded answer={answer}>
+      {(told) =>
+        told.Success ? (
+          <p class="note" role="status">
+            This node reaches {told.Address}.
+          </p>
+        ) : (
+          <Problem error={told.Error} />
+        )
+      }
+    </Loaded>
   );
   return { button, result };
 }
@@ -120,20 +184,40 @@ function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Pro
   const [title, setTitle] = useState(targets[0].title);
   const target = targets.find((each) => each.title === title)!;
   const typed = useRef<Values>({});
-  const made = (values: Values) => ({ ...stored, Name: stored?.Name ?? values.name.trim(), Type: target.type, ...target.made(values, stored) });
+  const made = (values: Values) => ({
+    ...stored,
+    Name: stored?.Name ?? values.name.trim(),
+    Type: target.type,
+    ...target.made(values, stored),
+  });
   const test = useConnectionTest(database, () => made(typed.current));
   function save(values: Values) {
     const body = made(values);
-    if (!stored && all.some((each) => each.Type === body.Type && each.Name === body.Name)) throw new Error(`The connection string ${body.Name} already exists.`);
+    if (!stored && all.some((each) => each.Type === body.Type && each.Name === body.Name))
+      throw new Error(`The connection string ${body.Name} already exists.`);
     return { method: "PUT", path: databasePath(database, "admin/connection-strings"), body };
   }
   return (
     <Dialog title={stored ? `Edit ${stored.Name}` : "New connection string"} onClose={onClose}>
-      {targets.length > 1 && <Field label="Target" options={targets.map((each) => each.title)} value={title} onChange={setTitle} />}
-      <Form key={title} label="Save" call={save} done="The connection string was saved." buttons={test.button}
+      {targets.length > 1 && (
+        <Field label="Target" options={targets.map((each) => each.title)} value={title} onChange={setTitle} />
+      )}
+      <Form
+        key={title}
+        label="Save"
+        call={save}
+        done="The connection string was saved."
+        buttons={test.button}
         fields={[...(stored ? [] : [{ name: "name", label: "Name", required: true }]), ...target.fields(stored)]}
-        onDone={(_, values) => { onSaved?.(made(values).Name); onClose(); }}>
-        {(values) => { typed.current = values; return test.result; }}
+        onDone={(_, values) => {
+          onSaved?.(made(values).Name);
+          onClose();
+        }}
+      >
+        {(values) => {
+          typed.current = values;
+          return test.result;
+        }}
       </Form>
     </Dialog>
   );
@@ -144,7 +228,9 @@ export function ConnectionButton(props: Props) {
   if (!may("operator") || (props.stored && !targetOf(props.stored))) return null;
   return (
     <>
-      <button type="button" onClick={() => setOpen(true)}>{props.stored ? "Edit" : "New connection string"}</button>
+      <button type="button" onClick={() => setOpen(true)}>
+        {props.stored ? "Edit" : "New connection string"}
+      </button>
       {isOpen && <ConnectionDialog {...props} onClose={() => setOpen(false)} />}
     </>
   );
@@ -152,23 +238,58 @@ export function ConnectionButton(props: Props) {
 
 export function Connections({ database }: { database: string }) {
   const place = (each: Connection) =>
-    (each.Database ? `database ${each.Database} at ${each.TopologyDiscoveryUrls?.map((url) => url.replace(/\/\/.*@/, "//")).join(", ")}` : each.LocalSettings?.FolderPath ?? each.S3Settings?.BucketName ?? each.KafkaConnectionSettings?.BootstrapServers);
+    each.Database
+      ? `database ${each.Database} at ${each.TopologyDiscoveryUrls?.map((url) => url.replace(/\/\/.*@/, "//")).join(", ")}`
+      : (each.LocalSettings?.FolderPath ??
+        each.S3Settings?.BucketName ??
+        each.KafkaConnectionSettings?.BootstrapServers);
   return (
-    <Loaded answer={useConnections(database)}>{(all) => (
-      <>
-        <List label="Connection strings" rows={all} keyOf={(each) => `${each.Type} ${each.Name}`} columns={[
-          { title: "Name", cell: (each) => each.Name },
-          { title: "Target", kind: "wrap", cell: (each) => [targetOf(each)?.title ?? each.Type, place(each)].filter(Boolean).join(", ") },
-          { title: "Actions", kind: "actions", cell: (each) => (
-            <>
-              <ConnectionButton database={database} stored={each} all={all} />
-              <Action label="Delete" kind="danger" title={`Delete the connection string ${each.Name}?`}
-                call={{ method: "DELETE", path: databasePath(database, "admin/connection-strings", { connectionString: each.Name, type: each.Type }) }} />
-            </>
-          ) },
-        ]}><Empty title="No connection strings"><p>Replication, ETL and change data capture name their other end by one. An operator creates them.</p></Empty></List>
-        <div class="bar"><ConnectionButton database={database} all={all} /></div>
-      </>
-    )}</Loaded>
+    <Loaded answer={useConnections(database)}>
+      {(all) => (
+        <>
+          <List
+            label="Connection strings"
+            rows={all}
+            keyOf={(each) => `${each.Type} ${each.Name}`}
+            columns={[
+              { title: "Name", cell: (each) => each.Name },
+              {
+                title: "Target",
+                kind: "wrap",
+                cell: (each) => [targetOf(each)?.title ?? each.Type, place(each)].filter(Boolean).join(", "),
+              },
+              {
+                title: "Actions",
+                kind: "actions",
+                cell: (each) => (
+                  <>
+                    <ConnectionButton database={database} stored={each} all={all} />
+                    <Action
+                      label="Delete"
+                      kind="danger"
+                      title={`Delete the connection string ${each.Name}?`}
+                      call={{
+                        method: "DELETE",
+                        path: databasePath(database, "admin/connection-strings", {
+                          connectionString: each.Name,
+                          type: each.Type,
+                        }),
+                      }}
+                    />
+                  </>
+                ),
+              },
+            ]}
+          >
+            <Empty title="No connection strings">
+              <p>Replication, ETL and change data capture name their other end by one. An operator creates them.</p>
+            </Empty>
+          </List>
+          <div class="bar">
+            <ConnectionButton database={database} all={all} />
+          </div>
+        </>
+      )}
+    </Loaded>
   );
 }

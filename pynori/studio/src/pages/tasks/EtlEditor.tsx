@@ -33,11 +33,20 @@ type Script = Transform & { typed: string; isReset?: boolean };
 
 type Tested = Record<string, Json> & { TransformationErrors: { Error: string }[] };
 
-const transformOf = ({ typed, isReset: _, ...script }: Script): Transform => ({ ...script, Collections: words(typed), ApplyToAllDocuments: !words(typed).length });
+const transformOf = ({ typed, isReset: _, ...script }: Script): Transform => ({
+  ...script,
+  Collections: words(typed),
+  ApplyToAllDocuments: !words(typed).length,
+});
 
 function newScript(type: string, collection: string, number: number): Script {
   const values = `${type === "OlapEtl" ? "noPartition(), " : ""}{ Name: this.Name }`;
-  return { Name: `Script ${number}`, Collections: [], typed: collection, Script: `loadTo(${JSON.stringify(collection)}, ${values});` };
+  return {
+    Name: `Script ${number}`,
+    Collections: [],
+    typed: collection,
+    Script: `loadTo(${JSON.stringify(collection)}, ${values});`,
+  };
 }
 
 interface ScriptProps {
@@ -52,25 +61,59 @@ interface ScriptProps {
 function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) {
   const [id, setId] = useState("");
   const [name] = words(script.typed);
-  const example = useAnswer<{ Results: { "@metadata": { "@id": string } }[] }>(name ? { path: databasePath(database, "collections/docs", { name, pageSize: 1 }) } : undefined);
+  const example = useAnswer<{ Results: { "@metadata": { "@id": string } }[] }>(
+    name ? { path: databasePath(database, "collections/docs", { name, pageSize: 1 }) } : undefined,
+  );
   const exampleId = example.value?.Results[0]?.["@metadata"]["@id"];
   const test = useTest<Tested>("Test script", () => {
     const [path, Configuration] = tested(transformOf(script));
     if (!id.trim() && !exampleId) throw new Error("Give the id of a document to test with.");
-    return { ...post(databasePath(database, path), { DocumentId: id.trim() || exampleId, Configuration }), as: "exact" };
+    return {
+      ...post(databasePath(database, path), { DocumentId: id.trim() || exampleId, Configuration }),
+      as: "exact",
+    };
   });
   return (
     <section class="box" aria-label={script.Name}>
       <div class="bar filters">
         <Field label="Name of the script" required value={script.Name} onChange={(Name) => set({ Name })} />
-        <div class="grow"><Field label="Collections" placeholder="all documents" value={script.typed} onChange={(typed) => set({ typed })} /></div>
-        <button type="button" onClick={() => set()}>Remove</button>
+        <div class="grow">
+          <Field
+            label="Collections"
+            placeholder="all documents"
+            value={script.typed}
+            onChange={(typed) => set({ typed })}
+          />
+        </div>
+        <button type="button" onClick={() => set()}>
+          Remove
+        </button>
       </div>
-      <Editor label="Script" language="javascript" lines={5} value={script.Script ?? ""} onChange={(Script) => set({ Script })} />
-      {isStored && <Field label="Apply it to all documents again" type="checkbox" value={script.isReset ? "true" : ""} onChange={(value) => set({ isReset: Boolean(value) })} />}
-      <div class="bar filters"><Field label="Test with the document" placeholder={exampleId} value={id} onChange={setId} />{test.button}</div>
+      <Editor
+        label="Script"
+        language="javascript"
+        lines={5}
+        value={script.Script ?? ""}
+        onChange={(Script) => set({ Script })}
+      />
+      {isStored && (
+        <Field
+          label="Apply it to all documents again"
+          type="checkbox"
+          value={script.isReset ? "true" : ""}
+          onChange={(value) => set({ isReset: Boolean(value) })}
+        />
+      )}
+      <div class="bar filters">
+        <Field label="Test with the document" placeholder={exampleId} value={id} onChange={setId} />
+        {test.button}
+      </div>
       {test.answer && (
-        <Loaded answer={test.answer}>{({ TransformationErrors: errors, ...sent }) => (errors.length ? <Problem error={errors.map((each) => each.Error).join("\n")} /> : <JsonView value={sent} />)}</Loaded>
+        <Loaded answer={test.answer}>
+          {({ TransformationErrors: errors, ...sent }) =>
+            errors.length ? <Problem error={errors.map((each) => each.Error).join("\n")} /> : <JsonView value={sent} />
+          }
+        </Loaded>
       )}
     </section>
   );
@@ -80,33 +123,84 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
   const { database, type } = props;
   const collection = useFirstCollection();
   const [draft, change] = useDraft({
-    Name: "", ...(type === "SqlEtl" && { SqlTables: [{ TableName: collection, DocumentIdColumn: "Id" }] }), ...stored,
-    Transforms: stored?.Transforms?.map((each): Script => ({ ...each, typed: each.Collections?.join(", ") ?? "" })) ?? [newScript(type, collection, 1)],
+    Name: "",
+    ...(type === "SqlEtl" && { SqlTables: [{ TableName: collection, DocumentIdColumn: "Id" }] }),
+    ...stored,
+    Transforms: stored?.Transforms?.map((each): Script => ({ ...each, typed: each.Collections?.join(", ") ?? "" })) ?? [
+      newScript(type, collection, 1),
+    ],
   });
   const { Transforms: scripts, SqlTables: tables } = draft;
   const EtlType = KINDS[type].stringType!;
-  const BrokerType = useConnections(database).value?.find((each) => each.Type === "Queue" && each.Name === draft.ConnectionStringName)?.BrokerType;
-  const task = (Transforms: Transform[]) => ({ ...draft, EtlType, Transforms, ...(EtlType === "Queue" && BrokerType && { BrokerType }) });
+  const BrokerType = useConnections(database).value?.find(
+    (each) => each.Type === "Queue" && each.Name === draft.ConnectionStringName,
+  )?.BrokerType;
+  const task = (Transforms: Transform[]) => ({
+    ...draft,
+    EtlType,
+    Transforms,
+    ...(EtlType === "Queue" && BrokerType && { BrokerType }),
+  });
   const reset = scripts.filter((each) => each.isReset).map((each) => each.Name);
-  const call = () => ({ method: "PUT", path: databasePath(database, "admin/etl", { id: draft.TaskId, reset }), body: task(scripts.map(transformOf)) });
+  const call = () => ({
+    method: "PUT",
+    path: databasePath(database, "admin/etl", { id: draft.TaskId, reset }),
+    body: task(scripts.map(transformOf)),
+  });
   return (
     <TaskFrame {...props} draft={draft} change={change} call={call}>
       {scripts.map((script, index) => (
-        <ScriptEditor database={database} script={script} isStored={Boolean(stored?.Transforms?.some((each) => each.Name === script.Name))}
-          tested={(transform) => [`admin/etl/${EtlType.toLowerCase()}/test`, task([transform])]} set={(changed) => change({ Transforms: withItem(scripts, index, changed) })} />
+        <ScriptEditor
+          database={database}
+          script={script}
+          isStored={Boolean(stored?.Transforms?.some((each) => each.Name === script.Name))}
+          tested={(transform) => [`admin/etl/${EtlType.toLowerCase()}/test`, task([transform])]}
+          set={(changed) => change({ Transforms: withItem(scripts, index, changed) })}
+        />
       ))}
       {tables?.map((table, index) => (
         <div class="bar filters">
-          <Field label="Table" required value={table.TableName} onChange={(TableName) => change({ SqlTables: withItem(tables, index, { TableName }) })} />
-          <Field label="Column for the document id" required value={table.DocumentIdColumn} onChange={(DocumentIdColumn) => change({ SqlTables: withItem(tables, index, { DocumentIdColumn }) })} />
-          <button type="button" onClick={() => change({ SqlTables: withItem(tables, index) })}>Remove</button>
+          <Field
+            label="Table"
+            required
+            value={table.TableName}
+            onChange={(TableName) => change({ SqlTables: withItem(tables, index, { TableName }) })}
+          />
+          <Field
+            label="Column for the document id"
+            required
+            value={table.DocumentIdColumn}
+            onChange={(DocumentIdColumn) => change({ SqlTables: withItem(tables, index, { DocumentIdColumn }) })}
+          />
+          <button type="button" onClick={() => change({ SqlTables: withItem(tables, index) })}>
+            Remove
+          </button>
         </div>
       ))}
       <div class="bar">
-        <button type="button" onClick={() => change({ Transforms: [...scripts, newScript(type, collection, scripts.length + 1)] })}>Add script</button>
-        {tables && <button type="button" onClick={() => change({ SqlTables: [...tables, { TableName: "", DocumentIdColumn: "" }] })}>Add table</button>}
+        <button
+          type="button"
+          onClick={() => change({ Transforms: [...scripts, newScript(type, collection, scripts.length + 1)] })}
+        >
+          Add script
+        </button>
+        {tables && (
+          <button
+            type="button"
+            onClick={() => change({ SqlTables: [...tables, { TableName: "", DocumentIdColumn: "" }] })}
+          >
+            Add table
+          </button>
+        )}
       </div>
-      {type === "OlapEtl" && <Schedule label="Runs" none="As documents change" value={draft.RunFrequency} onChange={(RunFrequency) => change({ RunFrequency })} />}
+      {type === "OlapEtl" && (
+        <Schedule
+          label="Runs"
+          none="As documents change"
+          value={draft.RunFrequency}
+          onChange={(RunFrequency) => change({ RunFrequency })}
+        />
+      )}
     </TaskFrame>
   );
 }

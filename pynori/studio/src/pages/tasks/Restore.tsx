@@ -8,7 +8,7 @@ import { Operation, type Started } from "../../parts/Operation";
 import { link, linkWith, replace, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
 import { Badge, Loaded, post } from "../operations/shared";
-import { type Destinations, PLACES, keyOf, placeFields, placeOf } from "./destination";
+import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "./destination";
 
 const SHOWN_STEP = 100;
 
@@ -25,25 +25,63 @@ interface Point {
   Doubt?: string;
 }
 
-const listing = ({ LocalSettings: local, S3Settings: bucket }: Destinations) => post(pathOf("admin/restore/points", { type: local ? "Local" : "S3" }), local ?? bucket!);
+const listing = ({ LocalSettings: local, S3Settings: bucket }: Destinations) =>
+  post(pathOf("admin/restore/points", { type: local ? "Local" : "S3" }), local ?? bucket!);
 
-function RestoreButton({ point, place, onStarted }: { point: Point; place: Destinations; onStarted: (id: number, name: string) => void }) {
-  const source = place.LocalSettings ? { Type: "Local", BackupLocation: place.LocalSettings.FolderPath } : { Type: "S3", Settings: place.S3Settings };
-  const call = ({ name, key, isClear, tasks }: Values) => post("admin/restore/database", {
-    ...source, DatabaseName: name.trim(), LastFileNameToRestore: point.FileName, DisableOngoingTasks: !tasks, StartOngoingTasks: Boolean(tasks),
-    BackupEncryptionSettings: keyOf(key), InTheClear: Boolean(isClear),
-  });
+function RestoreButton({
+  point,
+  place,
+  onStarted,
+}: {
+  point: Point;
+  place: Destinations;
+  onStarted: (id: number, name: string) => void;
+}) {
+  const source = place.LocalSettings
+    ? { Type: "Local", BackupLocation: place.LocalSettings.FolderPath }
+    : { Type: "S3", Settings: place.S3Settings };
+  const call = ({ name, key, isClear, tasks }: Values) =>
+    post("admin/restore/database", {
+      ...source,
+      DatabaseName: name.trim(),
+      LastFileNameToRestore: point.FileName,
+      DisableOngoingTasks: !tasks,
+      StartOngoingTasks: Boolean(tasks),
+      BackupEncryptionSettings: keyOf(key),
+      InTheClear: Boolean(isClear),
+    });
   const encryption = [
-    { name: "key", label: "Key of the backup", type: "password", required: true, hint: "If the original was encrypted, this key also encrypts the new database." },
+    {
+      name: "key",
+      label: "Key of the backup",
+      type: "password",
+      required: true,
+      hint: "If the original was encrypted, this key also encrypts the new database.",
+    },
     { name: "isClear", label: "Do not encrypt the new database", type: "checkbox" },
   ];
   return (
-    <Action<Started> label="Restore" title={`Restore ${point.DatabaseName} as a new database`} call={call} done="The restore has started."
-      onDone={(started, { name }) => onStarted(started.OperationId, name.trim())} fields={[
+    <Action<Started>
+      label="Restore"
+      title={`Restore ${point.DatabaseName} as a new database`}
+      call={call}
+      done="The restore has started."
+      onDone={(started, { name }) => onStarted(started.OperationId, name.trim())}
+      fields={[
         { name: "name", label: "Name of the new database", value: `${point.DatabaseName}-restored`, required: true },
         ...(point.IsEncrypted ? encryption : []),
-        { name: "tasks", type: "checkbox", label: "Start its tasks", hint: "They write to the same targets as those of the original." },
-      ]}><p>It has the state of <Moment utc={point.DateTime} />, and is created on this node.</p></Action>
+        {
+          name: "tasks",
+          type: "checkbox",
+          label: "Start its tasks",
+          hint: "They write to the same targets as those of the original.",
+        },
+      ]}
+    >
+      <p>
+        It has the state of <Moment utc={point.DateTime} />, and is created on this node.
+      </p>
+    </Action>
   );
 }
 
@@ -55,22 +93,67 @@ function Points({ place }: { place: Destinations }) {
     <>
       {started && (
         <Operation id={started.id} label={`The restore of ${started.name}`}>
-          {() => <p>The database <a href={link("databases/documents", { database: started.name })}>{started.name}</a> was restored.</p>}
+          {() => (
+            <p>
+              The database <a href={link("databases/documents", { database: started.name })}>{started.name}</a> was
+              restored.
+            </p>
+          )}
         </Operation>
       )}
-      <Loaded answer={answer}>{({ List: points }) => (
-        <>
-          <List label="Backups" rows={points.slice(0, shown)} keyOf={(each) => each.FileName} columns={[
-            { title: "State of", cell: (each) => <Moment utc={each.DateTime} /> },
-            { title: "Database", kind: "wrap", cell: (each) => <>{each.DatabaseName}{(each.Error ?? each.Doubt) && <p class="trouble">{each.Error ?? each.Doubt}</p>}</> },
-            { title: "Node", cell: (each) => each.NodeTag },
-            { title: "Type", cell: (each) => <>{each.IsIncremental ? "incremental" : each.IsSnapshotRestore ? "snapshot" : "full"} {each.IsEncrypted && <Badge text="encrypted" isPlain />}</> },
-            { title: "Documents", kind: "number", cell: (each) => each.Documents != null && count(each.Documents) },
-            { title: "Actions", kind: "actions", cell: (each) => <RestoreButton point={each} place={place} onStarted={(id, name) => setStarted({ id, name })} /> },
-          ]}><Empty title="There are no backups"><p>Give the folder that the backup task names. It must be readable on this node.</p></Empty></List>
-          {points.length > shown && <div class="bar"><button type="button" onClick={() => setShown(shown + SHOWN_STEP)}>Show older ones</button></div>}
-        </>
-      )}</Loaded>
+      <Loaded answer={answer}>
+        {({ List: points }) => (
+          <>
+            <List
+              label="Backups"
+              rows={points.slice(0, shown)}
+              keyOf={(each) => each.FileName}
+              columns={[
+                { title: "State of", cell: (each) => <Moment utc={each.DateTime} /> },
+                {
+                  title: "Database",
+                  kind: "wrap",
+                  cell: (each) => (
+                    <>
+                      {each.DatabaseName}
+                      {(each.Error ?? each.Doubt) && <p class="trouble">{each.Error ?? each.Doubt}</p>}
+                    </>
+                  ),
+                },
+                { title: "Node", cell: (each) => each.NodeTag },
+                {
+                  title: "Type",
+                  cell: (each) => (
+                    <>
+                      {each.IsIncremental ? "incremental" : each.IsSnapshotRestore ? "snapshot" : "full"}{" "}
+                      {each.IsEncrypted && <Badge text="encrypted" isPlain />}
+                    </>
+                  ),
+                },
+                { title: "Documents", kind: "number", cell: (each) => each.Documents != null && count(each.Documents) },
+                {
+                  title: "Actions",
+                  kind: "actions",
+                  cell: (each) => (
+                    <RestoreButton point={each} place={place} onStarted={(id, name) => setStarted({ id, name })} />
+                  ),
+                },
+              ]}
+            >
+              <Empty title="There are no backups">
+                <p>Give the folder that the backup task names. It must be readable on this node.</p>
+              </Empty>
+            </List>
+            {points.length > shown && (
+              <div class="bar">
+                <button type="button" onClick={() => setShown(shown + SHOWN_STEP)}>
+                  Show older ones
+                </button>
+              </div>
+            )}
+          </>
+        )}
+      </Loaded>
     </>
   );
 }
@@ -89,7 +172,13 @@ function Choice({ scheduled }: { scheduled?: Destinations }) {
     <>
       <div class="box narrow">
         <Field label="The backups are in" options={PLACES} value={type} onChange={setType} />
-        <Form key={type} label="List backups" fields={placeFields(type, { ...scheduled, ...place }, { required: true })} call={(values) => listing(placeOf(type, values))} onDone={choose} />
+        <Form
+          key={type}
+          label="List backups"
+          fields={placeFields(type, { ...scheduled, ...place }, { required: true })}
+          call={(values) => listing(placeOf(type, values))}
+          onDone={choose}
+        />
       </div>
       {place && <Points place={place} />}
     </>
@@ -97,10 +186,16 @@ function Choice({ scheduled }: { scheduled?: Destinations }) {
 }
 
 export function Restore({ database }: { database?: string }) {
-  const answer = useAnswer<Record<string, Destinations[]>>({ path: database ? databasePath(database, "admin/record") : "admin/configuration/server-wide/tasks" });
+  const answer = useAnswer<Record<string, Destinations[]>>({
+    path: database ? databasePath(database, "admin/record") : "admin/configuration/server-wide/tasks",
+  });
   return (
-    <Loaded answer={answer}>{({ PeriodicBackups, Results }) => (
-      <Choice scheduled={(PeriodicBackups ?? Results).find((each) => each.LocalSettings?.FolderPath || each.S3Settings)} />
-    )}</Loaded>
+    <Loaded answer={answer}>
+      {({ PeriodicBackups, Results }) => (
+        <Choice
+          scheduled={(PeriodicBackups ?? Results).find((each) => each.LocalSettings?.FolderPath || each.S3Settings)}
+        />
+      )}
+    </Loaded>
   );
 }

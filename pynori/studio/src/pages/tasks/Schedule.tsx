@@ -17,14 +17,31 @@ export function inWords(cron: string): string | undefined {
   return `Every ${DAYS[Number(day)] ?? "day"} at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")}`;
 }
 
-export function Schedule(props: { label: string; value?: string | null; none?: string; onChange: (value: string | null) => void }) {
+export function Schedule(props: {
+  label: string;
+  value?: string | null;
+  none?: string;
+  onChange: (value: string | null) => void;
+}) {
   const { label, none = "Never", onChange } = props;
   const value = props.value ?? "";
-  const options = [...new Set([...USUAL, value])].filter(Boolean).map((each) => [each, inWords(each) ?? "As the expression says"] as const);
+  const options = [...new Set([...USUAL, value])]
+    .filter(Boolean)
+    .map((each) => [each, inWords(each) ?? "As the expression says"] as const);
   return (
     <div class="columns">
-      <Field label={label} value={value} options={[["", none], ...options]} onChange={(chosen) => onChange(chosen || null)} />
-      <Field label={`${label}, as a cron expression`} value={value} placeholder="minute hour day month weekday" onChange={(typed) => onChange(typed || null)} />
+      <Field
+        label={label}
+        value={value}
+        options={[["", none], ...options]}
+        onChange={(chosen) => onChange(chosen || null)}
+      />
+      <Field
+        label={`${label}, as a cron expression`}
+        value={value}
+        placeholder="minute hour day month weekday"
+        onChange={(typed) => onChange(typed || null)}
+      />
     </div>
   );
 }

@@ -19,38 +19,89 @@ function Editor({ stored }: { stored?: Shared }) {
   const list = linkWith({ task: "" });
   return (
     <div class="narrow">
-      <Form label="Save" done="The task was saved." onDone={() => leave(list)} buttons={<button type="button" onClick={() => leave(list)}>Cancel</button>}
-        call={() => ({ method: "PUT", path: `${ROOT}/backup`, body: { ...made(), ExcludedDatabases: words(excluded) } })}>
+      <Form
+        label="Save"
+        done="The task was saved."
+        onDone={() => leave(list)}
+        buttons={
+          <button type="button" onClick={() => leave(list)}>
+            Cancel
+          </button>
+        }
+        call={() => ({
+          method: "PUT",
+          path: `${ROOT}/backup`,
+          body: { ...made(), ExcludedDatabases: words(excluded) },
+        })}
+      >
         <Field label="Name" value={draft.Name} placeholder="optional" onChange={(Name) => change({ Name })} />
         {fields}
-        <Field label="Except the databases" value={excluded} hint="Separated by commas. Each of the others gets a folder of its own." onChange={(value) => exclude({ excluded: value })} />
+        <Field
+          label="Except the databases"
+          value={excluded}
+          hint="Separated by commas. Each of the others gets a folder of its own."
+          onChange={(value) => exclude({ excluded: value })}
+        />
       </Form>
     </div>
   );
 }
 
 function Tasks({ tasks }: { tasks: Shared[] }) {
-  const when = (cron?: string | null) => (cron ? inWords(cron) ?? cron : "never");
-  const places = ({ LocalSettings: local, S3Settings: bucket }: Shared) => [local?.FolderPath, bucket && `s3://${bucket.BucketName}`].filter(Boolean).join(", ");
+  const when = (cron?: string | null) => (cron ? (inWords(cron) ?? cron) : "never");
+  const places = ({ LocalSettings: local, S3Settings: bucket }: Shared) =>
+    [local?.FolderPath, bucket && `s3://${bucket.BucketName}`].filter(Boolean).join(", ");
   return (
     <>
-      <List label="Backups of all databases" rows={tasks} keyOf={(each) => each.TaskId!} columns={[
-        { title: "Task", kind: "wrap", cell: (each) => (
-          <><a href={linkWith({ task: String(each.TaskId) })}>{each.Name}</a> {each.Disabled && <Badge text="disabled" isBad />}<small>{places(each)}</small></>
-        ) },
-        { title: "Full", cell: (each) => when(each.FullBackupFrequency) }, { title: "Incremental", cell: (each) => when(each.IncrementalBackupFrequency) },
-        { title: "Except", kind: "wrap", cell: (each) => each.ExcludedDatabases?.join(", ") },
-        { title: "Actions", kind: "actions", cell: ({ Name: name, Disabled: isOff }) => (
-          <>
-            <Action label={isOff ? "Enable" : "Disable"} call={post(pathOf(`${ROOT}/state`, { name, disable: !isOff }))} />
-            <Action label="Delete" kind="danger" title={`Delete the task ${name} from all databases?`} call={{ method: "DELETE", path: pathOf(`${ROOT}/task`, { name }) }}>
-              <p>Its backups are kept.</p>
-            </Action>
-          </>
-        ) },
-      ]}><Empty title="No backup applies to all databases"><p>One that does also covers the databases that are created later.</p></Empty></List>
+      <List
+        label="Backups of all databases"
+        rows={tasks}
+        keyOf={(each) => each.TaskId!}
+        columns={[
+          {
+            title: "Task",
+            kind: "wrap",
+            cell: (each) => (
+              <>
+                <a href={linkWith({ task: String(each.TaskId) })}>{each.Name}</a>{" "}
+                {each.Disabled && <Badge text="disabled" isBad />}
+                <small>{places(each)}</small>
+              </>
+            ),
+          },
+          { title: "Full", cell: (each) => when(each.FullBackupFrequency) },
+          { title: "Incremental", cell: (each) => when(each.IncrementalBackupFrequency) },
+          { title: "Except", kind: "wrap", cell: (each) => each.ExcludedDatabases?.join(", ") },
+          {
+            title: "Actions",
+            kind: "actions",
+            cell: ({ Name: name, Disabled: isOff }) => (
+              <>
+                <Action
+                  label={isOff ? "Enable" : "Disable"}
+                  call={post(pathOf(`${ROOT}/state`, { name, disable: !isOff }))}
+                />
+                <Action
+                  label="Delete"
+                  kind="danger"
+                  title={`Delete the task ${name} from all databases?`}
+                  call={{ method: "DELETE", path: pathOf(`${ROOT}/task`, { name }) }}
+                >
+                  <p>Its backups are kept.</p>
+                </Action>
+              </>
+            ),
+          },
+        ]}
+      >
+        <Empty title="No backup applies to all databases">
+          <p>One that does also covers the databases that are created later.</p>
+        </Empty>
+      </List>
       <div class="bar">
-        <a class="button primary" href={linkWith({ task: "new" })}>Schedule a backup of all databases</a>
+        <a class="button primary" href={linkWith({ task: "new" })}>
+          Schedule a backup of all databases
+        </a>
         <span class="quiet">The Tasks page of each database shows how its backups went.</span>
       </div>
     </>
@@ -60,9 +111,11 @@ function Tasks({ tasks }: { tasks: Shared[] }) {
 export function ServerBackups() {
   const { task } = route.value.given;
   return (
-    <Loaded answer={useAnswer<{ Results: Shared[] }>({ path: `${ROOT}/tasks` })}>{({ Results: tasks }) => {
-      const stored = tasks.find((each) => String(each.TaskId) === task);
-      return stored || task === "new" ? <Editor key={task} stored={stored} /> : <Tasks tasks={tasks} />;
-    }}</Loaded>
+    <Loaded answer={useAnswer<{ Results: Shared[] }>({ path: `${ROOT}/tasks` })}>
+      {({ Results: tasks }) => {
+        const stored = tasks.find((each) => String(each.TaskId) === task);
+        return stored || task === "new" ? <Editor key={task} stored={stored} /> : <Tasks tasks={tasks} />;
+      }}
+    </Loaded>
   );
 }

@@ -8,26 +8,41 @@ import { useKept } from "../operations/draft";
 import { BackupEditor } from "./BackupEditor";
 import { CaptureEditor } from "./CaptureEditor";
 import { EtlEditor } from "./EtlEditor";
-import { type Common, type EditorProps, KINDS, type Task, needOf } from "./kinds";
+import { type Common, type EditorProps, KINDS, needOf, type Task } from "./kinds";
 import { ReplicationEditor, SubscriptionEditor } from "./simpleEditors";
 
-const EDITORS = { Backup: BackupEditor, Replication: ReplicationEditor, Subscription: SubscriptionEditor, CdcSink: CaptureEditor } as
-  unknown as Record<string, ComponentType<EditorProps<Common>> | undefined>;
+const EDITORS = {
+  Backup: BackupEditor,
+  Replication: ReplicationEditor,
+  Subscription: SubscriptionEditor,
+  CdcSink: CaptureEditor,
+} as unknown as Record<string, ComponentType<EditorProps<Common>> | undefined>;
 
 export function TaskEditor({ database }: { database: string }) {
   const { type = "", id } = route.value.given;
   const kind = Object.hasOwn(KINDS, type) ? KINDS[type] : undefined;
-  const answer = useAnswer<Record<string, (Common & Partial<Task>)[]>>(kind && id ? { path: databasePath(database, kind.list ? "admin/record" : "tasks") } : undefined);
-  const found = answer.value?.[kind?.list ?? "OngoingTasks"].find((each) => String(each.TaskId) === id && (each.TaskType ?? type) === type);
+  const answer = useAnswer<Record<string, (Common & Partial<Task>)[]>>(
+    kind && id ? { path: databasePath(database, kind.list ? "admin/record" : "tasks") } : undefined,
+  );
+  const found = answer.value?.[kind?.list ?? "OngoingTasks"].find(
+    (each) => String(each.TaskId) === id && (each.TaskType ?? type) === type,
+  );
   const stored = useKept(found && { ...found, Name: found.TaskName ?? found.Name }, `${type} ${id}`);
   if (!kind) {
     return (
       <>
         <Heading title="New task" />
         <ul class="cards">
-          {Object.entries(KINDS).filter(([name]) => may(needOf(name))).map(([name, { title, purpose }]) => (
-            <li><h2><a href={linkWith({ type: name })}>{title}</a></h2><p class="quiet">{purpose}</p></li>
-          ))}
+          {Object.entries(KINDS)
+            .filter(([name]) => may(needOf(name)))
+            .map(([name, { title, purpose }]) => (
+              <li>
+                <h2>
+                  <a href={linkWith({ type: name })}>{title}</a>
+                </h2>
+                <p class="quiet">{purpose}</p>
+              </li>
+            ))}
         </ul>
       </>
     );
@@ -36,8 +51,15 @@ export function TaskEditor({ database }: { database: string }) {
   return (
     <>
       <Heading title={kind.title} note={kind.purpose} />
-      {id && !stored ? <Pending answer={answer.value ? { error: "This task no longer exists. Choose it again from the list of tasks." } : answer} />
-        : <Editor key={`${type} ${id}`} database={database} type={type} stored={stored} />}
+      {id && !stored ? (
+        <Pending
+          answer={
+            answer.value ? { error: "This task no longer exists. Choose it again from the list of tasks." } : answer
+          }
+        />
+      ) : (
+        <Editor key={`${type} ${id}`} database={database} type={type} stored={stored} />
+      )}
     </>
   );
 }

@@ -6,7 +6,7 @@ import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
 import { leave } from "../operations/draft";
 import { checkbox } from "../operations/shared";
-import { ConnectionButton, useConnectionTest, useConnections } from "./Connections";
+import { ConnectionButton, useConnections, useConnectionTest } from "./Connections";
 import { type FrameProps, KINDS } from "./kinds";
 
 function ConnectionChoice({ database, type, draft, change }: FrameProps) {
@@ -19,8 +19,23 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
     <>
       <div class="bar filters">
         <div class="grow">
-          <Field label="Connection string" required value={draft.ConnectionStringName ?? ""} onChange={choose}
-            options={[["", own.length ? "Choose one" : may("operator") ? "None yet: create one" : "None yet: an operator creates them"], ...own.map((each) => each.Name)]} />
+          <Field
+            label="Connection string"
+            required
+            value={draft.ConnectionStringName ?? ""}
+            onChange={choose}
+            options={[
+              [
+                "",
+                own.length
+                  ? "Choose one"
+                  : may("operator")
+                    ? "None yet: create one"
+                    : "None yet: an operator creates them",
+              ],
+              ...own.map((each) => each.Name),
+            ]}
+          />
         </div>
         <ConnectionButton database={database} type={stringType} all={all} onSaved={choose} />
         {may("operator") && test.button}
@@ -30,7 +45,8 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
   );
 }
 
-export const useGroup = (database: string) => useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value;
+export const useGroup = (database: string) =>
+  useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value;
 
 export function TaskFrame(props: FrameProps) {
   const { database, type, draft, change, call, buttons, children } = props;
@@ -40,18 +56,54 @@ export function TaskFrame(props: FrameProps) {
   const mentor = draft.MentorNode ?? "";
   return (
     <div class="narrow">
-      <Form label="Save" call={call} buttons={<>{buttons}<button type="button" onClick={close}>Cancel</button></>} done="The task was saved." onDone={close}>
-        <Field label="Name" value={draft.Name} required={type === "CdcSink"} placeholder={type === "CdcSink" ? "" : "optional"} onChange={(Name) => change({ Name })} />
+      <Form
+        label="Save"
+        call={call}
+        buttons={
+          <>
+            {buttons}
+            <button type="button" onClick={close}>
+              Cancel
+            </button>
+          </>
+        }
+        done="The task was saved."
+        onDone={close}
+      >
+        <Field
+          label="Name"
+          value={draft.Name}
+          required={type === "CdcSink"}
+          placeholder={type === "CdcSink" ? "" : "optional"}
+          onChange={(Name) => change({ Name })}
+        />
         {KINDS[type].stringType && <ConnectionChoice {...props} />}
         {children}
         {group?.IsEncrypted && type.endsWith("Etl") && (
-          <Field label="Allow a connection that is not encrypted" {...checkbox(draft.AllowEtlOnNonEncryptedChannel)} onChange={(value) => change({ AllowEtlOnNonEncryptedChannel: Boolean(value) })} />
+          <Field
+            label="Allow a connection that is not encrypted"
+            {...checkbox(draft.AllowEtlOnNonEncryptedChannel)}
+            onChange={(value) => change({ AllowEtlOnNonEncryptedChannel: Boolean(value) })}
+          />
         )}
         {(members.length > 1 || mentor) && (
           <div class="bar filters">
-            <Field label="Preferred node" value={mentor} options={[["", "Any"], ...new Set([...members, mentor].filter(Boolean))]}
-              onChange={(value) => change({ MentorNode: value || null, PinToMentorNode: Boolean(value) && draft.PinToMentorNode })} />
-            {mentor && <Field label="Never move it to another node" type="checkbox" value={draft.PinToMentorNode ? "true" : ""} onChange={(value) => change({ PinToMentorNode: Boolean(value) })} />}
+            <Field
+              label="Preferred node"
+              value={mentor}
+              options={[["", "Any"], ...new Set([...members, mentor].filter(Boolean))]}
+              onChange={(value) =>
+                change({ MentorNode: value || null, PinToMentorNode: Boolean(value) && draft.PinToMentorNode })
+              }
+            />
+            {mentor && (
+              <Field
+                label="Never move it to another node"
+                type="checkbox"
+                value={draft.PinToMentorNode ? "true" : ""}
+                onChange={(value) => change({ PinToMentorNode: Boolean(value) })}
+              />
+            )}
           </div>
         )}
       </Form>

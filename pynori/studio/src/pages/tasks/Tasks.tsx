@@ -2,14 +2,24 @@
 import { useEffect, useState } from "preact/hooks";
 import { count, counted, size } from "../../format";
 import { Action } from "../../parts/actions";
-import { Empty, Heading, Tabs, chosenTab, lazy } from "../../parts/basics";
+import { chosenTab, Empty, Heading, lazy, Tabs } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { link, linkWithin, replace, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Ago, Badge, type Instance, Loaded, POLL_MS, type TaskStatus, post, seconds, timespanOf } from "../operations/shared";
+import {
+  Ago,
+  Badge,
+  type Instance,
+  Loaded,
+  POLL_MS,
+  post,
+  seconds,
+  type TaskStatus,
+  timespanOf,
+} from "../operations/shared";
 import { Connections } from "./Connections";
-import { KINDS, type Task, isPipeline, needOf } from "./kinds";
+import { isPipeline, KINDS, needOf, type Task } from "./kinds";
 import { Restore } from "./Restore";
 
 const BackupOnce = lazy(async () => (await import("./BackupEditor")).BackupOnce);
@@ -21,60 +31,139 @@ const mayChange = (task: Task) => may(task.IsServerWide ? "operator" : needOf(ta
 
 const errorOf = (row: Row) => row.statuses.find((each) => each.Failure)?.Failure ?? row.Error ?? row.nodeError;
 
-const folderOf = (task: Task) => Object.values(task.DestinationStatus ?? {}).find((each) => each.BackupDirectory)?.BackupDirectory;
+const folderOf = (task: Task) =>
+  Object.values(task.DestinationStatus ?? {}).find((each) => each.BackupDirectory)?.BackupDirectory;
 
 function lastSuccess(row: Row): string | undefined {
   const checked = Object.values(row.DestinationStatus ?? {}).map((each) => each.CurrentAt);
-  return [row.LastFullBackup, row.LastIncrementalBackup, ...checked, ...row.statuses.map((each) => each.LastSuccess)].filter(Boolean).toSorted().at(-1);
+  return [row.LastFullBackup, row.LastIncrementalBackup, ...checked, ...row.statuses.map((each) => each.LastSuccess)]
+    .filter(Boolean)
+    .toSorted()
+    .at(-1);
 }
 
 function State({ row }: { row: Row }) {
   const has = (state: string) => row.statuses.some((each) => each.State === state);
-  const { OnGoingBackup: running, ResponsibleNode: { NodeTag: node } } = row;
-  const trouble = row.TaskState === "Disabled" ? "disabled" : has("Stopped") ? "stopped" : row.nodeError ? "unknown" : errorOf(row) && (has("Active") ? "has errors" : "failing");
-  const usual = running ? "running" : has("Active") ? "active" : row.TaskType === "Backup" ? "scheduled" : row.TaskType === "Subscription" ? "no worker" : "waiting";
-  return <><Badge text={trouble || usual} isBad={Boolean(trouble)} isPlain={!running && !has("Active")} />{node && <small>on node {node}</small>}</>;
+  const {
+    OnGoingBackup: running,
+    ResponsibleNode: { NodeTag: node },
+  } = row;
+  const trouble =
+    row.TaskState === "Disabled"
+      ? "disabled"
+      : has("Stopped")
+        ? "stopped"
+        : row.nodeError
+          ? "unknown"
+          : errorOf(row) && (has("Active") ? "has errors" : "failing");
+  const usual = running
+    ? "running"
+    : has("Active")
+      ? "active"
+      : row.TaskType === "Backup"
+        ? "scheduled"
+        : row.TaskType === "Subscription"
+          ? "no worker"
+          : "waiting";
+  return (
+    <>
+      <Badge text={trouble || usual} isBad={Boolean(trouble)} isPlain={!running && !has("Active")} />
+      {node && <small>on node {node}</small>}
+    </>
+  );
 }
 
 function Lag({ row }: { row: Row }) {
   const { OnGoingBackup: running, NextBackup: next, statuses } = row;
-  if (running) return <>{counted(running.Documents.ReadCount, "item")}, {size(running.SizeInBytes)}</>;
-  if (next) return <>next <Ago utc={next.DateTime} /><small>{next.IsFull ? "full" : "incremental"}</small></>;
+  if (running)
+    return (
+      <>
+        {counted(running.Documents.ReadCount, "item")}, {size(running.SizeInBytes)}
+      </>
+    );
+  if (next)
+    return (
+      <>
+        next <Ago utc={next.DateTime} />
+        <small>{next.IsFull ? "full" : "incremental"}</small>
+      </>
+    );
   if (statuses.every((each) => each.Lag == null && each.LagSeconds == null)) return <>–</>;
   const lag = statuses.reduce((sum, each) => sum + (each.Lag ?? 0), 0);
   const age = Math.max(...statuses.map((each) => each.LagSeconds ?? 0));
-  return <>{lag ? counted(lag, row.TaskType === "Replication" ? "etag" : "document") : !age && "none"}{age > 0 && <small>{seconds(age)}</small>}</>;
+  return (
+    <>
+      {lag ? counted(lag, row.TaskType === "Replication" ? "etag" : "document") : !age && "none"}
+      {age > 0 && <small>{seconds(age)}</small>}
+    </>
+  );
 }
 
 function Buttons({ database, row }: { database: string; row: Row }) {
   const { TaskId: id, TaskName: name, TaskType: type } = row;
   const path = type === "Subscription" ? "subscription-tasks" : "admin/tasks";
   const isDisabled = row.TaskState === "Disabled";
-  const backUp = (isFullBackup: boolean) => post(databasePath(database, "admin/backup/database", { taskId: id, isFullBackup }));
+  const backUp = (isFullBackup: boolean) =>
+    post(databasePath(database, "admin/backup/database", { taskId: id, isFullBackup }));
   const failed = row.statuses.reduce((sum, each) => sum + (each.Failed ?? 0), 0);
-  const running = type === "Backup" && !isDisabled && (row.OnGoingBackup ? (
-    <Action key="stop" label="Postpone" title={`Stop and postpone ${name}?`} fields={[{ name: "delay", label: "For", value: "1h", required: true }]}
-      call={({ delay }) => post(pathOf("admin/backup-task/delay", { database, taskId: id, duration: timespanOf("The delay", delay)! }))} />
-  ) : (
-    <Action key="start" label="Back up now" title={`Run ${name} now`} done="The backup has started." call={({ extent }) => backUp(extent === "Full")}
-      fields={[{ name: "extent", label: "Extent", options: row.LastFullBackup ? ["Incremental", "Full"] : ["Full"] }]} />
-  ));
+  const running =
+    type === "Backup" &&
+    !isDisabled &&
+    (row.OnGoingBackup ? (
+      <Action
+        key="stop"
+        label="Postpone"
+        title={`Stop and postpone ${name}?`}
+        fields={[{ name: "delay", label: "For", value: "1h", required: true }]}
+        call={({ delay }) =>
+          post(pathOf("admin/backup-task/delay", { database, taskId: id, duration: timespanOf("The delay", delay)! }))
+        }
+      />
+    ) : (
+      <Action
+        key="start"
+        label="Back up now"
+        title={`Run ${name} now`}
+        done="The backup has started."
+        call={({ extent }) => backUp(extent === "Full")}
+        fields={[{ name: "extent", label: "Extent", options: row.LastFullBackup ? ["Incremental", "Full"] : ["Full"] }]}
+      />
+    ));
   if (!mayChange(row)) return null;
   if (row.IsServerWide) return <>{running}</>;
   return (
     <>
       {running}
       {failed > 0 && (
-        <Action label="Retry" title={`Retry the ${count(failed)} failed documents of ${name}?`} fields={[{ name: "discard", type: "checkbox", label: "Forget them instead" }]}
-          call={({ discard }) => post(databasePath(database, "admin/etl/retry", { configurationName: name, discard: Boolean(discard) }))} />
+        <Action
+          label="Retry"
+          title={`Retry the ${count(failed)} failed documents of ${name}?`}
+          fields={[{ name: "discard", type: "checkbox", label: "Forget them instead" }]}
+          call={({ discard }) =>
+            post(databasePath(database, "admin/etl/retry", { configurationName: name, discard: Boolean(discard) }))
+          }
+        />
       )}
       {isPipeline(type) && (
-        <Action label="Reset" title={`Start ${name} again from the beginning?`} call={{ method: "RESET", path: databasePath(database, "admin/etl", { configurationName: name }) }}>
+        <Action
+          label="Reset"
+          title={`Start ${name} again from the beginning?`}
+          call={{ method: "RESET", path: databasePath(database, "admin/etl", { configurationName: name }) }}
+        >
           <p>It processes all its data again.</p>
         </Action>
       )}
-      <Action label={isDisabled ? "Enable" : "Disable"} done={`${name} is ${isDisabled ? "enabled" : "disabled"}.`} call={post(databasePath(database, `${path}/state`, { key: id, type, disable: !isDisabled }))} />
-      <Action label="Delete" kind="danger" title={`Delete the task ${name}?`} call={{ method: "DELETE", path: databasePath(database, path, { id, type }) }}>
+      <Action
+        label={isDisabled ? "Enable" : "Disable"}
+        done={`${name} is ${isDisabled ? "enabled" : "disabled"}.`}
+        call={post(databasePath(database, `${path}/state`, { key: id, type, disable: !isDisabled }))}
+      />
+      <Action
+        label="Delete"
+        kind="danger"
+        title={`Delete the task ${name}?`}
+        call={{ method: "DELETE", path: databasePath(database, path, { id, type }) }}
+      >
         <p>Its progress is lost. What it has written is kept.</p>
       </Action>
     </>
@@ -83,56 +172,117 @@ function Buttons({ database, row }: { database: string; row: Row }) {
 
 function TaskList({ database }: { database: string }) {
   const answer = useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(database, "tasks") }, POLL_MS);
-  const instances = useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value?.Nodes;
+  const instances = useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value
+    ?.Nodes;
   // Who comes for the backups of a database that has none wants to schedule one.
-  const wantsBackup = route.value.page === "databases/backups" && may("admin") && answer.value?.OngoingTasks.every((each) => each.TaskType !== "Backup");
+  const wantsBackup =
+    route.value.page === "databases/backups" &&
+    may("admin") &&
+    answer.value?.OngoingTasks.every((each) => each.TaskType !== "Backup");
   useEffect(() => void (wantsBackup && replace(linkWithin("databases/tasks/edit", { type: "Backup" }))), [wantsBackup]);
   function rowOf(task: Task): Row {
     const instance = instances?.find((each) => each.Tag === task.ResponsibleNode.NodeTag);
-    return { ...task, nodeError: instance?.Error ?? undefined, statuses: instance?.Tasks?.filter((each) => each.TaskId === task.TaskId) ?? [] };
+    return {
+      ...task,
+      nodeError: instance?.Error ?? undefined,
+      statuses: instance?.Tasks?.filter((each) => each.TaskId === task.TaskId) ?? [],
+    };
   }
   function named(task: Task) {
-    const target = task.Address ?? task.Query ?? (task.DestinationUrl ? `${task.DestinationDatabase} at ${task.DestinationUrl}` : folderOf(task));
-    const editor = task.IsServerWide ? link("server", { view: "Backups" }) : linkWithin("databases/tasks/edit", { type: task.TaskType, id: String(task.TaskId) });
+    const target =
+      task.Address ??
+      task.Query ??
+      (task.DestinationUrl ? `${task.DestinationDatabase} at ${task.DestinationUrl}` : folderOf(task));
+    const editor = task.IsServerWide
+      ? link("server", { view: "Backups" })
+      : linkWithin("databases/tasks/edit", { type: task.TaskType, id: String(task.TaskId) });
     return (
       <>
-        {mayChange(task) ? <a href={editor}>{task.TaskName}</a> : task.TaskName} {task.IsEncrypted && <Badge text="encrypted" isPlain />}
-        <small>{KINDS[task.TaskType]?.title ?? task.TaskType}{target && `: ${target.slice(0, 160)}`}</small>
+        {mayChange(task) ? <a href={editor}>{task.TaskName}</a> : task.TaskName}{" "}
+        {task.IsEncrypted && <Badge text="encrypted" isPlain />}
+        <small>
+          {KINDS[task.TaskType]?.title ?? task.TaskType}
+          {target && `: ${target.slice(0, 160)}`}
+        </small>
       </>
     );
   }
   return (
-    <Loaded answer={answer}>{({ OngoingTasks: tasks }) => (
-      <>
-        {tasks.length > 0 && (
-          <List label="Tasks" rows={tasks.map(rowOf)} keyOf={(each) => `${each.TaskType} ${each.TaskId}`} columns={[
-            { title: "Task", kind: "wrap", sort: (each) => each.TaskName, cell: (each) => <>{named(each)}{errorOf(each) && <p class="trouble">{errorOf(each)}</p>}</> },
-            { title: "State", cell: (each) => <State row={each} /> },
-            { title: "Lag", cell: (each) => <Lag row={each} /> },
-            { title: "Last success", cell: (each) => (lastSuccess(each) ? <Ago utc={lastSuccess(each)} /> : "–") },
-            ...(may("write") ? [{ title: "Actions", kind: "actions" as const, cell: (each: Row) => <Buttons database={database} row={each} /> }] : []),
-          ]} />
-        )}
-        {!tasks.some((each) => each.TaskType === "Backup") && (
-          <Empty title="This database has no scheduled backup">
-            <p><strong>A replica is not a backup.</strong> A deleted or expired document disappears from every replica. A backup keeps the earlier state.</p>
-            {may("admin") && <p><a href={linkWithin("databases/tasks/edit", { type: "Backup" })}>Schedule a backup</a></p>}
-          </Empty>
-        )}
-      </>
-    )}</Loaded>
+    <Loaded answer={answer}>
+      {({ OngoingTasks: tasks }) => (
+        <>
+          {tasks.length > 0 && (
+            <List
+              label="Tasks"
+              rows={tasks.map(rowOf)}
+              keyOf={(each) => `${each.TaskType} ${each.TaskId}`}
+              columns={[
+                {
+                  title: "Task",
+                  kind: "wrap",
+                  sort: (each) => each.TaskName,
+                  cell: (each) => (
+                    <>
+                      {named(each)}
+                      {errorOf(each) && <p class="trouble">{errorOf(each)}</p>}
+                    </>
+                  ),
+                },
+                { title: "State", cell: (each) => <State row={each} /> },
+                { title: "Lag", cell: (each) => <Lag row={each} /> },
+                { title: "Last success", cell: (each) => (lastSuccess(each) ? <Ago utc={lastSuccess(each)} /> : "–") },
+                ...(may("write")
+                  ? [
+                      {
+                        title: "Actions",
+                        kind: "actions" as const,
+                        cell: (each: Row) => <Buttons database={database} row={each} />,
+                      },
+                    ]
+                  : []),
+              ]}
+            />
+          )}
+          {!tasks.some((each) => each.TaskType === "Backup") && (
+            <Empty title="This database has no scheduled backup">
+              <p>
+                <strong>A replica is not a backup.</strong> A deleted or expired document disappears from every replica.
+                A backup keeps the earlier state.
+              </p>
+              {may("admin") && (
+                <p>
+                  <a href={linkWithin("databases/tasks/edit", { type: "Backup" })}>Schedule a backup</a>
+                </p>
+              )}
+            </Empty>
+          )}
+        </>
+      )}
+    </Loaded>
   );
 }
 
 export function Tasks({ database }: { database: string }) {
   const [isBackingUp, setBackingUp] = useState(false);
-  const views = { Tasks: TaskList, ...(may("admin") && { "Connection strings": Connections }), ...(may("operator") && { Restore }) } as Record<string, typeof TaskList>;
+  const views = {
+    Tasks: TaskList,
+    ...(may("admin") && { "Connection strings": Connections }),
+    ...(may("operator") && { Restore }),
+  } as Record<string, typeof TaskList>;
   const View = views[chosenTab(Object.keys(views))];
   return (
     <>
       <Heading title="Tasks">
-        {may("admin") && <button type="button" onClick={() => setBackingUp(true)}>Back up once</button>}
-        {may("write") && <a class="button primary" href={linkWithin("databases/tasks/edit")}>New task</a>}
+        {may("admin") && (
+          <button type="button" onClick={() => setBackingUp(true)}>
+            Back up once
+          </button>
+        )}
+        {may("write") && (
+          <a class="button primary" href={linkWithin("databases/tasks/edit")}>
+            New task
+          </a>
+        )}
       </Heading>
       {isBackingUp && <BackupOnce database={database} onClose={() => setBackingUp(false)} />}
       <Tabs names={Object.keys(views)} />

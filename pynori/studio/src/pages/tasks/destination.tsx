@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { Field, type FieldSpec, type Values } from "../../parts/actions";
 import { Copy, Problem } from "../../parts/basics";
-import { Loaded, checkbox, post } from "../operations/shared";
+import { checkbox, Loaded, post } from "../operations/shared";
 import { useTest } from "../operations/Test";
 
 export type Bucket = Record<string, string | boolean | null | undefined>;
@@ -25,21 +25,33 @@ const BUCKET_FIELDS: FieldSpec[] = [
   { name: "ForcePathStyle", label: "The bucket is in the path, not in the host name", type: "checkbox" },
 ];
 
-export const PLACES = [["Local", "A folder of the server"], ["S3", "An S3 bucket"]] as const;
+export const PLACES = [
+  ["Local", "A folder of the server"],
+  ["S3", "An S3 bucket"],
+] as const;
 
-export const bucketFields = (bucket?: Bucket | null) => BUCKET_FIELDS.map((each) => ({ ...each, value: String(bucket?.[each.name] || "") }));
+export const bucketFields = (bucket?: Bucket | null) =>
+  BUCKET_FIELDS.map((each) => ({ ...each, value: String(bucket?.[each.name] || "") }));
 
 const settingOf = ({ type }: FieldSpec, value = "") => (type === "checkbox" ? Boolean(value) : value.trim() || null);
 
-export const bucketOf = (values: Values, earlier?: Bucket | null): Bucket =>
-  ({ ...earlier, ...Object.fromEntries(BUCKET_FIELDS.map((each) => [each.name, settingOf(each, values[each.name])])) });
+export const bucketOf = (values: Values, earlier?: Bucket | null): Bucket => ({
+  ...earlier,
+  ...Object.fromEntries(BUCKET_FIELDS.map((each) => [each.name, settingOf(each, values[each.name])])),
+});
 
 /** The fields of a form that names one place. */
 export const placeFields = (type: string, known?: Destinations, folder?: Partial<FieldSpec>): FieldSpec[] =>
-  (type === "Local" ? [{ name: "folder", label: "Folder", value: known?.LocalSettings?.FolderPath, ...folder }] : bucketFields(known?.S3Settings));
+  type === "Local"
+    ? [{ name: "folder", label: "Folder", value: known?.LocalSettings?.FolderPath, ...folder }]
+    : bucketFields(known?.S3Settings);
 
 export const placeOf = (type: string, values: Values): Destinations =>
-  (type !== "Local" ? { S3Settings: bucketOf(values) } : values.folder.trim() ? { LocalSettings: { FolderPath: values.folder.trim() } } : {});
+  type !== "Local"
+    ? { S3Settings: bucketOf(values) }
+    : values.folder.trim()
+      ? { LocalSettings: { FolderPath: values.folder.trim() } }
+      : {};
 
 export const keyOf = (typed = "") => (typed.trim() ? { EncryptionMode: "UseProvidedKey", Key: typed.trim() } : null);
 
@@ -48,21 +60,44 @@ interface Props {
   change: (changed: Destinations) => void;
 }
 
-function Encryption({ draft: { BackupEncryptionSettings: settings }, change, isEncrypted }: Props & { isEncrypted?: boolean }) {
+function Encryption({
+  draft: { BackupEncryptionSettings: settings },
+  change,
+  isEncrypted,
+}: Props & { isEncrypted?: boolean }) {
   const [storedKey] = useState(settings?.Key);
   const { EncryptionMode: mode = "", Key: key } = settings ?? {};
-  const usual = isEncrypted === undefined ? "As the data is encrypted" : isEncrypted ? "With the key of the database" : "None";
+  const usual =
+    isEncrypted === undefined ? "As the data is encrypted" : isEncrypted ? "With the key of the database" : "None";
   const fresh = () => btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(KEY_SIZE_BYTES))));
-  const choose = (chosen: string) => change({ BackupEncryptionSettings: chosen === "UseProvidedKey" ? keyOf(storedKey ?? fresh()) : chosen ? { EncryptionMode: chosen } : null });
+  const choose = (chosen: string) =>
+    change({
+      BackupEncryptionSettings:
+        chosen === "UseProvidedKey" ? keyOf(storedKey ?? fresh()) : chosen ? { EncryptionMode: chosen } : null,
+    });
   return (
     <>
-      <Field label="Encryption" value={mode === "UseDatabaseKey" || (mode === "None" && !isEncrypted) ? "" : mode} onChange={choose}
-        options={[["", usual], ["UseProvidedKey", "With a key of its own"], ...(isEncrypted ? [["None", "None, although the database is encrypted"] as const] : [])]} />
+      <Field
+        label="Encryption"
+        value={mode === "UseDatabaseKey" || (mode === "None" && !isEncrypted) ? "" : mode}
+        onChange={choose}
+        options={[
+          ["", usual],
+          ["UseProvidedKey", "With a key of its own"],
+          ...(isEncrypted ? [["None", "None, although the database is encrypted"] as const] : []),
+        ]}
+      />
       {mode === "UseProvidedKey" && (
         <div class="bar key">
           <div class="grow">
-            <Field label="Key" required type={key === storedKey ? "password" : "text"} value={key ?? ""} hint="Keep a copy elsewhere. Without it, nobody can restore these files."
-              onChange={(Key) => change({ BackupEncryptionSettings: { EncryptionMode: mode, Key } })} />
+            <Field
+              label="Key"
+              required
+              type={key === storedKey ? "password" : "text"}
+              value={key ?? ""}
+              hint="Keep a copy elsewhere. Without it, nobody can restore these files."
+              onChange={(Key) => change({ BackupEncryptionSettings: { EncryptionMode: mode, Key } })}
+            />
           </div>
           <Copy label="Copy the key" text={key ?? ""} />
         </div>
@@ -73,27 +108,68 @@ function Encryption({ draft: { BackupEncryptionSettings: settings }, change, isE
 
 /** Where backups go, with a test of that, and how they are encrypted. */
 export function DestinationFields(props: Props & { testPath: string; isEncrypted?: boolean }) {
-  const { draft: { LocalSettings: local, S3Settings: bucket, BackupEncryptionSettings }, change } = props;
+  const {
+    draft: { LocalSettings: local, S3Settings: bucket, BackupEncryptionSettings },
+    change,
+  } = props;
   const [hasFolder, hasBucket] = [local && !local.Disabled, bucket && !bucket.Disabled];
   const [kept, keep] = useState({ local, bucket }); // while a box is not checked
   const test = useTest<{ Success: boolean; Error?: string; Messages: string[] }>("Test the destination", () =>
-    post(props.testPath, { LocalSettings: local, S3Settings: bucket, BackupEncryptionSettings }));
+    post(props.testPath, { LocalSettings: local, S3Settings: bucket, BackupEncryptionSettings }),
+  );
   return (
     <>
-      <Field label="To a folder of the server" {...checkbox(hasFolder)}
-        onChange={(value) => (keep({ ...kept, local: local ?? kept.local }), change({ LocalSettings: value ? { ...kept.local, Disabled: false } : null }))} />
+      <Field
+        label="To a folder of the server"
+        {...checkbox(hasFolder)}
+        onChange={(value) => (
+          keep({ ...kept, local: local ?? kept.local }),
+          change({ LocalSettings: value ? { ...kept.local, Disabled: false } : null })
+        )}
+      />
       {local && hasFolder && (
-        <Field label="Folder" required value={local.FolderPath ?? ""} placeholder="/var/backups/pynori" hint="On the node that makes the backup. Use another disk than that of the data."
-          onChange={(FolderPath) => change({ LocalSettings: { ...local, FolderPath } })} />
+        <Field
+          label="Folder"
+          required
+          value={local.FolderPath ?? ""}
+          placeholder="/var/backups/pynori"
+          hint="On the node that makes the backup. Use another disk than that of the data."
+          onChange={(FolderPath) => change({ LocalSettings: { ...local, FolderPath } })}
+        />
       )}
-      <Field label="To an S3 bucket" {...checkbox(hasBucket)}
-        onChange={(value) => (keep({ ...kept, bucket: bucket ?? kept.bucket }), change({ S3Settings: value ? { ...kept.bucket, Disabled: false } : null }))} />
+      <Field
+        label="To an S3 bucket"
+        {...checkbox(hasBucket)}
+        onChange={(value) => (
+          keep({ ...kept, bucket: bucket ?? kept.bucket }),
+          change({ S3Settings: value ? { ...kept.bucket, Disabled: false } : null })
+        )}
+      />
       {hasBucket && (
-        <div class="columns">{bucketFields(bucket).map((each) => <Field {...each} onChange={(value) => change({ S3Settings: { ...bucket, [each.name]: settingOf(each, value) } })} />)}</div>
+        <div class="columns">
+          {bucketFields(bucket).map((each) => (
+            <Field
+              {...each}
+              onChange={(value) => change({ S3Settings: { ...bucket, [each.name]: settingOf(each, value) } })}
+            />
+          ))}
+        </div>
       )}
       <div class="bar">{test.button}</div>
       {test.answer && (
-        <Loaded answer={test.answer}>{(told) => (told.Success ? told.Messages.map((each) => <p class="note" role="status">{each}</p>) : <Problem error={told.Error} />)}</Loaded>
+        <Loaded answer={test.answer}>
+          {(told) =>
+            told.Success ? (
+              told.Messages.map((each) => (
+                <p class="note" role="status">
+                  {each}
+                </p>
+              ))
+            ) : (
+              <Problem error={told.Error} />
+            )
+          }
+        </Loaded>
       )}
       <Encryption {...props} />
     </>

@@ -15,13 +15,43 @@ export interface Kind {
 
 export const KINDS: Record<string, Kind> = {
   Backup: { title: "Backup", list: "PeriodicBackups", purpose: "Write full and incremental backups on a schedule." },
-  Replication: { title: "External replication", list: "ExternalReplications", stringType: "Raven", purpose: "Send every change to another database." },
+  Replication: {
+    title: "External replication",
+    list: "ExternalReplications",
+    stringType: "Raven",
+    purpose: "Send every change to another database.",
+  },
   Subscription: { title: "Subscription", purpose: "Deliver the documents of a query to a worker, at least once." },
-  RavenEtl: { title: "ETL to a database", list: "RavenEtls", stringType: "Raven", purpose: "Transform documents for another Pynori or RavenDB database." },
-  SqlEtl: { title: "ETL to SQL", list: "SqlEtls", stringType: "Sql", purpose: "Keep tables of PostgreSQL, MySQL or SQLite up to date." },
-  OlapEtl: { title: "ETL to Parquet", list: "OlapEtls", stringType: "Olap", purpose: "Write files for analytics to a folder or a bucket." },
-  QueueEtl: { title: "ETL to a queue", list: "QueueEtls", stringType: "Queue", purpose: "Publish messages to Kafka or RabbitMQ." },
-  CdcSink: { title: "Change data capture", list: "CdcSinks", stringType: "Sql", purpose: "Follow tables of PostgreSQL as documents." },
+  RavenEtl: {
+    title: "ETL to a database",
+    list: "RavenEtls",
+    stringType: "Raven",
+    purpose: "Transform documents for another Pynori or RavenDB database.",
+  },
+  SqlEtl: {
+    title: "ETL to SQL",
+    list: "SqlEtls",
+    stringType: "Sql",
+    purpose: "Keep tables of PostgreSQL, MySQL or SQLite up to date.",
+  },
+  OlapEtl: {
+    title: "ETL to Parquet",
+    list: "OlapEtls",
+    stringType: "Olap",
+    purpose: "Write files for analytics to a folder or a bucket.",
+  },
+  QueueEtl: {
+    title: "ETL to a queue",
+    list: "QueueEtls",
+    stringType: "Queue",
+    purpose: "Publish messages to Kafka or RabbitMQ.",
+  },
+  CdcSink: {
+    title: "Change data capture",
+    list: "CdcSinks",
+    stringType: "Sql",
+    purpose: "Follow tables of PostgreSQL as documents.",
+  },
 };
 
 export const needOf = (type: string): Need => (type === "Subscription" ? "write" : "admin");
