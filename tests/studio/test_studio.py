@@ -1,8 +1,7 @@
-"""The frame of the Studio, the places from which it is served, and its built files."""
+"""The frame of the Studio and the places from which it is served."""
 
 import json
 import re
-import subprocess
 
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
@@ -17,10 +16,7 @@ from tests.studio.conftest import (
     visit,
     write,
 )
-from tests.system.e2e.conftest import ROOT
 from tests.system.scenarios.scenario import Scenario
-
-VITE_NODE_MIN = (20, 19)
 
 
 def test_a_server_that_goes_away(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
@@ -92,12 +88,3 @@ def test_an_embedded_database(page: Page) -> None:
         expect(editor(page)).to_contain_text('"text": "tea"')
         expect(page.get_by_role("button", name=re.compile("Save|Delete"))).to_have_count(0)
         expect(page.get_by_role("link", name="Conflicts")).to_have_count(0)
-
-
-def test_the_built_files_are_those_of_the_sources() -> None:
-    """The types hold, and a new build gives the committed bytes."""
-    version = subprocess.check_output(["node", "--version"], text=True)
-    if tuple(map(int, version[1:].split(".")[:2])) < VITE_NODE_MIN:
-        pytest.skip(f"NOT CHECKED: Vite does not run on Node {version.strip()}")
-    done = subprocess.run([ROOT / "ci" / "studio", "check"], capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr

@@ -69,10 +69,14 @@ export function Search({
     return () => removeEventListener("keydown", focus);
   }, []);
 
+  function open(address: string) {
+    clear();
+    go(address);
+  }
   function onKeyDown(event: KeyboardEvent) {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step && options.length) setState({ text, active: (chosen + step + options.length) % options.length });
-    else if (event.key === "Enter" && !event.isComposing && options[chosen]) clear(), go(options[chosen][2]);
+    else if (event.key === "Enter" && !event.isComposing && options[chosen]) open(options[chosen][2]);
     else if (event.key === "Escape") clear();
     else return;
     event.preventDefault();
@@ -104,11 +108,13 @@ export function Search({
         onMouseDown={(event) => event.preventDefault()}
       >
         {options.map(([title, kind, address], index) => (
+          // biome-ignore lint/a11y/useKeyWithClickEvents: the input keeps the focus, and handles the keys for its options
           <div
             id={`found-${index}`}
+            tabIndex={-1}
             role="option"
             aria-selected={index === chosen}
-            onClick={() => (clear(), go(address))}
+            onClick={() => open(address)}
           >
             <bdi>{title}</bdi> <small class="quiet">{kind}</small>
           </div>

@@ -20,6 +20,9 @@ export async function watchConnection(): Promise<never> {
       if (!isGone && !isConnected.value) refresh();
       isConnected.value = !isGone;
     }
-    await new Promise<void>((resolve) => setTimeout((wake = resolve), isConnected.value ? POLL_MS : RETRY_MS));
+    await new Promise<void>((resolve) => {
+      wake = resolve;
+      setTimeout(resolve, isConnected.value ? POLL_MS : RETRY_MS);
+    });
   }
 }

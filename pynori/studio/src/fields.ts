@@ -27,21 +27,23 @@ const typeOf = (value: Json) =>
           : typeof value;
 
 export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldFacts[] {
-  const found = new Map<string, FieldFacts>();
+  const factsByPath = new Map<string, FieldFacts>();
   function visit(document: JsonObject, path: string, value: Json, depth: number) {
-    if (depth > depthMax || (found.size >= FIELDS_MAX && !found.has(path))) return;
-    const facts: FieldFacts = found.get(path) ?? { path, holders: new Set(), types: new Map(), values: [] };
-    found.set(path, facts);
+    if (depth > depthMax || (factsByPath.size >= FIELDS_MAX && !factsByPath.has(path))) return;
+    const facts: FieldFacts = factsByPath.get(path) ?? { path, holders: new Set(), types: new Map(), values: [] };
+    factsByPath.set(path, facts);
     facts.holders.add(document);
     facts.types.set(typeOf(value), (facts.types.get(typeOf(value)) ?? 0) + 1);
-    if (Array.isArray(value))
-      value.slice(0, ITEMS_MAX).forEach((each) => visit(document, `${path}[]`, each, depth + 1));
-    else if (isObject(value))
-      Object.entries(value).forEach(([name, each]) => visit(document, `${path}.${name}`, each, depth + 1));
-    else if (value !== null) facts.values.push(value);
+    if (Array.isArray(value)) {
+      for (const item of value.slice(0, ITEMS_MAX)) visit(document, `${path}[]`, item, depth + 1);
+    } else if (isObject(value)) {
+      for (const [name, inner] of Object.entries(value)) visit(document, `${path}.${name}`, inner, depth + 1);
+    } else if (value !== null) {
+      facts.values.push(value);
+    }
   }
   for (const document of documents) {
     for (const [name, value] of Object.entries(document)) if (name !== "@metadata") visit(document, name, value, 1);
   }
-  return [...found.values()];
+  return [...factsByPath.values()];
 }

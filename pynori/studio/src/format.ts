@@ -11,14 +11,43 @@ export function size(bytes: number): string {
   return `${bytes.toLocaleString("en", { maximumFractionDigits: unit && bytes < 10 ? 1 : 0 })} ${units[unit]}`;
 }
 
+/** Quotes a string so that a POSIX shell reads it as one word. */
 export const shellWord = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
-export const quoted = (name: string) => `'${name.replace(/['\\]/g, "\\$&")}'`;
+/** Escapes a string for use between two of the given quotes in RQL. */
+export const escaped = (text: string, quote: string) => text.replaceAll("\\", "\\\\").replaceAll(quote, `\\${quote}`);
+
+/** Writes a string or a name as an RQL string literal. */
+export const quoted = (name: string) => `'${escaped(name, "'")}'`;
+
+const ESCAPED_CHARACTERS: Record<string, string> = {
+  n: "\n",
+  r: "\r",
+  t: "\t",
+  "/": "/",
+  "\\": "\\",
+  "'": "'",
+  '"': '"',
+};
+
+/** Reads an RQL string literal, in either kind of quotes. An unknown escape keeps its backslash, as on the server. */
+export function unquoted(literal: string): string {
+  const quote = literal[0];
+  return literal.slice(1, -1).replace(/\\u([\da-fA-F]{4})|\\(.)|''|""/gs, (match, hex?: string, character?: string) => {
+    if (hex) return String.fromCharCode(Number.parseInt(hex, 16));
+    if (character) return ESCAPED_CHARACTERS[character] ?? match;
+    return match[0] === quote ? quote : match;
+  });
+}
 
 export const queryOf = (collection?: string) => `from ${collection ? quoted(collection) : "@all_docs"}`;
 
-/** A field as RQL takes it. */
-export const fieldName = (path: string) => (/^[\p{L}_][\p{L}\w.[\]()]*$/u.test(path) ? path : quoted(path));
+const PATH = String.raw`[\p{L}_][\p{L}\w]*(?:\[\d*\]|\.[\p{L}\w]+)*`;
+// Automatic indexes also have fields with names such as id() and search(Name).
+const PLAIN_FIELD = new RegExp(String.raw`^(?:${PATH}(?:\(\))?|(?:search|exact)\(${PATH}\))$`, "u");
+
+/** Writes the path of a field for RQL, in quotes unless it is valid without them. */
+export const fieldName = (path: string) => (PLAIN_FIELD.test(path) ? path : quoted(path));
 
 export function duration(ms: number): string {
   const [unit, length] = (

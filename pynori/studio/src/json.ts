@@ -36,11 +36,19 @@ export const member = (value: Json | undefined, name: string): Json | undefined 
 
 /** The value at a path such as Address.City. A path through an array, as in Lines[].Product, gives an array. */
 export function valueAt(value: Json | undefined, path: string): Json | undefined {
-  if (member(value, path) !== undefined) return member(value, path); // a name may have dots
-  const [, name, isList, rest] = /^(.*?)(\[\])?(?:\.(.*))?$/s.exec(path)!;
-  const inner = member(value, name);
-  if (rest === undefined) return inner;
-  return isList && Array.isArray(inner) ? inner.map((each) => valueAt(each, rest) ?? null) : valueAt(inner, rest);
+  const direct = member(value, path);
+  if (direct !== undefined) return direct;
+  // A name may contain dots, so each dot in turn is tried as the end of the first name.
+  for (const separator of path.matchAll(/(\[\])?\.|\[\]$/g)) {
+    const inner = member(value, path.slice(0, separator.index));
+    if (inner === undefined) continue;
+    if (separator[0] === "[]") return inner;
+    const rest = path.slice(separator.index + separator[0].length);
+    if (separator[1] && Array.isArray(inner)) return inner.map((item) => valueAt(item, rest) ?? null);
+    const nested = valueAt(inner, rest);
+    if (nested !== undefined) return nested;
+  }
+  return undefined;
 }
 
 export function metadata(document: Json, name: string): string {

@@ -27,15 +27,17 @@ function tokenEnd(text: string, start: number): number {
   return end;
 }
 
-/** Calls `visit` for each token, until it returns true. */
-function scan(text: string, visit: (token: string, start: number) => boolean | void): void {
-  for (let start = 0; start < text.length; ) {
-    if (" \t\r\n".includes(text[start])) start++;
-    else {
-      const end = tokenEnd(text, start);
-      if (visit(text.slice(start, end), start)) return;
-      start = end;
+/** Yields each token of a text with the position at which it starts. */
+function* tokensOf(text: string): Generator<[token: string, start: number]> {
+  let start = 0;
+  while (start < text.length) {
+    if (" \t\r\n".includes(text[start])) {
+      start++;
+      continue;
     }
+    const end = tokenEnd(text, start);
+    yield [text.slice(start, end), start];
+    start = end;
   }
 }
 
@@ -50,51 +52,68 @@ function isScalar(token: string): boolean {
 
 /** The position of the first token that JSON does not allow. Browsers do not always tell it. */
 function faultOf(text: string): number {
-  const closers: string[] = [];
-  let [fault, last, wanted] = [text.length, "", "value"];
-  scan(text, (token, start) => {
-    const closes = token === closers.at(-1) && (wanted === "," || last === "{" || last === "[");
-    last = token;
-    if (closes) [wanted] = [",", closers.pop()];
-    else if (wanted === "value" && (token === "{" || token === "[")) {
+  const closers: string[] = []; // the brackets that would close the open arrays and objects, innermost last
+  let expected = "value";
+  let previous = "";
+  for (const [token, start] of tokensOf(text)) {
+    const mayClose = expected === "," || previous === "{" || previous === "[";
+    if (mayClose && token === closers.at(-1)) {
+      closers.pop();
+      expected = ",";
+    } else if (expected === "value" && (token === "{" || token === "[")) {
       closers.push(token === "{" ? "}" : "]");
-      wanted = token === "{" ? "name" : "value";
-    } else if (wanted === "value" && isScalar(token)) wanted = ",";
-    else if (wanted === "name" && token[0] === '"' && isScalar(token)) wanted = ":";
-    else if (wanted === token && closers.length) wanted = token === "," && closers.at(-1) === "}" ? "name" : "value";
-    else return (fault = start) >= 0;
-  });
-  return fault;
+      expected = token === "{" ? "name" : "value";
+    } else if (expected === "value" && isScalar(token)) {
+      expected = ",";
+    } else if (expected === "name" && token[0] === '"' && isScalar(token)) {
+      expected = ":";
+    } else if ((token === "," || token === ":") && token === expected && closers.length) {
+      expected = token === "," && closers.at(-1) === "}" ? "name" : "value";
+    } else {
+      return start;
+    }
+    previous = token;
+  }
+  return text.length;
 }
 
-/** Valid JSON with a line for each member and item. */
+/** Indents valid JSON, with a line for each member and item. */
 export function pretty(text: string): string {
   const parts: string[] = [];
-  let [depth, isOpened] = [0, false];
-  const line = () => `\n${"  ".repeat(depth)}`;
-  scan(text, (token) => {
+  let depth = 0;
+  let followsOpener = false;
+  const newLine = () => `\n${"  ".repeat(depth)}`;
+  for (const [token] of tokensOf(text)) {
     const closes = token === "}" || token === "]";
     if (closes) depth--;
-    if (closes !== isOpened) parts.push(line());
-    parts.push(token === "," ? `,${line()}` : token === ":" ? ": " : token);
-    isOpened = token === "{" || token === "[";
-    if (isOpened) depth++;
-  });
+    const isEmptyContainer = closes && followsOpener;
+    if ((closes || followsOpener) && !isEmptyContainer) parts.push(newLine());
+    if (token === ",") parts.push(`,${newLine()}`);
+    else if (token === ":") parts.push(": ");
+    else parts.push(token);
+    followsOpener = token === "{" || token === "[";
+    if (followsOpener) depth++;
+  }
   return parts.join("");
 }
 
-/** The texts directly within a valid array or object; in an object, names and values take turns. */
+/** Returns the texts directly within a valid array or object. In an object, names and values alternate. */
 export function itemsOf(text: string): string[] {
   const items: string[] = [];
-  let [depth, from] = [0, 0];
-  scan(text, (token, start) => {
-    if (token === "{" || token === "[") {
-      if (++depth === 1) from = start + 1;
-    } else if (token === "}" || token === "]" ? --depth === 0 : depth === 1 && (token === "," || token === ":")) {
-      items.push(text.slice(from, start).trim());
-      from = start + 1;
+  let depth = 0;
+  let itemStart = 0;
+  for (const [token, start] of tokensOf(text)) {
+    const opens = token === "{" || token === "[";
+    const closes = token === "}" || token === "]";
+    if (opens) depth++;
+    if (depth === 1 && (closes || token === "," || token === ":")) {
+      items.push(text.slice(itemStart, start).trim());
+      itemStart = start + 1;
+    } else if (depth === 1 && opens) {
+      itemStart = start + 1;
     }
-  });
+    if (closes) depth--;
+  }
   return items.filter(Boolean);
 }
 

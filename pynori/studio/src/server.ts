@@ -91,19 +91,16 @@ export function asCurl(call: Call): string {
   const words = [CURL, ...(methodOf(call) === "GET" ? [] : ["-X", methodOf(call)]), shellWord(urlOf(call.path))];
   for (const [name, value] of Object.entries(call.headers ?? {})) words.push("-H", shellWord(`${name}: ${value}`));
   if (body instanceof FormData) {
-    body.forEach((value, name) =>
-      words.push(
-        typeof value === "string"
-          ? `--form-string ${shellWord(`${name}=${value}`)}`
-          : `-F ${shellWord(`${name}=${file(value)}`)}`,
-      ),
-    );
+    for (const [name, value] of body) {
+      if (typeof value === "string") words.push("--form-string", shellWord(`${name}=${value}`));
+      else words.push("-F", shellWord(`${name}=${file(value)}`));
+    }
   } else if (body instanceof Blob) words.push("--data-binary", shellWord(file(body)));
   else if (body) words.push("--data-raw", shellWord(body));
   return words.join(" ");
 }
 
-async function valueOf(response: Response, as: Call["as"]): Promise<unknown> {
+async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
   if (as === "blob") return response.blob();
   const text = await response.text();
   return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseFigures(text);
@@ -127,7 +124,7 @@ export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answe
     status = response.status;
     const { headers } = response;
     if (response.ok || status === call.alsoAnswers)
-      return { status, headers, value: (await valueOf(response, call.as)) as Value };
+      return { status, headers, value: (await readBody(response, call.as)) as Value };
     const refusal: { Message?: string } | null = await response.json().catch(() => null);
     if (!refusal && GATEWAY_STATUSES.includes(status)) return gone();
     return { status, headers, error: refusal?.Message || `The server responded with status ${status}.` };
@@ -154,7 +151,7 @@ export function useAnswer<Value>(call: Call | undefined, everyMs?: number, versi
   useLayoutEffect(() => {
     if (!call) return;
     const controller = new AbortController();
-    let timer: number | undefined;
+    let timer: ReturnType<typeof setTimeout> | undefined;
     async function poll(isFirst: boolean) {
       if (isFirst || !document.hidden) {
         const sent = early.get(key) as Promise<Answer<Value>> | undefined;

@@ -100,7 +100,11 @@ const diagnosticsOf = (mark: Mark | undefined, length: number) =>
 
 function extensionsOf(now: { current: EditorProps }, onText: (text: string) => void): Extension[] {
   const { label, language, onChange, complete } = now.current;
-  const submit = (view: EditorView) => (closeCompletion(view), now.current.onSubmit?.(), Boolean(now.current.onSubmit));
+  const submit = (view: EditorView) => {
+    closeCompletion(view);
+    now.current.onSubmit?.();
+    return Boolean(now.current.onSubmit);
+  };
   // A list that arrives after the focus has left would stay open.
   const offer: CompletionSource = async (context) => {
     const found = await now.current.complete!(context);
@@ -150,11 +154,13 @@ export function CodeEditor(props: EditorProps) {
 
   useLayoutEffect(() => {
     const root = host.current!.shadowRoot ?? host.current!.attachShadow({ mode: "open" });
-    const extensions = extensionsOf(
-      now,
-      (text) => text !== shown.current && now.current.onChange?.((shown.current = text)),
-    );
-    view.current = new EditorView({ doc: (shown.current = value), extensions, root, parent: root });
+    const extensions = extensionsOf(now, (text) => {
+      if (text === shown.current || !now.current.onChange) return;
+      shown.current = text;
+      now.current.onChange(text);
+    });
+    shown.current = value;
+    view.current = new EditorView({ doc: value, extensions, root, parent: root });
     if (props.takesFocus && document.activeElement?.matches("main, body")) view.current.focus();
     return () => view.current!.destroy();
   }, [language, Boolean(props.onChange)]);

@@ -30,7 +30,10 @@ export function FileDrop({ onFiles, many, isSmall, children }: Props) {
       <input
         type="file"
         multiple={many}
-        onChange={({ currentTarget }) => (take(currentTarget.files), (currentTarget.value = ""))}
+        onChange={({ currentTarget }) => {
+          take(currentTarget.files);
+          currentTarget.value = "";
+        }}
       />
     </label>
   );

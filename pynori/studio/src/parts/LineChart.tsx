@@ -54,7 +54,7 @@ export function LineChart({
     const element = host.current!;
     const lines = { stroke: "#8883", width: 1 };
     const axis = { stroke: () => getComputedStyle(element).color, grid: lines, ticks: lines };
-    const made = (plot.current = new Plot(
+    const chart = new Plot(
       {
         width: element.clientWidth,
         height,
@@ -97,14 +97,15 @@ export function LineChart({
       },
       data,
       element,
-    ));
+    );
+    plot.current = chart;
     const observer = new ResizeObserver(() =>
-      requestAnimationFrame(() => made.setSize({ width: element.clientWidth, height })),
+      requestAnimationFrame(() => chart.setSize({ width: element.clientWidth, height })),
     );
     observer.observe(element);
     return () => {
       observer.disconnect();
-      made.destroy();
+      chart.destroy();
     };
   }, [JSON.stringify(series.map((each) => each.label)), xLabel, height, theme.value]);
   useLayoutEffect(() => plot.current!.setData(data), [x, series]);

@@ -89,14 +89,25 @@ function Followed<Result>(props: Props<Result>) {
   useEffect(() => {
     const place = () =>
       JSON.stringify([route.value.page, ...["database", "collection", "query"].map((name) => route.value.given[name])]);
-    const [begun, key] = [place(), `${props.database} ${props.id}`];
+    const begun = place();
+    const key = `${props.database} ${props.id}`;
     const onEnd = ({ Status }: OperationState<Result>) =>
       Status !== "Faulted" && setTimeout(dropBackground, ENDED_SHOWN_MS, key);
     const moved = <Watched id={props.id} database={props.database} label={props.label} onEnd={onEnd} />;
-    return () =>
-      void (hasEnded.current || place() === begun || (background.value = { ...background.value, [key]: moved }));
+    return () => {
+      const hasLeftPage = place() !== begun;
+      if (hasLeftPage && !hasEnded.current) background.value = { ...background.value, [key]: moved };
+    };
   }, []);
-  return <Watched {...props} onEnd={(state) => ((hasEnded.current = true), props.onEnd?.(state))} />;
+  return (
+    <Watched
+      {...props}
+      onEnd={(state) => {
+        hasEnded.current = true;
+        props.onEnd?.(state);
+      }}
+    />
+  );
 }
 
 export const Operation = <Result,>(props: Props<Result>) => <Followed key={props.id} {...props} />;

@@ -34,7 +34,10 @@ function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
   return (
     <span
       class="grip"
-      onPointerDown={(event) => (event.preventDefault(), event.currentTarget.setPointerCapture(event.pointerId))}
+      onPointerDown={(event) => {
+        event.preventDefault();
+        event.currentTarget.setPointerCapture(event.pointerId);
+      }}
       onPointerMove={onMove}
     />
   );
@@ -175,7 +178,9 @@ export function Table(props: Props) {
   useEffect(() => source?.onSight(first, first + length), [first, length]);
   const rowsByPixel = () =>
     (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
-  useLayoutEffect(() => void (panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel()), []);
+  useLayoutEffect(() => {
+    panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel();
+  }, []);
   const isId = useIsId();
   const gap = (height: number) => height >= 1 && <tr aria-hidden style={{ height: `${height}px` }} />;
 

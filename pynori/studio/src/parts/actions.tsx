@@ -25,8 +25,11 @@ export async function perform<Value>(label: string, call: Call, done?: string): 
   const entry = { label, curl: asCurl(call), error: answer.error };
   performed.value = [entry, ...performed.value].slice(0, HISTORY_MAX);
   if (done && !answer.error) {
-    const shown = (notice.value = { ...entry, text: done });
-    setTimeout(() => notice.value === shown && (notice.value = undefined), NOTICE_MS);
+    const shown = { ...entry, text: done };
+    notice.value = shown;
+    setTimeout(() => {
+      if (notice.value === shown) notice.value = undefined;
+    }, NOTICE_MS);
   }
   setTimeout(refresh); // after the caller has left a page whose subject is gone
   return answer;
@@ -248,7 +251,7 @@ export function Form<Value>(props: FormProps<Value>) {
       )}
       <Problem error={state.error} />
       <div class="bar">
-        <button class={kind} disabled={isHeld}>
+        <button type="submit" class={kind} disabled={isHeld}>
           {label}
         </button>
         {props.buttons}

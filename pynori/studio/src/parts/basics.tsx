@@ -148,7 +148,10 @@ export function lazy<Props extends object>(load: () => Promise<ComponentType<Pro
   const preload = async () =>
     Boolean(Loaded) ||
     load().then(
-      (found) => Boolean((Loaded = found)),
+      (component) => {
+        Loaded = component;
+        return true;
+      },
       () => false,
     );
   function Lazy(props: Props) {

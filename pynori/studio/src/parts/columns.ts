@@ -5,6 +5,7 @@ const FITTED_ROWS = 100;
 const CELL_LENGTH_MAX = 300;
 const WIDTH_MAX = 36; // characters
 const CONTENT_WIDTH_MAX = 56;
+const HALF_CHARACTER_AT_END = /[\ud800-\udbff]$/; // the first half of a surrogate pair
 const WHOLE_SECONDS = /^(\d{4}-\d\d-\d\dT[\d:]{8})\.0+(Z?)$/;
 
 export interface Column {
@@ -23,7 +24,8 @@ function scoreOf(row: JsonObject): number | undefined {
 export function textOf(value: Json | undefined): string {
   const text =
     value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
-  return (text.length > CELL_LENGTH_MAX ? `${text.slice(0, CELL_LENGTH_MAX)}…` : text).replace(/\r?\n|\r/g, " ↵ ");
+  const start = text.slice(0, CELL_LENGTH_MAX).replace(HALF_CHARACTER_AT_END, "");
+  return (text.length > CELL_LENGTH_MAX ? `${start}…` : text).replace(/\r?\n|\r/g, " ↵ ");
 }
 
 /** For documents of many collections, which have no columns in common. */

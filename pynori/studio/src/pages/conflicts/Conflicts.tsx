@@ -51,7 +51,8 @@ function Open({ database }: { database: string }) {
 function Conflict({ database, id }: { database: string; id: string }) {
   const answer = useAnswer<string>(versionsCall(database, id), POLL_MS);
   const last = useRef<string>(); // a poll that fails must not close the editor
-  const response = (last.current = answer.value ?? last.current);
+  const response = answer.value ?? last.current;
+  last.current = response;
   const versions = useMemo(() => versionsOf(response ?? "{}"), [response]);
   return (
     <>

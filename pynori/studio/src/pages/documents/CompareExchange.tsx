@@ -21,14 +21,14 @@ interface Entry {
 
 const NEW: Entry = { Key: "", Index: 0, Value: { Object: "" } };
 
-const valueOf = (entry: Entry): Json => entry.Value?.Object ?? null;
+const storedValue = (entry: Entry): Json => entry.Value?.Object ?? null;
 
 const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject | null }) =>
   !Successful &&
   `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${spell(Value.Object)}` : "no value"}.`;
 
 function Change({ database, entry, onClose }: { database: string; entry: Entry; onClose: () => void }) {
-  const [text, setText] = useState(spell(valueOf(entry), ""));
+  const [text, setText] = useState(spell(storedValue(entry), ""));
   const expiry = {
     name: "expires",
     label: "Expires",
@@ -107,7 +107,7 @@ export function CompareExchange({ database }: { database: string }) {
           keyOf={(each) => each.Key}
           columns={[
             { title: "Key", cell: (each) => each.Key },
-            { title: "Value", kind: "wrap", cell: (each) => <code>{spell(valueOf(each)).slice(0, 1_000)}</code> },
+            { title: "Value", kind: "wrap", cell: (each) => <code>{spell(storedValue(each)).slice(0, 1_000)}</code> },
             { title: "Index", kind: "number", cell: (each) => each.Index },
             {
               title: "Expires",

@@ -162,7 +162,10 @@ function useDraft(database: string, id: string) {
     },
   );
   useUnsaved(Boolean(draft));
-  const replace = (next?: Draft) => (setDraft(next), saving.forget());
+  const replace = (next?: Draft) => {
+    setDraft(next);
+    saving.forget();
+  };
   const change = (text: string) => replace(text === shown!.base ? undefined : { ...shown!, text });
   return {
     answer,
@@ -202,7 +205,10 @@ function Existing({ database, id }: { database: string; id: string }) {
             needs="write"
             title={`Delete the document ${id}?`}
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
-            onDone={() => ((unsaved.isThere = false), go(linkWithin("databases/documents", { collection })))}
+            onDone={() => {
+              unsaved.isThere = false;
+              go(linkWithin("databases/documents", { collection }));
+            }}
           >
             <p>Its attachments, counters and time series are deleted too.</p>
           </Action>

@@ -129,7 +129,10 @@ function Fresh({
         language="json"
         fills
         value={text}
-        onChange={(to) => (setText(to), saving.forget())}
+        onChange={(to) => {
+          setText(to);
+          saving.forget();
+        }}
         onSubmit={saving.save}
       />
     </>

@@ -41,7 +41,9 @@ export function useStored(database: string, id?: string, isFollowed?: boolean) {
 export function useUnsaved(isThere: boolean) {
   useLayoutEffect(() => {
     unsaved.isThere = isThere;
-    return () => void (unsaved.isThere = false);
+    return () => {
+      unsaved.isThere = false;
+    };
   }, [isThere]);
 }
 
@@ -76,8 +78,10 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
   }
   useLayoutEffect(() => {
     function onKey(event: KeyboardEvent) {
-      if (event.key === "s" && (event.ctrlKey || event.metaKey) && !event.defaultPrevented)
-        event.preventDefault(), save();
+      if (event.key === "s" && (event.ctrlKey || event.metaKey) && !event.defaultPrevented) {
+        event.preventDefault();
+        save();
+      }
     }
     addEventListener("keydown", onKey);
     return () => removeEventListener("keydown", onKey);

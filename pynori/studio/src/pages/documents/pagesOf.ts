@@ -48,7 +48,10 @@ export function usePages(database: string, collection: string | undefined, first
         setUnusual((last) => withUnusual(last, firstPage, rows));
       }
     }, SCROLL_PAUSE_MS);
-    return () => (controller.abort(), clearTimeout(timer));
+    return () => {
+      controller.abort();
+      clearTimeout(timer);
+    };
   }, [from, to, round]);
   return {
     error,

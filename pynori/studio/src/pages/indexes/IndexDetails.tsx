@@ -219,7 +219,7 @@ function Tree(props: Props) {
           Only the groups of the document
           <input name="id" key={id} defaultValue={id} placeholder="id" />
         </label>
-        <button>Show</button>
+        <button type="submit">Show</button>
         <Argument
           name="documents"
           label="Documents to read"

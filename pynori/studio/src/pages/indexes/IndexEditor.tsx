@@ -60,8 +60,9 @@ function useExample(database: string): Example | undefined {
     Object.entries(value?.Results[0] ?? {}).find(
       ([name, each]) => /^[a-z]\w*$/i.test(name) && typeof each === "string",
     )?.[0] ?? "Name";
-  const found = useRef<Example>();
-  return (found.current ??= value || error ? { collection, field } : undefined);
+  const example = useRef<Example>();
+  if (value || error) example.current ??= { collection, field };
+  return example.current;
 }
 
 const sourceOf = (map: string) =>

@@ -50,7 +50,7 @@ function usePages<Entry>(path: string, tags: string[], isPaused: boolean) {
       setAnswers((last) => ({ ...last, [node]: { error, status, value: joined(last[node]?.value) } }));
       setTimeout(poll, error ? 5 * POLL_MS : POLL_MS, node);
     }
-    tags.forEach((each) => poll(each));
+    for (const tag of tags) poll(tag);
     return () => controller.abort();
   }, [isPaused]);
   return answers;

@@ -5,7 +5,12 @@ import { go, unsaved } from "../../route";
 
 export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
   const [draft, setDraft] = useState(first);
-  useEffect(() => () => void (unsaved.isThere = false), []);
+  useEffect(
+    () => () => {
+      unsaved.isThere = false;
+    },
+    [],
+  );
   return [
     draft,
     (changed) => {

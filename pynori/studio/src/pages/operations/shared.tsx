@@ -126,7 +126,7 @@ export function Loaded<Value>({
   answer: Answer<Value>;
   children: (value: Value) => ComponentChildren;
 }) {
-  return answer.value ? <>{children(answer.value)}</> : <Pending answer={answer} />;
+  return answer.value ? children(answer.value) : <Pending answer={answer} />;
 }
 
 export const Badge = ({ text, isBad, isPlain }: { text: string; isBad?: boolean; isPlain?: boolean }) => (

@@ -37,7 +37,10 @@ export const PastLink = ({ past: { query, parameters }, onClick }: { past: Past;
 export function History({ database }: { database: string }) {
   const [rows, setRows] = useState<Past[]>();
   const close = () => setRows(undefined);
-  const store = (next: Past[]) => (remember(`queries/${database}`, next), setRows(next));
+  const store = (next: Past[]) => {
+    remember(`queries/${database}`, next);
+    setRows(next);
+  };
   const star = (past: Past) => (
     <button
       type="button"

@@ -159,7 +159,9 @@ function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
         {label}
       </a>
     ) : (
-      <button disabled>{label}</button>
+      <button type="button" disabled>
+        {label}
+      </button>
     );
   return (
     <>

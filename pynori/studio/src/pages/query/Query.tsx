@@ -68,7 +68,10 @@ function useSyntaxMark(database: string, text: string): Mark | undefined {
       const mark = markOf(text, value?.Error ?? undefined);
       if (value) setFound({ text, mark: mark && mark.from < text.trimEnd().length ? mark : undefined });
     }, TYPING_PAUSE_MS);
-    return () => (controller.abort(), clearTimeout(timer));
+    return () => {
+      controller.abort();
+      clearTimeout(timer);
+    };
   }, [text]);
   return found?.text === text ? found.mark : undefined;
 }
@@ -130,7 +133,7 @@ function QueryForm({ database, query, parameters, error, isRunning, onRun, onCan
             Cancel the query
           </button>
         )}
-        <button class="primary" aria-busy={isRunning}>
+        <button type="submit" class="primary" aria-busy={isRunning}>
           {patchOf(draft.query) ? "Preview" : "Run"} <kbd aria-hidden>Ctrl+Enter</kbd>
         </button>
       </div>

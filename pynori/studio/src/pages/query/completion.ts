@@ -1,7 +1,7 @@
 // Completes collections, indexes, fields, functions and keywords. Fields are those of some stored documents.
 import type { Completion, CompletionSource } from "@codemirror/autocomplete";
 import { fieldsOf } from "../../fields";
-import { fieldName, quoted } from "../../format";
+import { escaped, fieldName, quoted } from "../../format";
 import type { JsonObject } from "../../json";
 import { ask, databasePath } from "../../server";
 import { listing } from "../documents/pagesOf";
@@ -58,7 +58,11 @@ export function completion(database: string, collections: string[]): CompletionS
     const [, index, quote] = /\bfrom\s+(index\s+)?(['"]?)$/i.exec(before) ?? [];
     if (quote !== undefined) {
       const names = !index ? [...collections, "@all_docs"] : await indexes();
-      const options = names.map((label) => ({ label, apply: quote || PLAIN_NAME.test(label) ? label : quoted(label) }));
+      const asTyped = (name: string) => {
+        if (quote) return escaped(name, quote);
+        return PLAIN_NAME.test(name) ? name : quoted(name);
+      };
+      const options = names.map((label) => ({ label, apply: asTyped(label) }));
       return { from: word.from, options: index || quote ? options : [...options, { label: "index", boost: -1 }] };
     }
     const isInString = (before.replace(/\\./g, "").match(/'/g)?.length ?? 0) % 2;

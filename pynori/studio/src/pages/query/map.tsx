@@ -35,8 +35,13 @@ function locationOf(value: Json): Location | undefined {
 function land(): string {
   const { scale, translate } = world.transform;
   const arcs = world.arcs.map((arc) => {
-    const at = [0, 0];
-    return arc.map((step) => step.map((each, axis) => (at[axis] += each) * scale[axis] + translate[axis]));
+    let x = 0;
+    let y = 0;
+    return arc.map(([stepX, stepY]) => {
+      x += stepX;
+      y += stepY;
+      return [x * scale[0] + translate[0], y * scale[1] + translate[1]];
+    });
   });
   const rings = world.objects.countries.geometries.flatMap(
     (each) => (each.type === "Polygon" ? each.arcs : each.arcs.flat()) as number[][],
@@ -44,9 +49,13 @@ function land(): string {
   return rings
     .map((ring) => {
       const points = ring.flatMap((index) => (index < 0 ? arcs[~index].toReversed() : arcs[index]));
-      let [last] = points[0];
-      // A ring that crosses 180° goes on beyond it.
-      return `M${points.map(([x, y]) => `${((last = x + 360 * Math.round((last - x) / 360))).toFixed(2)} ${y.toFixed(2)}`).join(" ")}Z`;
+      let [longitude] = points[0];
+      const corners = points.map(([x, y]) => {
+        // A ring that crosses 180° continues beyond it, instead of jumping to the other edge of the map.
+        longitude = x + 360 * Math.round((longitude - x) / 360);
+        return `${longitude.toFixed(2)} ${y.toFixed(2)}`;
+      });
+      return `M${corners.join(" ")}Z`;
     })
     .join("");
 }
@@ -100,7 +109,10 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
   }
   function onKeyDown(event: KeyboardEvent) {
     const step = { ArrowLeft: [60, 0], ArrowRight: [-60, 0], ArrowUp: [0, 60], ArrowDown: [0, -60] }[event.key];
-    if (step) event.preventDefault(), pan(step[0], step[1]);
+    if (step) {
+      event.preventDefault();
+      pan(step[0], step[1]);
+    }
   }
   const step = GRID_STEPS.find((each) => each * across > 70) ?? 90;
   const lines = (middle: number, limit: number) =>
@@ -109,6 +121,7 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
     ).filter((each) => Math.abs(each) <= limit);
   return (
     <section class="map" tabIndex={0} aria-label={`Map of ${counted(points.length, "location")}`} onKeyDown={onKeyDown}>
+      {/* biome-ignore lint/a11y/noSvgWithoutTitle: the section has the label, and a title would show as a tooltip everywhere */}
       <svg
         ref={svg}
         onWheel={onWheel}

@@ -1,24 +1,45 @@
 // What the query page needs to know of a query's text. The server alone parses it.
+import { unquoted } from "../../format";
 import type { Mark } from "../../jsonText";
 
-const LITERAL = /'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|`(?:[^`\\]|\\.)*`?|\/\/[^\n]*|\/\*.*?\*\//gs;
-const SOURCE = /^from\s+(index\s+)?(?:'((?:[^'\\]|\\.)*)'|"([^"]*)"|([^\s(]+))(?:\s+(?:as\s+)?(\w+))?/i;
+const STRING_OR_COMMENT = /'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|`(?:[^`\\]|\\.)*`?|\/\/[^\n]*|\/\*.*?\*\//gs;
+const QUOTED_NAME = /'(?:[^'\\]|\\.|'')*'|"(?:[^"\\]|\\.|"")*"/s.source;
+const SOURCE = new RegExp(
+  String.raw`^from\s+(index\s+)?(?:(${QUOTED_NAME})|([^\s(]+))(?:\s+(?:as\s+)?([\p{L}\w]+))?`,
+  "isu",
+);
 const CLAUSES = /^(where|group|order|load|select|include|limit|offset|update|filter)$/i;
 
-/** The query with spaces in the place of its strings, its comments and all that is within brackets. */
+// Keywords are not reserved: in `where Limit > 3` and `o.Include` they are the names of fields.
+const NOT_WITHIN_NAME = String.raw`(?<![\p{L}\w.$@])`;
+const NOT_AN_OPERAND = String.raw`(?<!(?:${NOT_WITHIN_NAME}(?:where|and|or|not|by|select|as|from|filter|include|load)|[,=<>])\s*)`;
+const INCLUDE = new RegExp(String.raw`${NOT_WITHIN_NAME}include(?<=${NOT_AN_OPERAND}include)(?![\p{L}\w])`, "iu");
+const PAGING = new RegExp(String.raw`${NOT_WITHIN_NAME}(?:limit|offset)\s+[\d$]`, "iu");
+const AFTER_INCLUDES = new RegExp(String.raw`${NOT_WITHIN_NAME}(?:limit|offset|filter_limit)\s+[\d$]`, "iu");
+
+/**
+ * Returns a text of the same length as the query, in which keywords can be searched for safely.
+ * Strings become runs of quotes. Comments, and everything within brackets, become spaces.
+ */
 function outline(query: string): string {
+  const masked = query.replace(STRING_OR_COMMENT, (match) => (match[0] === "/" ? " " : "'").repeat(match.length));
   let depth = 0;
-  return query
-    .replace(LITERAL, (each) => " ".repeat(each.length))
-    .replace(/[^]/g, (each) =>
-      ("({".includes(each) ? depth++ : ")}".includes(each) ? --depth : depth) > 0 ? " " : each,
-    );
+  return masked.replace(/./gs, (character) => {
+    if (")}".includes(character)) depth--;
+    const isWithinBrackets = depth > 0;
+    if ("({".includes(character)) depth++;
+    return isWithinBrackets ? " " : character;
+  });
 }
 
+/** Returns the position of the first match of a pattern, or the end of the text. */
+const positionOf = (pattern: RegExp, text: string) => pattern.exec(text)?.index ?? text.length;
+
+/** Returns the collection or index that a query reads, and its alias. */
 export function sourceOf(query: string): { name?: string; isIndex?: boolean; alias?: string } {
-  const [, index, single, double, bare, alias] = SOURCE.exec(query.slice(outline(query).search(/\bfrom\b/i))) ?? [];
+  const [, index, inQuotes, bare, alias] = SOURCE.exec(query.slice(outline(query).search(/\bfrom\b/i))) ?? [];
   return {
-    name: single?.replace(/\\(.)/g, "$1") ?? double ?? bare,
+    name: inQuotes ? unquoted(inQuotes) : bare,
     isIndex: Boolean(index),
     alias: alias && !CLAUSES.test(alias) ? alias : undefined,
   };
@@ -31,7 +52,7 @@ export function patchOf(query: string): { finder: string; script: string } | und
   if (!update) return undefined;
   const end = update.index + update[0].length;
   const { alias } = sourceOf(query);
-  const load = /\bload\s[^]*/i.exec(shape.slice(0, update.index));
+  const load = /\bload\s.*/is.exec(shape.slice(0, update.index));
   const loads = [...(load?.[0] ?? "").matchAll(/([\w.[\]]+)\s+as\s+(\w+)/gi)].map(
     ([, path, name]) => `var ${name} = load(${path.replace(/\[\]$/, "")}); `,
   );
@@ -50,20 +71,22 @@ export const isNarrowed = (query: string) => /\b(limit|offset|filter)\b/i.test(o
 
 /** An export has only results, and refuses a query with includes. */
 export function withoutIncludes(query: string): string {
-  const found = /(?<![.\w])include\s[^]*?(?=\b(limit|offset|filter_limit)\b|$)/i.exec(outline(query));
-  return found ? query.slice(0, found.index) + query.slice(found.index + found[0].length) : query;
+  const shape = outline(query);
+  const start = positionOf(INCLUDE, shape);
+  const end = start + positionOf(AFTER_INCLUDES, shape.slice(start));
+  return query.slice(0, start) + query.slice(end);
 }
 
 /** The query as a patch that does nothing yet. */
 export function withUpdate(given: string): string {
   const query = withoutIncludes(given);
-  const end = outline(query).search(/\b(limit|offset)\b|$/i);
+  const end = positionOf(PAGING, outline(query));
   return `${query.slice(0, end).trimEnd()}\nupdate {\n  // For example: ${sourceOf(query).alias ?? "this"}.Seen = true\n}\n${query.slice(end)}`.trimEnd();
 }
 
 export function withTimings(query: string): string {
   const shape = outline(query);
-  const include = /\binclude\b/i.exec(shape);
+  const include = INCLUDE.exec(shape);
   if (/\btimings\s*\(/i.test(shape)) return query;
   return include
     ? `${query.slice(0, include.index)}include timings(),${query.slice(include.index + include[0].length)}`

@@ -21,7 +21,9 @@ function FileImport({ database, file }: { database: string; file: File }) {
 
 export function Import({ database }: { database: string }) {
   const [{ files, index, round }, setChosen] = useState({ files: droppedFiles.peek(), index: 0, round: 0 });
-  useEffect(() => void (droppedFiles.value = []), []);
+  useEffect(() => {
+    droppedFiles.value = [];
+  }, []);
   const file = files[index];
   return (
     <>

@@ -146,7 +146,10 @@ function usePreview(path: string, file: File, onExport: () => void): Answer<Prev
       },
       isFirst.current ? 0 : TYPING_PAUSE_MS,
     );
-    return () => (controller.abort(), clearTimeout(timer));
+    return () => {
+      controller.abort();
+      clearTimeout(timer);
+    };
   }, [path]);
   return answer;
 }

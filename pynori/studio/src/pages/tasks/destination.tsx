@@ -122,10 +122,10 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
       <Field
         label="To a folder of the server"
         {...checkbox(hasFolder)}
-        onChange={(value) => (
-          keep({ ...kept, local: local ?? kept.local }),
-          change({ LocalSettings: value ? { ...kept.local, Disabled: false } : null })
-        )}
+        onChange={(value) => {
+          keep({ ...kept, local: local ?? kept.local });
+          change({ LocalSettings: value ? { ...kept.local, Disabled: false } : null });
+        }}
       />
       {local && hasFolder && (
         <Field
@@ -140,10 +140,10 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
       <Field
         label="To an S3 bucket"
         {...checkbox(hasBucket)}
-        onChange={(value) => (
-          keep({ ...kept, bucket: bucket ?? kept.bucket }),
-          change({ S3Settings: value ? { ...kept.bucket, Disabled: false } : null })
-        )}
+        onChange={(value) => {
+          keep({ ...kept, bucket: bucket ?? kept.bucket });
+          change({ S3Settings: value ? { ...kept.bucket, Disabled: false } : null });
+        }}
       />
       {hasBucket && (
         <div class="columns">
