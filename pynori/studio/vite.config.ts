@@ -1,4 +1,4 @@
-// The server gives each file an ETag, so the built files keep their names.
+// Vite's build settings. File names have no content hash, because the server gives each file an ETag.
 export default {
   base: "./",
   build: {

@@ -1,4 +1,4 @@
-// The box in the head that finds a page, a database, a collection or a document by the beginning of its id.
+// The search box in the header. It finds pages, databases and collections by name, and documents by an id prefix.
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { type JsonObject, metadata } from "./json";
 import { isOfDatabase, PAGES } from "./pages";
@@ -23,8 +23,8 @@ function useOptions(typed: string, database: string, databases: string[]): Optio
   const found = useAnswer<{ Results: JsonObject[] }>(typed && known ? { path } : undefined).value?.Results ?? [];
   const wanted = typed.toLowerCase();
   const named: Option[] = [
-    ...PAGES.filter((each) => each.title && may(each.needs) && (database || !isOfDatabase(each))).map(
-      (each): Option => [each.title!, "page", link(each.page, isOfDatabase(each) ? { database } : {})],
+    ...PAGES.filter((page) => page.title && may(page.needs) && (database || !isOfDatabase(page))).map(
+      (page): Option => [page.title!, "page", link(page.page, isOfDatabase(page) ? { database } : {})],
     ),
     ...Object.keys(known?.Collections ?? {}).map(
       (collection): Option => [collection, "collection", link("databases/documents", { database, collection })],

@@ -1,6 +1,6 @@
-// Whether the node responds. Its health is asked for all the time, and at once when another request gets no response.
+// Tracks whether the node responds. It polls the node's health, and does so at once when another request gets no response.
 import { signal } from "@preact/signals";
-import { ask, doubts, refresh } from "./server";
+import { ask, failedRequests, refresh } from "./server";
 import { type Health, health, isEmbedded } from "./session";
 
 const POLL_MS = 5_000;
@@ -11,14 +11,14 @@ export const isConnected = signal(true);
 
 export async function watchConnection(): Promise<never> {
   let wake = () => {};
-  doubts.subscribe(() => isConnected.peek() && wake());
+  failedRequests.subscribe(() => isConnected.peek() && wake());
   for (let isFirst = true; ; isFirst = false) {
     if (isFirst || !document.hidden) {
-      const call = { path: isEmbedded.value ? "build/version" : "health", alsoAnswers: 503 };
-      const { value, isGone } = await ask<Health>(call, AbortSignal.timeout(PATIENCE_MS));
+      const call = { path: isEmbedded.value ? "build/version" : "health", acceptedStatus: 503 };
+      const { value, isUnreachable } = await ask<Health>(call, AbortSignal.timeout(PATIENCE_MS));
       if (value?.problems) health.value = value; // a server that is stopping responds with an error
-      if (!isGone && !isConnected.value) refresh();
-      isConnected.value = !isGone;
+      if (!isUnreachable && !isConnected.value) refresh();
+      isConnected.value = !isUnreachable;
     }
     await new Promise<void>((resolve) => {
       wake = resolve;

@@ -1,4 +1,4 @@
-// The fields that some documents have: the schema view, the choice of columns and completion are made of them.
+// Lists the fields of a sample of documents, for the schema view, the choice of columns and the completion of queries.
 import { isNumber, isObject, type Json, type JsonObject } from "./json";
 
 const FIELDS_MAX = 500;
@@ -6,7 +6,7 @@ const DEPTH_MAX = 6;
 const ITEMS_MAX = 20; // of each array
 const TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d/;
 
-export interface FieldFacts {
+export interface FieldSummary {
   path: string;
   /** The documents that have it. */
   holders: Set<JsonObject>;
@@ -26,11 +26,11 @@ const typeOf = (value: Json) =>
           ? "timestamp"
           : typeof value;
 
-export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldFacts[] {
-  const factsByPath = new Map<string, FieldFacts>();
+export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldSummary[] {
+  const factsByPath = new Map<string, FieldSummary>();
   function visit(document: JsonObject, path: string, value: Json, depth: number) {
     if (depth > depthMax || (factsByPath.size >= FIELDS_MAX && !factsByPath.has(path))) return;
-    const facts: FieldFacts = factsByPath.get(path) ?? { path, holders: new Set(), types: new Map(), values: [] };
+    const facts: FieldSummary = factsByPath.get(path) ?? { path, holders: new Set(), types: new Map(), values: [] };
     factsByPath.set(path, facts);
     facts.holders.add(document);
     facts.types.set(typeOf(value), (facts.types.get(typeOf(value)) ?? 0) + 1);

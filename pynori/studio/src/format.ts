@@ -1,4 +1,4 @@
-// Numbers for readers, and names for RQL and the shell.
+// Formats numbers, sizes and times for display, and quotes names and strings for RQL and the shell.
 
 export const count = (number: number) => number.toLocaleString("en");
 
@@ -65,5 +65,5 @@ export function duration(ms: number): string {
 export const dateOf = (utc: string) => new Date(/(Z|[+-]\d\d:\d\d)$/.test(utc) ? utc : `${utc}Z`);
 
 /** Milliseconds since 1970 as an input of local time takes them. */
-export const localOf = (ms: number) =>
+export const toLocalInput = (ms: number) =>
   Number.isNaN(ms) ? "" : new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);

@@ -1,4 +1,4 @@
-// What stands around every page: the head, the menu of a database, the foot.
+// The frame around every page: the header, the menu of a database and the footer.
 import { effect } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { isConnected } from "./connection";
@@ -30,7 +30,7 @@ effect(() => {
 });
 
 function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: string; conflicts?: number }) {
-  const entries = PAGES.filter((each) => each.title && isOfDatabase(each) === Boolean(database) && may(each.needs));
+  const entries = PAGES.filter((page) => page.title && isOfDatabase(page) === Boolean(database) && may(page.needs));
   return (
     <>
       {entries.map(({ page, title }) => (
@@ -133,7 +133,7 @@ function ContinueTest() {
 function AlertCount() {
   const call = may("server") && route.value.page !== "databases" ? { path: "alerts" } : undefined;
   const alerts = useAnswer<{ Alerts: { Severity: string }[] }>(call, ALERTS_POLL_MS).value?.Alerts.filter(
-    (each) => each.Severity !== "hint",
+    (alert) => alert.Severity !== "hint",
   );
   return alerts?.length ? (
     <a class="badge warning" href="#databases">

@@ -1,32 +1,32 @@
-// Documents as the server spells them: a number that a double would change keeps its digits.
+// Parses and writes JSON values. A number that a double would change is kept as its original digits.
 
-export class Digits {
+export class ExactNumber {
   constructor(readonly text: string) {}
   toString() {
     return this.text;
   }
 }
 
-export type Json = null | boolean | number | string | Digits | Json[] | JsonObject;
+export type Json = null | boolean | number | string | ExactNumber | Json[] | JsonObject;
 export type JsonObject = { [name: string]: Json };
 
 export function parse(text: string): unknown {
   return JSON.parse(text, (_, value, context?: { source: string }) =>
-    typeof value === "number" && context && String(value) !== context.source ? new Digits(context.source) : value,
+    typeof value === "number" && context && String(value) !== context.source ? new ExactNumber(context.source) : value,
   );
 }
 
-/** For figures: only a whole number that no double holds, such as an id, becomes Digits. */
-export function parseFigures(text: string): unknown {
+/** Parses JSON whose numbers are computed with. Only an integer that a double would round becomes an ExactNumber. */
+export function parseStatistics(text: string): unknown {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
   return JSON.parse(text, (_, value, context?: { source: string }) =>
     typeof value === "number" && context && /^-?\d+$/.test(context.source) && !Number.isSafeInteger(value)
-      ? new Digits(context.source)
+      ? new ExactNumber(context.source)
       : value,
   );
 }
 
-export const isNumber = (value: Json | undefined) => typeof value === "number" || value instanceof Digits;
+export const isNumber = (value: Json | undefined) => typeof value === "number" || value instanceof ExactNumber;
 
 export const isObject = (value: Json | undefined): value is JsonObject =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isNumber(value);
@@ -56,17 +56,17 @@ export function metadata(document: Json, name: string): string {
   return typeof value === "string" ? value : "";
 }
 
-/** JSON on one line; with an indent, a line for each member and for each item but numbers. */
-export function spell(value: Json, indent?: string): string {
-  if (value instanceof Digits) return value.text;
+/** Writes JSON on one line. With an indent, each member and item gets its own line, except in arrays of numbers. */
+export function stringify(value: Json, indent?: string): string {
+  if (value instanceof ExactNumber) return value.text;
   if (typeof value !== "object" || value === null) return JSON.stringify(value ?? null);
   const isList = Array.isArray(value);
   const inner = indent === undefined || (isList && value.every(isNumber)) ? undefined : `${indent}  `;
   const parts = isList
-    ? value.map((each) => spell(each, inner))
+    ? value.map((each) => stringify(each, inner))
     : Object.entries(value)
         .filter(([, each]) => each !== undefined)
-        .map(([name, each]) => `${JSON.stringify(name)}: ${spell(each, inner)}`);
+        .map(([name, each]) => `${JSON.stringify(name)}: ${stringify(each, inner)}`);
   const body = inner && parts.length ? `\n${inner}${parts.join(`,\n${inner}`)}\n${indent}` : parts.join(", ");
   return isList ? `[${body}]` : `{${body}}`;
 }

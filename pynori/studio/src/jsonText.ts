@@ -1,4 +1,4 @@
-// JSON as text. An editor works on this, so that digits, escapes and the order of members stay as they are stored.
+// Checks, indents and splits JSON without parsing its values, so that editing keeps digits, escapes and member order.
 
 /** An error at some characters of a text. */
 export interface Mark {
@@ -12,7 +12,7 @@ export function jsonProblem(text: string): Mark | undefined {
     JSON.parse(text);
   } catch (error) {
     const { message } = error as Error;
-    return { from: faultOf(text), message };
+    return { from: errorPosition(text), message };
   }
 }
 
@@ -51,7 +51,7 @@ function isScalar(token: string): boolean {
 }
 
 /** The position of the first token that JSON does not allow. Browsers do not always tell it. */
-function faultOf(text: string): number {
+function errorPosition(text: string): number {
   const closers: string[] = []; // the brackets that would close the open arrays and objects, innermost last
   let expected = "value";
   let previous = "";
@@ -121,7 +121,7 @@ export function itemsOf(text: string): string[] {
 export function membersOf(text = "{}"): Map<string, string> {
   const items = itemsOf(text);
   return new Map(
-    items.flatMap((each, index) => (index % 2 ? [] : [[JSON.parse(each), items[index + 1]] as [string, string]])),
+    items.flatMap((item, index) => (index % 2 ? [] : [[JSON.parse(item), items[index + 1]] as [string, string]])),
   );
 }
 

@@ -1,4 +1,4 @@
-// The Studio: chooses the page that the address names. Whatever comes from the server is drawn as text.
+// The entry point: shows the page that the URL names. Data from the server is always rendered as text, never as HTML.
 import { effect } from "@preact/signals";
 import { render } from "preact";
 import { useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
@@ -23,9 +23,9 @@ import {
 import { type Caller, caller, isEmbedded, may } from "./session";
 
 const POLL_MS = 3_000;
-const COMPONENTS = new Map(PAGES.map((each) => [each, lazy(each.load)]));
+const COMPONENTS = new Map(PAGES.map((page) => [page, lazy(page.load)]));
 
-const entryNow = () => PAGES.find((each) => each.page === route.value.page);
+const entryNow = () => PAGES.find((page) => page.page === route.value.page);
 const stateCall = (name: string) => ({ path: pathOf("databases", { name }) });
 
 function Content({ entry, database, state }: { entry?: PageEntry; database: string; state: Answer<Database> }) {

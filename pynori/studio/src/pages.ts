@@ -1,4 +1,4 @@
-// The table of pages. The code of each is fetched when it is first opened.
+// The table of all pages. The code of a page is fetched when it is first opened.
 import type { ComponentType } from "preact";
 import { ADMINISTRATION } from "./pages/administration";
 import { Databases } from "./pages/start/Databases";

@@ -1,4 +1,4 @@
-// Where the reader is. All of it stands in the address, in the form that RavenDB's test drivers open:
+// The current page and its arguments. Both are kept in the URL, in the form that RavenDB's test drivers open:
 // #databases/documents?&database=NAME
 import { signal } from "@preact/signals";
 
@@ -15,16 +15,16 @@ function read(): { page: Page; given: Arguments } {
 export const route = signal(read());
 
 /** Set while an editor has changes that leaving its page would lose. */
-export const unsaved = { isThere: false };
+export const unsaved = { hasChanges: false };
 
 /** What a page is about. While this stays, its editor does. */
 const subjectOf = ({ page, given }: ReturnType<typeof read>) =>
   JSON.stringify([page, given.database, given.id, given.clone, given.newId, given.collection]);
 
-addEventListener("beforeunload", (event) => unsaved.isThere && event.preventDefault());
+addEventListener("beforeunload", (event) => unsaved.hasChanges && event.preventDefault());
 addEventListener("hashchange", (event) => {
   if (JSON.stringify(read()) === JSON.stringify(route.value)) return;
-  if (unsaved.isThere && subjectOf(read()) !== subjectOf(route.value) && !confirm("Discard the unsaved changes?"))
+  if (unsaved.hasChanges && subjectOf(read()) !== subjectOf(route.value) && !confirm("Discard the unsaved changes?"))
     history.pushState(null, "", event.oldURL);
   else route.value = read();
 });
@@ -42,7 +42,7 @@ export const linkWith = (changed: Arguments) => link(route.value.page, { ...rout
 
 export function go(address: string): void {
   location.hash = address;
-  if (!unsaved.isThere) route.value = read();
+  if (!unsaved.hasChanges) route.value = read();
 }
 
 /** Like `go`, without a new entry in the browser's history. */

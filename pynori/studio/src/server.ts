@@ -1,8 +1,8 @@
-// Requests to the node that served the page.
+// Sends requests to the node that served the page, and writes them as curl commands for users to copy.
 import { signal } from "@preact/signals";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { shellWord } from "./format";
-import { type Json, parse, parseFigures, spell } from "./json";
+import { type Json, parse, parseStatistics, stringify } from "./json";
 
 export interface Call {
   path: string;
@@ -14,7 +14,7 @@ export interface Call {
   /** How to read the response. The default is JSON; "exact" keeps the digits of all numbers, as documents need. */
   as?: "exact" | "text" | "blob";
   /** A status beside 2xx whose body is a value. */
-  alsoAnswers?: number;
+  acceptedStatus?: number;
 }
 
 /** It has neither value nor error while the server works. */
@@ -22,7 +22,7 @@ export interface Answer<Value> {
   value?: Value;
   error?: string;
   /** The request did not reach the server. */
-  isGone?: boolean;
+  isUnreachable?: boolean;
   status?: number;
   headers?: Headers;
 }
@@ -48,11 +48,11 @@ export interface Collections {
   Collections: Record<string, number>;
 }
 
-const GONE = "The server does not respond.";
+const UNREACHABLE = "The server does not respond.";
 const GATEWAY_STATUSES = [502, 503, 504]; // of a proxy, if they come without a message
 
 /** Counts the requests that got no response. */
-export const doubts = signal(0);
+export const failedRequests = signal(0);
 const round = signal(0);
 
 /** Ask again for all that the page shows. */
@@ -81,7 +81,7 @@ export const urlOf = (path: string) => new URL(`../${path}`, location.href).href
 const CURL = location.protocol === "https:" ? "curl --cert client.pem" : "curl";
 
 const bodyOf = ({ body }: Call) =>
-  typeof body !== "object" || body instanceof Blob || body instanceof FormData ? body : spell(body as Json);
+  typeof body !== "object" || body instanceof Blob || body instanceof FormData ? body : stringify(body as Json);
 
 const methodOf = (call: Call) => call.method ?? (call.body === undefined ? "GET" : "POST");
 
@@ -103,15 +103,15 @@ export function asCurl(call: Call): string {
 async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
   if (as === "blob") return response.blob();
   const text = await response.text();
-  return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseFigures(text);
+  return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseStatistics(text);
 }
 
 /** Never rejects. A response without a body has the value null. */
 export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;
   function gone() {
-    if (!abort?.aborted) doubts.value++;
-    return { error: GONE, isGone: true };
+    if (!abort?.aborted) failedRequests.value++;
+    return { error: UNREACHABLE, isUnreachable: true };
   }
   try {
     const response = await fetch(urlOf(call.path), {
@@ -123,7 +123,7 @@ export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answe
     });
     status = response.status;
     const { headers } = response;
-    if (response.ok || status === call.alsoAnswers)
+    if (response.ok || status === call.acceptedStatus)
       return { status, headers, value: (await readBody(response, call.as)) as Value };
     const refusal: { Message?: string } | null = await response.json().catch(() => null);
     if (!refusal && GATEWAY_STATUSES.includes(status)) return gone();
@@ -160,7 +160,7 @@ export function useAnswer<Value>(call: Call | undefined, everyMs?: number, versi
         if (controller.signal.aborted) return;
         setLast((before) => ({
           key,
-          answer: answer.isGone && before?.key === key ? { ...before.answer, ...answer } : answer,
+          answer: answer.isUnreachable && before?.key === key ? { ...before.answer, ...answer } : answer,
         }));
       }
       if (everyMs) timer = setTimeout(poll, everyMs, false);

@@ -1,4 +1,4 @@
-// Who the caller is, what serves the page, and what the caller may do. The server checks each request itself.
+// The user's identity and permissions, and the kind of server. The server still checks every request itself.
 import { computed, signal } from "@preact/signals";
 import { route } from "./route";
 

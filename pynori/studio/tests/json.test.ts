@@ -2,30 +2,42 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fieldsOf } from "../src/fields";
-import { Digits, type Json, type JsonObject, member, parse, parseFigures, spell, valueAt } from "../src/json";
+import {
+  ExactNumber,
+  type Json,
+  type JsonObject,
+  member,
+  parse,
+  parseStatistics,
+  stringify,
+  valueAt,
+} from "../src/json";
 import { columnsOf, textOf } from "../src/parts/columns";
 
 test("numbers keep their digits through parsing and writing", () => {
   const text = '{"a": [9007199254740993, -9223372036854775808, 1.10, 1e400, -0, 0.1000000000000000000001, 7]}';
-  assert.equal(spell(parse(text) as Json), text);
+  assert.equal(stringify(parse(text) as Json), text);
 });
 
 test("statistics stay plain numbers, except for integers that a double would round", () => {
-  assert.deepEqual(parseFigures("[1.10, 9007199254740991, 9007199254740993]"), [
+  assert.deepEqual(parseStatistics("[1.10, 9007199254740991, 9007199254740993]"), [
     1.1,
     9007199254740991,
-    new Digits("9007199254740993"),
+    new ExactNumber("9007199254740993"),
   ]);
 });
 
 test("names that JavaScript objects inherit are ordinary fields", () => {
   const text = '{"__proto__": {"a": 1}, "é\\"😀": null}';
-  assert.equal(spell(parse(text) as Json), text);
+  assert.equal(stringify(parse(text) as Json), text);
   assert.equal(member({}, "constructor"), undefined);
 });
 
 test("indented JSON keeps an array of numbers on one line", () => {
-  assert.equal(spell({ a: [1, 2], b: ["x"], c: {} }, ""), '{\n  "a": [1, 2],\n  "b": [\n    "x"\n  ],\n  "c": {}\n}');
+  assert.equal(
+    stringify({ a: [1, 2], b: ["x"], c: {} }, ""),
+    '{\n  "a": [1, 2],\n  "b": [\n    "x"\n  ],\n  "c": {}\n}',
+  );
 });
 
 test("a path leads through objects and arrays", () => {
@@ -44,7 +56,7 @@ test("each field that is listed has a value, also below a name with a dot", () =
 });
 
 test("the types of a field are counted", () => {
-  const [field] = fieldsOf([{ a: 1 }, { a: new Digits("1.0") }, { a: "2024-01-01T00:00" }, { a: null }, {}]);
+  const [field] = fieldsOf([{ a: 1 }, { a: new ExactNumber("1.0") }, { a: "2024-01-01T00:00" }, { a: null }, {}]);
   assert.deepEqual(Object.fromEntries(field.types), { number: 2, timestamp: 1, null: 1 });
   assert.equal(field.holders.size, 4);
 });

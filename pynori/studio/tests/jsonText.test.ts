@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { itemsOf, jsonProblem, membersOf, pretty } from "../src/jsonText";
 import { differences, withValue } from "../src/pages/conflicts/choices";
-import { checked, editable, merged, newIdLike } from "../src/pages/documents/stored";
+import { editable, mergeVersions, newIdLike, requireJsonObject } from "../src/pages/documents/stored";
 
 const compact = (text: string) => text.replace(/\s/g, "");
 
@@ -49,8 +49,8 @@ test("a syntax error is marked at the first token that is not allowed", () => {
 });
 
 test("a document must be a valid JSON object", () => {
-  assert.throws(() => checked('{\n"a": }'), /Line 2 is not valid JSON/);
-  assert.throws(() => checked("[]"), /must be a JSON object/);
+  assert.throws(() => requireJsonObject('{\n"a": }'), /Line 2 is not valid JSON/);
+  assert.throws(() => requireJsonObject("[]"), /must be a JSON object/);
 });
 
 test("the editor hides the metadata that the server sets", () => {
@@ -63,7 +63,7 @@ test("a clone gets the prefix of its original", () => {
 });
 
 test("a merge with a base takes the changes of both sides", () => {
-  const merge = merged(
+  const merge = mergeVersions(
     ['{"a":9007199254740993,"b":1,"c":1}', '{"a":9007199254740992,"b":2}'],
     '{"a":9007199254740992,"b":1,"c":1}',
   );
@@ -72,7 +72,7 @@ test("a merge with a base takes the changes of both sides", () => {
 });
 
 test("a merge without a base unites arrays and reports the clashes", () => {
-  const merge = merged(['{"o":{"n":1},"list":[1,2]}', '{"o":{"n":2},"list":[2,3]}']);
+  const merge = mergeVersions(['{"o":{"n":1},"list":[1,2]}', '{"o":{"n":2},"list":[2,3]}']);
   assert.equal(compact(merge.text), '{"o":{"n":1},"list":[1,2,3],"@metadata":{}}');
   assert.deepEqual(merge.clashes, ["o.n", "list"]);
 });

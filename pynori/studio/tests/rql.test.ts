@@ -5,7 +5,7 @@ import { queryOf } from "../src/format";
 import {
   isNarrowed,
   isReshaped,
-  markOf,
+  locateError,
   patchOf,
   sourceOf,
   withoutIncludes,
@@ -71,7 +71,7 @@ test("timings are included once", () => {
 test("an error is marked by the server's column, which counts code points, or by a quoted name", () => {
   const query = "from A\nwhere a = '😀' größe and b.c";
   const marked = (error: string) => {
-    const mark = markOf(query, error);
+    const mark = locateError(query, error);
     return mark && query.slice(mark.from, mark.to);
   };
   assert.equal(marked("unexpected name at line 2, column 15"), "größe");

@@ -51,7 +51,7 @@ function rowsOf(beforeText: string, afterText: string): (Row | number)[] {
   let [head, tail] = [0, 0];
   while (head < shortest && before[head] === after[head]) head++;
   while (head + tail < shortest && before.at(-1 - tail) === after.at(-1 - tail)) tail++;
-  const same = (lines: string[]) => lines.map((each): Row => [each, each]);
+  const same = (lines: string[]) => lines.map((line): Row => [line, line]);
   const middle = aligned(before.slice(head, before.length - tail), after.slice(head, after.length - tail));
   const all = same(before.slice(0, head)).concat(middle, same(before.slice(before.length - tail)));
   const rows: (Row | number)[] = [];
@@ -108,8 +108,8 @@ export function Diff({
       <table>
         <thead>
           <tr>
-            {titles.map((each) => (
-              <th scope="col">{each}</th>
+            {titles.map((title) => (
+              <th scope="col">{title}</th>
             ))}
           </tr>
         </thead>

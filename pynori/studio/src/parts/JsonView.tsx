@@ -1,13 +1,13 @@
-// JSON in colours, with ids as links. A long text is shown plain, a piece at a time.
+// Shows JSON with syntax colours, and document ids as links. A long text is shown without colours, in pieces.
 import { useMemo, useState } from "preact/hooks";
-import { type Json, spell } from "../json";
+import { type Json, stringify } from "../json";
 import { documentLink, useIsId } from "./basics";
 
 const PIECE_LENGTH = 250_000;
 const TOKEN = /("[^"\\]*(?:\\.[^"\\]*)*":?|[-\w.+]+)/;
 
 export function JsonView({ value }: { value: Json }) {
-  const text = useMemo(() => spell(value, ""), [value]);
+  const text = useMemo(() => stringify(value, ""), [value]);
   const [length, setLength] = useState(PIECE_LENGTH);
   const isId = useIsId();
 

@@ -78,9 +78,9 @@ export function LineChart({
             ...axis,
             size: 32,
             space: 80,
-            ...(!xLabel && { values: (_, ticks, _axis, _space, step) => ticks.map((each) => tickText(each, step)) }),
+            ...(!xLabel && { values: (_, ticks, _axis, _space, step) => ticks.map((tick) => tickText(tick, step)) }),
           },
-          { ...axis, size: 68, values: (_, ticks) => ticks.map((each) => format(each)) },
+          { ...axis, size: 68, values: (_, ticks) => ticks.map((tick) => format(tick)) },
         ],
         series: [
           { label: xLabel ?? "Time" },

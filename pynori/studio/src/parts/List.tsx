@@ -1,4 +1,4 @@
-// A table of some hundred rows, whose cells hold anything. A column with `sort` can be sorted by.
+// A table for up to a few hundred rows with arbitrary cells. Users can sort by each column that has a `sort` function.
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 
@@ -23,7 +23,7 @@ interface Props<Row> {
 export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>) {
   const [order, setOrder] = useState<{ title: string; sign: number }>();
   if (!rows.length && children) return <>{children}</>;
-  const by = columns.find((each) => each.title === order?.title)?.sort;
+  const by = columns.find((column) => column.title === order?.title)?.sort;
   const sorted = by
     ? rows.toSorted((one, other) => order!.sign * (by(one) < by(other) ? -1 : Number(by(one) > by(other))))
     : rows;
@@ -45,7 +45,7 @@ export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>)
 
   return (
     <section
-      class={columns.some((each) => each.kind === "actions") ? "panel list stacking" : "panel list"}
+      class={columns.some((column) => column.kind === "actions") ? "panel list stacking" : "panel list"}
       tabIndex={0}
       aria-label={label}
     >
@@ -56,9 +56,9 @@ export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>)
         <tbody>
           {sorted.map((row, index) => (
             <tr key={keyOf?.(row) ?? index}>
-              {columns.map((each) => (
-                <td class={each.kind} data-title={each.title}>
-                  {each.cell(row)}
+              {columns.map((column) => (
+                <td class={column.kind} data-title={column.title}>
+                  {column.cell(row)}
                 </td>
               ))}
             </tr>

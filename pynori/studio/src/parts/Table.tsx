@@ -1,9 +1,9 @@
-// Documents as a table: a column for each property. Only the rows around those in sight are drawn.
+// Shows documents as a table with a column for each property. Only the rows near the visible ones are rendered.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { counted } from "../format";
 import { isNumber, type Json, type JsonObject, metadata, valueAt } from "../json";
 import { documentLink, Moment, useIsId } from "./basics";
-import { type Column, columnsOf, fitted, textOf } from "./columns";
+import { type Column, columnsOf, fitColumn, textOf } from "./columns";
 
 const ROW_HEIGHT = 34; // pixels, as in studio.css
 const HEIGHT_MAX = 15_000_000; // pixels; browsers draw no element that is much higher
@@ -72,7 +72,7 @@ function cell({ kind, of }: Column, row: JsonObject, isId?: IsId) {
 
 /** Scrolling draws only the rows that come into sight. */
 const Cells = ({ columns, row, isId }: { columns: Column[]; row: JsonObject; isId?: IsId }) =>
-  useMemo(() => <>{columns.map((each) => cell(each, row, isId))}</>, [columns, row, isId]);
+  useMemo(() => <>{columns.map((column) => cell(column, row, isId))}</>, [columns, row, isId]);
 
 interface Props {
   /** All rows or, with `source`, those from which the columns are taken. */
@@ -107,7 +107,7 @@ function useColumns({ rows, chosen, isMixed }: Props) {
     return chosen ? [...found.filter((each) => each.kind === "id"), ...chosen.map(named)] : found;
   }, [rows, isMixed, JSON.stringify(chosen)]);
   return {
-    columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitted(each, rows)), [all]),
+    columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitColumn(each, rows)), [all]),
     leftOut: all.length - COLUMNS_MAX,
   };
 }
@@ -118,7 +118,7 @@ const COLLATOR = new Intl.Collator(undefined, { numeric: true });
 function useSorted(rows: JsonObject[], columns: Column[]) {
   const [order, setOrder] = useState<{ title: string; sign: number }>();
   const sorted = useMemo(() => {
-    const of = columns.find((each) => each.title === order?.title)?.of;
+    const of = columns.find((column) => column.title === order?.title)?.of;
     const compare = (one?: Json, other?: Json) =>
       one == null || other == null
         ? Number(one == null) - Number(other == null)
@@ -219,8 +219,10 @@ export function Table(props: Props) {
         <table aria-rowcount={total + 1}>
           <colgroup>
             {selection && <col style={{ width: "36px" }} />}
-            {columns.map((each) => (
-              <col style={{ width: widths.has(each.title) ? `${widths.get(each.title)}px` : `${each.width}ch` }} />
+            {columns.map((column) => (
+              <col
+                style={{ width: widths.has(column.title) ? `${widths.get(column.title)}px` : `${column.width}ch` }}
+              />
             ))}
           </colgroup>
           <thead>

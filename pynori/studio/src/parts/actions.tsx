@@ -162,11 +162,11 @@ export function Field(props: Omit<FieldSpec, "name"> & { name?: string; onChange
       <label for={id}>{label}</label>
       {options ? (
         <select {...shared} value={value}>
-          {options.map((each) =>
-            typeof each === "string" ? (
-              <option value={each}>{each}</option>
+          {options.map((option) =>
+            typeof option === "string" ? (
+              <option value={option}>{option}</option>
             ) : (
-              <option value={each[0]}>{each[1]}</option>
+              <option value={option[0]}>{option[1]}</option>
             ),
           )}
         </select>
@@ -212,7 +212,7 @@ export function Form<Value>(props: FormProps<Value>) {
   const [changed, setChanged] = useState<Values>({});
   const [typed, setTyped] = useState("");
   const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
-  const values = { ...Object.fromEntries(fields.map((each) => [each.name, firstValue(each)])), ...changed };
+  const values = { ...Object.fromEntries(fields.map((field) => [field.name, firstValue(field)])), ...changed };
   const isHeld = Boolean(state.isBusy) || (typeToConfirm !== undefined && typed !== typeToConfirm);
 
   function made(): Call | undefined {
@@ -237,12 +237,12 @@ export function Form<Value>(props: FormProps<Value>) {
 
   return (
     <form class="stack" onSubmit={submit}>
-      {fields.map((each) => (
+      {fields.map((field) => (
         <Field
-          key={each.name}
-          {...each}
-          value={values[each.name]}
-          onChange={(value) => setChanged((last) => ({ ...last, [each.name]: value }))}
+          key={field.name}
+          {...field}
+          value={values[field.name]}
+          onChange={(value) => setChanged((last) => ({ ...last, [field.name]: value }))}
         />
       ))}
       {typeof children === "function" ? children(values) : children}

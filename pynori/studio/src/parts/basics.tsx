@@ -26,7 +26,7 @@ export function Heading({ title, note, children }: { title: string; note?: strin
 
 /** What stands in the place of an answer that has no value. */
 export function Pending({ answer }: { answer: Answer<unknown> }) {
-  if (answer.isGone && !isConnected.value) return <p class="quiet">Waiting for the server …</p>;
+  if (answer.isUnreachable && !isConnected.value) return <p class="quiet">Waiting for the server …</p>;
   if (answer.error)
     return (
       <pre class="error" role="alert">
@@ -87,7 +87,7 @@ export const documentLink = (id: string) => linkWithin("databases/edit", { id })
 export function useIsId(): (text: string) => boolean {
   const names = Object.keys(useContext(KnownCollections)?.Collections ?? {});
   return useMemo(() => {
-    const known = new Set(names.map((each) => each.toLowerCase()));
+    const known = new Set(names.map((name) => name.toLowerCase()));
     return (text) => known.has(/^([^/]+)\/\S{1,500}$/.exec(text)?.[1].toLowerCase() ?? "");
   }, [names.join("/")]);
 }
@@ -101,7 +101,7 @@ export const Problem = ({ error }: { error?: string }) =>
 
 /** The chosen one of `names`: the address has it in `argument`, and the first is the default. */
 export const chosenTab = (names: readonly string[], argument = "view") =>
-  names.find((each) => each === route.value.given[argument]) ?? names[0];
+  names.find((name) => name === route.value.given[argument]) ?? names[0];
 
 interface TabsProps {
   names: readonly string[];
@@ -116,16 +116,16 @@ export function Tabs({ names, argument = "view", label = "View", counts = {}, ke
   const chosen = chosenTab(names, argument);
   return (
     <nav class="tabs" aria-label={label}>
-      {names.map((each) => (
+      {names.map((name) => (
         <a
-          href={linkWith({ [argument]: each, start: keepsPage ? route.value.given.start : "" })}
-          aria-current={each === chosen}
+          href={linkWith({ [argument]: name, start: keepsPage ? route.value.given.start : "" })}
+          aria-current={name === chosen}
         >
-          {each}
-          {counts[each] ? (
+          {name}
+          {counts[name] ? (
             <>
               {" "}
-              <span class="badge plain">{counts[each]}</span>
+              <span class="badge plain">{counts[name]}</span>
             </>
           ) : null}
         </a>

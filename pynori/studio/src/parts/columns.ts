@@ -1,5 +1,5 @@
 // The columns that a table of documents has, and the text of their cells.
-import { isNumber, type Json, type JsonObject, member, metadata, spell } from "../json";
+import { isNumber, type Json, type JsonObject, member, metadata, stringify } from "../json";
 
 const FITTED_ROWS = 100;
 const CELL_LENGTH_MAX = 300;
@@ -18,12 +18,12 @@ const ofMetadata = (name: string) => (row: JsonObject) => member(row["@metadata"
 
 function scoreOf(row: JsonObject): number | undefined {
   const score = ofMetadata("@index-score")(row);
-  return score === undefined ? undefined : Number(Number(spell(score)).toPrecision(4));
+  return score === undefined ? undefined : Number(Number(stringify(score)).toPrecision(4));
 }
 
 export function textOf(value: Json | undefined): string {
   const text =
-    value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : spell(value);
+    value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : stringify(value);
   const start = text.slice(0, CELL_LENGTH_MAX).replace(HALF_CHARACTER_AT_END, "");
   return (text.length > CELL_LENGTH_MAX ? `${start}…` : text).replace(/\r?\n|\r/g, " ↵ ");
 }
@@ -47,12 +47,12 @@ export function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
 }
 
 /** A column with the width and alignment that its first values ask for. */
-export function fitted(column: Column, rows: JsonObject[]): Column & { width: number } {
+export function fitColumn(column: Column, rows: JsonObject[]): Column & { width: number } {
   const values = rows
     .map(column.of)
     .filter((each) => each != null)
     .slice(0, FITTED_ROWS);
-  const longest = Math.max(4, column.title.length + 2, ...values.map((each) => textOf(each).length));
+  const longest = Math.max(4, column.title.length + 2, ...values.map((value) => textOf(value).length));
   const kind = column.kind ?? (values.length && values.every(isNumber) ? "number" : undefined);
   return {
     ...column,

@@ -1,4 +1,4 @@
-// The parts that bring a library, which is fetched when one of them is first drawn.
+// The editor and the chart, which need large libraries and are therefore fetched when they are first shown.
 import { lazy } from "./basics";
 
 export const Editor = lazy(async () => (await import("./CodeEditor")).CodeEditor);

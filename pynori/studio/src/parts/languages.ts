@@ -1,4 +1,4 @@
-// Colours for JSON, JavaScript and RQL, by their tokens.
+// Syntax highlighting of JSON, JavaScript and RQL for the editor.
 import { HighlightStyle, StreamLanguage, type StringStream, syntaxHighlighting } from "@codemirror/language";
 import { tags } from "@lezer/highlight";
 

@@ -1,4 +1,4 @@
-// The group of a database: its members, promotables and rehabs, their links with lag, and changes of all that.
+// The page of a database group. It shows the nodes with their roles and replication lag, and lets users change them.
 import { counted } from "../../format";
 import { Action } from "../../parts/actions";
 import { Heading } from "../../parts/basics";
@@ -22,7 +22,7 @@ const WAITS: Record<string, string> = {
 
 function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo; node: GroupNode }) {
   const { Name: name, NodesTopology: topology } = group;
-  const members = topology.Members.map((each) => each.NodeTag);
+  const members = topology.Members.map((member) => member.NodeTag);
   const place = members.indexOf(tag);
   const order = {
     MembersOrder: members.toSpliced(place, 1).toSpliced(place - 1, 0, tag),
@@ -87,7 +87,7 @@ function Options({ group: { Name: name, NodesTopology: topology } }: { group: Gr
   const isPaused = topology.PausedReplication.length > 0;
   const order = (Fixed: boolean) =>
     post(pathOf("admin/databases/reorder", { name }), {
-      MembersOrder: topology.Members.map((each) => each.NodeTag),
+      MembersOrder: topology.Members.map((member) => member.NodeTag),
       Fixed,
     });
   const isFixed = Boolean(topology.PriorityOrder?.length);
@@ -170,19 +170,19 @@ function Topology({
   isDown: (tag: string) => boolean;
 }) {
   const nodes = nodesOf(group);
-  const instanceOf = (node: GroupNode) => instances.find((each) => each.Tag === node.NodeTag);
+  const instanceOf = (node: GroupNode) => instances.find((instance) => instance.Tag === node.NodeTag);
   const tasks =
     useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(group.Name, "tasks") }, POLL_MS).value?.OngoingTasks ?? [];
   const tasksOf = (tag: string) =>
     tasks
-      .filter((each) => each.ResponsibleNode.NodeTag === tag && each.TaskState !== "Disabled")
-      .map((each) => each.TaskName);
-  const most = Math.max(...instances.map((each) => each.Documents ?? 0));
+      .filter((task) => task.ResponsibleNode.NodeTag === tag && task.TaskState !== "Disabled")
+      .map((task) => task.TaskName);
+  const most = Math.max(...instances.map((instance) => instance.Documents ?? 0));
   const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((each) => ({ from, ...each })));
   function state(node: GroupNode) {
     const { LastStatus: status, LastError: reason } = group.NodesTopology.Status[node.NodeTag];
     const { Documents: documents, Indexes: indexes = [] } = instanceOf(node) ?? {};
-    const stale = indexes.filter((each) => each.IsStale).map((each) => each.Name);
+    const stale = indexes.filter((index) => index.IsStale).map((index) => index.Name);
     return (
       <>
         {isDown(node.NodeTag) && <Badge text="unreachable" isBad />} {reason ?? WAITS[status]}

@@ -27,7 +27,7 @@ export function GroupGraph({ nodes, instances, isDown, tasksOf }: Props) {
         ...(tasksOf(tag).length ? [counted(tasksOf(tag).length, "task")] : []),
       ],
     }));
-  const outside = [...new Set(links.filter((each) => !each.link.IsInternal).map((each) => each.link.To))].map(
+  const outside = [...new Set(links.filter((link) => !link.link.IsInternal).map((link) => link.link.To))].map(
     (name) => {
       const short = name.replace(/^External Replication to /, "");
       return {
@@ -38,7 +38,7 @@ export function GroupGraph({ nodes, instances, isDown, tasksOf }: Props) {
   );
   return (
     <Ring
-      label={`Group: ${nodes.map((each) => `${each.NodeTag} ${each.role.toLowerCase()}`).join(", ")}`}
+      label={`Group: ${nodes.map((node) => `${node.NodeTag} ${node.role.toLowerCase()}`).join(", ")}`}
       spots={[...inside, ...outside]}
       edges={links.map(({ from, link }) => ({
         from,

@@ -39,7 +39,7 @@ interface Placement {
 }
 
 function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
-  const chosen = (values: Values) => names.filter((each) => values[`on ${each}`]);
+  const chosen = (values: Values) => names.filter((name) => values[`on ${name}`]);
   const [started, setStarted] = useState<Started>();
   return (
     <section class="box chosen-shard" aria-label={`Shard ${shard.Id}`}>
@@ -55,10 +55,10 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
           done="The transfer has started."
           onDone={setStarted}
           fields={[
-            ...names.map((each) => ({
-              name: `on ${each}`,
-              label: `A replica on ${each}`,
-              ...checkbox(shard.Replicas.includes(each)),
+            ...names.map((name) => ({
+              name: `on ${name}`,
+              label: `A replica on ${name}`,
+              ...checkbox(shard.Replicas.includes(name)),
             })),
             { name: "leader", label: "Leader", value: "", options: [["", "Any of them"], ...names] },
           ]}
@@ -73,8 +73,8 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
 }
 
 function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { placement: Placement }) {
-  const chosen = shards.find((each) => String(each.Id) === route.value.given.shard);
-  const indexOf = (name?: string) => nodes.findIndex((each) => each.Name === name);
+  const chosen = shards.find((shard) => String(shard.Id) === route.value.given.shard);
+  const indexOf = (name?: string) => nodes.findIndex((node) => node.Name === name);
   const colour = (name?: string) => ({
     background: indexOf(name) < 0 ? "var(--warning-ground)" : `hsl(${HUES[indexOf(name) % HUES.length]} 60% 50% / .25)`,
   });
@@ -128,21 +128,21 @@ function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { 
           },
         ]}
       />
-      {chosen && <ShardDetails key={chosen.Id} shard={chosen} names={nodes.map((each) => each.Name)} />}
+      {chosen && <ShardDetails key={chosen.Id} shard={chosen} names={nodes.map((node) => node.Name)} />}
       {shards.length ? (
         <nav class="shards" aria-label="Shards and their leaders">
-          {shards.map((each) => (
+          {shards.map((shard) => (
             <a
-              key={each.Id}
-              href={linkWith({ shard: String(each.Id) })}
-              style={colour(each.Leader)}
-              aria-current={each === chosen}
-              title={`Replicas: ${each.Replicas.join(", ")}`}
+              key={shard.Id}
+              href={linkWith({ shard: String(shard.Id) })}
+              style={colour(shard.Leader)}
+              aria-current={shard === chosen}
+              title={`Replicas: ${shard.Replicas.join(", ")}`}
             >
-              <span>{each.Id}</span>{" "}
+              <span>{shard.Id}</span>{" "}
               <strong>
-                {nodes[indexOf(each.Leader)]?.Tag ?? "no leader"}
-                {each.MovingTo?.length ? " →" : ""}
+                {nodes[indexOf(shard.Leader)]?.Tag ?? "no leader"}
+                {shard.MovingTo?.length ? " →" : ""}
               </strong>
             </a>
           ))}

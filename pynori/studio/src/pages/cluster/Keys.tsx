@@ -1,4 +1,4 @@
-// Keys by prefix. A change or a deletion applies only to the version that was shown.
+// Browses the key-value service by prefix. A change or deletion succeeds only if the key has the version that was shown.
 import { useState } from "preact/hooks";
 import { duration, size } from "../../format";
 import { Action, Dialog, Field, type FieldSpec, Form, type Values } from "../../parts/actions";
@@ -6,7 +6,7 @@ import { download, Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { go, linkWith, replace, route } from "../../route";
 import { type Call, pathOf, useAnswer } from "../../server";
-import { Loaded, numberOf } from "../operations/shared";
+import { Loaded, parseCount } from "../operations/shared";
 
 const PAGE_KEYS = 100;
 const PREVIEW_LENGTH = 200;
@@ -49,7 +49,7 @@ const valueFields = (entry?: Entry): FieldSpec[] => [
 ];
 
 function put(escaped: string, { value, ttl }: Values, headers: Record<string, string>): Call {
-  const seconds = numberOf("The expiration", ttl);
+  const seconds = parseCount("The expiration", ttl);
   return {
     method: "PUT",
     path: pathOf(pathOfKey(escaped), { ttl_ms: seconds ? seconds * 1_000 : undefined }),

@@ -1,4 +1,4 @@
-// The nodes of the cluster with their roles and reachability, and all changes of them.
+// Lists the nodes of the cluster with their roles and reachability, and has the actions that change the membership.
 import { count, counted, duration, size } from "../../format";
 import { Action } from "../../parts/actions";
 import { Empty } from "../../parts/basics";
@@ -40,7 +40,7 @@ const URL_FIELD = {
 const namesOf = (databases: GroupInfo[]) =>
   databases
     .slice(0, NAMES_SHOWN)
-    .map((each) => each.Name)
+    .map((database) => database.Name)
     .join(", ") + (databases.length > NAMES_SHOWN ? ` and ${databases.length - NAMES_SHOWN} more` : "");
 
 export const AddNode = () => (
@@ -72,7 +72,7 @@ export const AddNode = () => (
 
 function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { node: Node }) {
   const change = (what: string, more = {}) => post(pathOf(`admin/cluster/${what}`, { nodeTag: tag, ...more }));
-  const alone = databases.filter((each) => nodesOf(each).length === 1);
+  const alone = databases.filter((database) => nodesOf(database).length === 1);
   return (
     <>
       {role === "leader" && (
@@ -178,7 +178,7 @@ function Reach({ cluster, node: { tag } }: { cluster: Topology; node: Node }) {
 }
 
 function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { cluster: Topology; members: Node[] }) {
-  const lost = members.filter((each) => each.isDown).map((each) => each.tag);
+  const lost = members.filter((member) => member.isDown).map((member) => member.tag);
   const reached = members.length - lost.length;
   if (!leader && reached >= quorum)
     return (
@@ -227,12 +227,12 @@ export function Nodes({ cluster }: { cluster: Topology }) {
         role: roleOf(tag),
         isDown: status[tag]?.Connected === false,
         isDrained: cluster.Drained.includes(tag),
-        databases: groups.filter((each) => tag in each.NodesTopology.Status),
+        databases: groups.filter((group) => tag in group.NodesTopology.Status),
       }),
     );
-  const members = nodes.filter((each) => each.tag in topology.Members);
+  const members = nodes.filter((node) => node.tag in topology.Members);
   function address({ tag, url }: Node) {
-    const found = machines?.find((each) => each.Tag === tag);
+    const found = machines?.find((machine) => machine.Tag === tag);
     const told =
       found?.Version &&
       `Version ${found.Version}, ${counted(found.Processors, "core")}, ${size(found.MemoryMaxBytes)}, up for ${seconds(found.UptimeSeconds)}`;
@@ -292,7 +292,7 @@ export function Nodes({ cluster }: { cluster: Topology }) {
       />
       {nodes.length > 1 && (
         <Ring
-          label={`Cluster: ${nodes.map((each) => `${each.tag} ${each.role}`).join(", ")}`}
+          label={`Cluster: ${nodes.map((node) => `${node.tag} ${node.role}`).join(", ")}`}
           spots={nodes.map(({ tag, role, isDown }) => ({
             key: tag,
             tag,

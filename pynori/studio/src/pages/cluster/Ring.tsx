@@ -1,4 +1,4 @@
-// Nodes on a ring, with arrows between them. A list beside it says the same in words.
+// Draws nodes on a ring with arrows between them. A list beside the drawing gives the same information as text.
 
 const [WIDTH, HEIGHT, NODE_RADIUS, LINE_HEIGHT] = [460, 320, 23, 14];
 
@@ -77,9 +77,9 @@ export function Ring({ label, spots, edges }: { label: string; spots: Spot[]; ed
         ) : (
           <rect x={x - 17} y={y - 17} width="34" height="34" rx="5" />
         )}
-        {captions.map((each, line) => (
+        {captions.map((caption, line) => (
           <text x={x} y={top + line * LINE_HEIGHT}>
-            {each}
+            {caption}
           </text>
         ))}
       </g>
@@ -97,9 +97,9 @@ export function Ring({ label, spots, edges }: { label: string; spots: Spot[]; ed
           <path d="M0 0 8 4 0 8z" />
         </marker>
         {edges.map(
-          (each) =>
-            places.has(each.from) &&
-            places.has(each.to) && <Arrow from={places.get(each.from)!} to={places.get(each.to)!} edge={each} />,
+          (edge) =>
+            places.has(edge.from) &&
+            places.has(edge.to) && <Arrow from={places.get(edge.from)!} to={places.get(edge.to)!} edge={edge} />,
         )}
         {spots.map(draw)}
       </svg>

@@ -8,7 +8,7 @@ import { Operation, type Started } from "../../parts/Operation";
 import { linkWith, route } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { leave } from "../operations/draft";
-import { Ago, Badge, Loaded, numberOf, POLL_MS, post } from "../operations/shared";
+import { Ago, Badge, Loaded, POLL_MS, parseCount, post } from "../operations/shared";
 import { newBackup, useBackup } from "../tasks/BackupEditor";
 import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "../tasks/destination";
 import { inWords } from "../tasks/Schedule";
@@ -27,7 +27,7 @@ interface Planned {
 const SHARD_FIELD = { name: "shard", label: "Only the shard", placeholder: "all shards" };
 
 const chosen = ({ shard, key }: Values) => ({
-  Shard: numberOf("The shard", shard),
+  Shard: parseCount("The shard", shard),
   BackupEncryptionSettings: keyOf(key),
 });
 
@@ -235,7 +235,7 @@ function Overview() {
               No snapshot is scheduled. A replica is not a backup: a deleted key disappears from every replica.
             </p>
           </List>
-          <Files folder={schedules.flatMap((each) => each.Destinations).find((each) => each.startsWith("/"))} />
+          <Files folder={schedules.flatMap((schedule) => schedule.Destinations).find((each) => each.startsWith("/"))} />
         </>
       )}
     </Loaded>

@@ -1,4 +1,4 @@
-// The documents in conflict, those that were, and the rules.
+// The conflicts page: open conflicts, resolved ones, and the rules that resolve them.
 import { useMemo, useRef } from "preact/hooks";
 import { counted } from "../../format";
 import { chosenTab, documentLink, Empty, Heading, Moment, Pager, Pending, Tabs } from "../../parts/basics";

@@ -9,7 +9,7 @@ import { List } from "../../parts/List";
 import { linkWithin } from "../../route";
 import { databasePath } from "../../server";
 import { may } from "../../session";
-import { checked, merged } from "../documents/stored";
+import { mergeVersions, requireJsonObject } from "../documents/stored";
 import { leave, useDraft } from "../operations/draft";
 import { type Difference, differences, valueAt, withValue } from "./choices";
 import { type Version, writerOf } from "./versions";
@@ -26,7 +26,7 @@ function Choices({
   text: string;
   onChange: (text: string) => void;
 }) {
-  const kept = versions.filter((each) => each.text);
+  const kept = versions.filter((version) => version.text);
   const rows = useMemo(() => differences(kept.map((each) => each.text)).slice(0, CHOICES_MAX), [versions]);
   if (!rows.length || text.length > CHOICES_TEXT_LENGTH_MAX) return null;
   const isValid = !jsonProblem(text);
@@ -64,10 +64,10 @@ function Choices({
 export function Merge({ database, id, versions }: { database: string; id: string; versions: Version[] }) {
   const proposal = useMemo(
     () =>
-      merged(
+      mergeVersions(
         versions
           .toSorted((one, other) => other.modified.localeCompare(one.modified))
-          .flatMap((each) => each.text ?? []),
+          .flatMap((version) => version.text ?? []),
       ),
     [versions],
   );
@@ -81,25 +81,25 @@ export function Merge({ database, id, versions }: { database: string; id: string
   return (
     <>
       <div class="columns">
-        {versions.map((each, index) => (
+        {versions.map((version, index) => (
           <div class="bar note">
             <strong>{title(index)}</strong>
-            <Vector text={each.vector} />
+            <Vector text={version.vector} />
             <span class="quiet grow">
-              {writer(each) && `on node ${writer(each)}, `}
-              <Moment utc={each.modified} />
+              {writer(version) && `on node ${writer(version)}, `}
+              <Moment utc={version.modified} />
             </span>
-            {each.text && may("write") && (
-              <button type="button" onClick={() => setText(each.text!)}>
+            {version.text && may("write") && (
+              <button type="button" onClick={() => setText(version.text!)}>
                 Use version {index + 1}
               </button>
             )}
           </div>
         ))}
       </div>
-      {versions.slice(1).map((each, index) => (
+      {versions.slice(1).map((version, index) => (
         <div class="sample">
-          <Diff before={versions[0].text ?? ""} after={each.text ?? ""} titles={[title(0), title(index + 1)]} />
+          <Diff before={versions[0].text ?? ""} after={version.text ?? ""} titles={[title(0), title(index + 1)]} />
         </div>
       ))}
       {may("write") && (
@@ -116,7 +116,7 @@ export function Merge({ database, id, versions }: { database: string; id: string
           </div>
           <Form
             label="Resolve and save"
-            call={() => ({ method: "PUT", path, body: checked(text) })}
+            call={() => ({ method: "PUT", path, body: requireJsonObject(text) })}
             done="The conflict is resolved."
             onDone={close}
           >
@@ -126,7 +126,7 @@ export function Merge({ database, id, versions }: { database: string; id: string
               </p>
             )}
             <p>
-              {versions.every((each) => each.text)
+              {versions.every((version) => version.text)
                 ? "It has the fields of all versions."
                 : "Saving it keeps the document, although one node has deleted it."}
               {proposal.clashes.length > 0 && (

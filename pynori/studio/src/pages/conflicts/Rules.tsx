@@ -1,6 +1,6 @@
 // The rules that resolve conflicts, and an editor of merge scripts with a test run.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type Json, spell } from "../../json";
+import { type Json, stringify } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
 import { Action, Field, Form, perform, type Values } from "../../parts/actions";
 import { Empty, Pending, Problem } from "../../parts/basics";
@@ -11,12 +11,12 @@ import { linkWith, route } from "../../route";
 import { type Answer, ask, type Call, type Database, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { leave, useDraft, useKept } from "../operations/draft";
-import { markOf } from "../query/rql";
+import { locateError } from "../query/rql";
 import { versionsCall, versionsOf } from "./versions";
 
 const FIRST_SCRIPT =
   "// docs has the versions. Return the merged document, resolveToTombstone, or nothing.\nreturn Object.assign({}, ...docs);";
-const FIRST_VERSIONS = spell([{ Name: "John" }, { Name: "Doe" }], "");
+const FIRST_VERSIONS = stringify([{ Name: "John" }, { Name: "Doe" }], "");
 const [OFFERED_CONFLICTS, POLL_MS] = [100, 3_000];
 
 interface Solver {
@@ -54,7 +54,7 @@ function ScriptEditor(props: Props & { collection: string }) {
   const [versions, setVersions] = useState({ id: "", text: FIRST_VERSIONS, hasTombstone: false });
   const [{ value, error }, setTried] = useState<Answer<Tried>>({});
   const path = databasePath(database, "replication/conflicts", { pageSize: OFFERED_CONFLICTS });
-  const ids = useAnswer<{ Results: { Id: string }[] }>({ path }).value?.Results.map((each) => each.Id) ?? [];
+  const ids = useAnswer<{ Results: { Id: string }[] }>({ path }).value?.Results.map((result) => result.Id) ?? [];
   const end = useRef<HTMLDivElement>(null);
   useEffect(() => void ((value || error) && end.current!.scrollIntoView({ block: "nearest" })), [value, error]);
   const close = () => leave(linkWith({ script: "", new: "" }));
@@ -115,7 +115,7 @@ function ScriptEditor(props: Props & { collection: string }) {
               onChange={(text) => change({ script: text })}
               onSubmit={test}
               lines={10}
-              mark={markOf(script, error)}
+              mark={locateError(script, error)}
             />
           </div>
           <div class="stack">

@@ -1,4 +1,4 @@
-// The fields in which the versions of a document differ, and how one of their values is put into a text.
+// Finds the fields in which conflicting versions differ, and writes the value that the user chooses into the merge.
 import { membersOf, objectOf, pretty } from "../../jsonText";
 
 export interface Difference {
@@ -10,9 +10,9 @@ export interface Difference {
 const isObject = (text?: string) => text?.trimStart()[0] === "{";
 
 export function differences(values: (string | undefined)[], path: string[] = []): Difference[] {
-  if (new Set(values.map((each) => each && pretty(each))).size < 2) return [];
+  if (new Set(values.map((value) => value && pretty(value))).size < 2) return [];
   if (!values.every(isObject)) return [{ path, values }];
-  const all = values.map((each) => membersOf(each));
+  const all = values.map((value) => membersOf(value));
   return [...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name) =>
     differences(
       all.map((each) => each.get(name)),

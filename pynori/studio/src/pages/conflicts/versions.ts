@@ -1,4 +1,4 @@
-// The versions of a document in conflict.
+// Requests the conflicting versions of a document, and works out which node wrote each of them.
 import { membersOf } from "../../jsonText";
 import { type Call, databasePath } from "../../server";
 import { editable, resultsOf } from "../documents/stored";

@@ -1,7 +1,7 @@
 // The compare-exchange values of a database. A change holds only if the value still has the index that was shown.
 import { useState } from "preact/hooks";
-import { dateOf, localOf } from "../../format";
-import { type Json, type JsonObject, metadata, spell } from "../../json";
+import { dateOf, toLocalInput } from "../../format";
+import { type Json, type JsonObject, metadata, stringify } from "../../json";
 import { jsonProblem } from "../../jsonText";
 import { Action, Dialog, Field, Form, type Values } from "../../parts/actions";
 import { Empty, Heading, Moment, Pager, Pending } from "../../parts/basics";
@@ -25,15 +25,15 @@ const storedValue = (entry: Entry): Json => entry.Value?.Object ?? null;
 
 const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject | null }) =>
   !Successful &&
-  `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${spell(Value.Object)}` : "no value"}.`;
+  `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${stringify(Value.Object)}` : "no value"}.`;
 
 function Change({ database, entry, onClose }: { database: string; entry: Entry; onClose: () => void }) {
-  const [text, setText] = useState(spell(storedValue(entry), ""));
+  const [text, setText] = useState(stringify(storedValue(entry), ""));
   const expiry = {
     name: "expires",
     label: "Expires",
     type: "datetime-local",
-    value: localOf(+dateOf(metadata(entry.Value, "@expires"))),
+    value: toLocalInput(+dateOf(metadata(entry.Value, "@expires"))),
     hint: "In local time. Empty: never.",
   };
   function call({ key = entry.Key, expires }: Values) {
@@ -41,7 +41,7 @@ function Change({ database, entry, onClose }: { database: string; entry: Entry; 
     if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
     const { "@expires": before, ...kept } = (entry.Value?.["@metadata"] ?? {}) as JsonObject;
     if (expires) kept["@expires"] = expires === expiry.value ? before : new Date(expires).toISOString();
-    const body = `{"Object": ${text}${Object.keys(kept).length ? `, "@metadata": ${spell(kept)}` : ""}}`;
+    const body = `{"Object": ${text}${Object.keys(kept).length ? `, "@metadata": ${stringify(kept)}` : ""}}`;
     return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index: entry.Index }), body };
   }
   return (
@@ -107,7 +107,11 @@ export function CompareExchange({ database }: { database: string }) {
           keyOf={(each) => each.Key}
           columns={[
             { title: "Key", cell: (each) => each.Key },
-            { title: "Value", kind: "wrap", cell: (each) => <code>{spell(storedValue(each)).slice(0, 1_000)}</code> },
+            {
+              title: "Value",
+              kind: "wrap",
+              cell: (each) => <code>{stringify(storedValue(each)).slice(0, 1_000)}</code>,
+            },
             { title: "Index", kind: "number", cell: (each) => each.Index },
             {
               title: "Expires",

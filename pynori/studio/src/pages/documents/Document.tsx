@@ -1,4 +1,4 @@
-// One document: an editor of its JSON, what its metadata say, and tabs for its extensions.
+// The page of one document: a JSON editor, its metadata, and tabs for attachments, counters, time series and revisions.
 import { useMemo, useState } from "preact/hooks";
 import { size } from "../../format";
 import { member, metadata } from "../../json";
@@ -25,7 +25,7 @@ import { asCurl, databasePath } from "../../server";
 import { may } from "../../session";
 import { type Stored, useSaving, useStored, useUnsaved } from "./editing";
 import { NewDocument } from "./NewDocument";
-import { checked, merged } from "./stored";
+import { mergeVersions, requireJsonObject } from "./stored";
 
 const RELATED_MAX = 20;
 const RELATED_LENGTH_MAX = 200_000; // of the text that is searched for ids
@@ -47,7 +47,7 @@ function Facts({ stored }: { stored: Stored }) {
   const collection = metadata(stored.head, "@collection") || "@empty";
   const isId = useIsId();
   const strings = stored.text.slice(0, RELATED_LENGTH_MAX).match(/"[^"\\\s]+\/[^"\\\s]+"/g) ?? [];
-  const related = [...new Set(strings.map((each) => each.slice(1, -1)).filter(isId))].slice(0, RELATED_MAX);
+  const related = [...new Set(strings.map((string) => string.slice(1, -1)).filter(isId))].slice(0, RELATED_MAX);
   return (
     <dl tabIndex={0}>
       <dt>Collection</dt>
@@ -102,7 +102,7 @@ function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDr
     onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
   const canMerge = () => stored && draft.text.trimStart().startsWith("{") && !jsonProblem(draft.text);
   const merge = useMemo(
-    () => (canMerge() ? merged([draft.text, stored!.text], draft.base) : undefined),
+    () => (canMerge() ? mergeVersions([draft.text, stored!.text], draft.base) : undefined),
     [draft, stored],
   );
   return (
@@ -149,7 +149,7 @@ function useDraft(database: string, id: string) {
     () => ({
       method: "PUT",
       path,
-      body: checked(shown!.text),
+      body: requireJsonObject(shown!.text),
       headers: { [vector ? "If-Match" : "If-None-Match"]: vector ? `"${vector}"` : "*" },
     }),
     ({ ChangeVector }) => {
@@ -206,7 +206,7 @@ function Existing({ database, id }: { database: string; id: string }) {
             title={`Delete the document ${id}?`}
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
             onDone={() => {
-              unsaved.isThere = false;
+              unsaved.hasChanges = false;
               go(linkWithin("databases/documents", { collection }));
             }}
           >

@@ -1,4 +1,4 @@
-// The documents of a collection or of the whole database, the one that changed last first.
+// Lists the documents of a collection or of the whole database, most recently changed first.
 import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { fieldsOf } from "../../fields";
 import { counted, queryOf } from "../../format";

@@ -1,6 +1,6 @@
 // A document that is not stored yet: one with the fields of its collection, or a clone.
 import { useContext, useRef, useState } from "preact/hooks";
-import { isNumber, isObject, type Json, type JsonObject, member, spell } from "../../json";
+import { isNumber, isObject, type Json, type JsonObject, member, stringify } from "../../json";
 import { pretty } from "../../jsonText";
 import { Field, perform } from "../../parts/actions";
 import { documentLink, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
@@ -9,7 +9,7 @@ import { go, route, unsaved } from "../../route";
 import { type Call, databasePath, useAnswer } from "../../server";
 import { type Saved, type Stored, useSaving, useStored, useUnsaved } from "./editing";
 import { listing } from "./pagesOf";
-import { checked, newIdLike } from "./stored";
+import { newIdLike, requireJsonObject } from "./stored";
 
 /** The shape of a value, without its content. */
 const blank = (value: Json): Json =>
@@ -84,13 +84,18 @@ function Fresh({
   function callOf(): Call {
     if (!id.trim()) throw new Error("The document needs an id, such as notes/1.");
     const headers = /[/|]$/.test(id.trim()) ? undefined : { "If-None-Match": "*" };
-    return { method: "PUT", path: databasePath(database, "docs", { id: id.trim() }), body: checked(text), headers };
+    return {
+      method: "PUT",
+      path: databasePath(database, "docs", { id: id.trim() }),
+      body: requireJsonObject(text),
+      headers,
+    };
   }
   async function open({ Id }: Saved) {
     const call = copies && copying && { path: databasePath(database, "bulk_docs"), body: { Commands: copying(Id) } };
     const error = call && (await perform("Copy to the clone", call, "The clone is saved.")).error;
     if (error) return setFailure({ id: Id, error });
-    unsaved.isThere = false;
+    unsaved.hasChanges = false;
     go(documentLink(Id));
   }
   const saving = useSaving(!failure, callOf, open);
@@ -151,7 +156,7 @@ export function NewDocument({ database }: { database: string }) {
   if (newest.value) {
     const { "@metadata": _, ...fields } = newest.value.Results[0] ?? { Name: "" };
     const text = pretty(
-      spell({
+      stringify({
         ...(blank(fields) as JsonObject),
         "@metadata": collection === "@empty" ? {} : { "@collection": collection },
       }),

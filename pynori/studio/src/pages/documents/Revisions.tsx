@@ -1,4 +1,4 @@
-// The revisions of a document, with the changes of each and a way back to it; and the deleted documents that have some.
+// Shows, compares and restores a document's revisions, and lists the deleted documents that have revisions.
 import { useMemo } from "preact/hooks";
 import { dateOf } from "../../format";
 import { type JsonObject, metadata } from "../../json";
@@ -62,7 +62,7 @@ export function Revisions(props: TabProps) {
   if (!heads) return <Pending answer={answer} />;
   const index = Math.max(
     0,
-    heads.findIndex((each) => vectorOf(each) === route.value.given.revision),
+    heads.findIndex((head) => vectorOf(head) === route.value.given.revision),
   );
   const keep = stored && (
     <div>

@@ -1,6 +1,6 @@
 // What the documents of a collection look like: each field with its types, its share and its values.
 import { useMemo } from "preact/hooks";
-import { type FieldFacts, fieldsOf } from "../../fields";
+import { type FieldSummary, fieldsOf } from "../../fields";
 import { counted } from "../../format";
 import { isNumber, type JsonObject } from "../../json";
 import { Pending } from "../../parts/basics";
@@ -11,13 +11,13 @@ import { isShortened, listing } from "./pagesOf";
 const SAMPLE_SIZE = 1_000;
 const EXAMPLES = 3;
 
-function summary({ types, values }: FieldFacts): string {
+function summary({ types, values }: FieldSummary): string {
   const numbers = values.filter(isNumber).sort((one, other) => Number(`${one}`) - Number(`${other}`));
   if (numbers.length && numbers.length === values.length) return `${numbers[0]} to ${numbers.at(-1)}`;
   const texts = values.map(String).sort();
   if (types.get("timestamp") === texts.length) return `${texts[0].slice(0, 10)} to ${texts.at(-1)!.slice(0, 10)}`;
   const counts = new Map<string, number>();
-  for (const each of texts) counts.set(each, (counts.get(each) ?? 0) + 1);
+  for (const text of texts) counts.set(text, (counts.get(text) ?? 0) + 1);
   const commonest = [...counts]
     .sort(([, one], [, other]) => other - one)
     .slice(0, EXAMPLES)
@@ -26,7 +26,7 @@ function summary({ types, values }: FieldFacts): string {
 }
 
 /** Where a field has several types, each with its share. */
-function types(field: FieldFacts): string {
+function types(field: FieldSummary): string {
   const all = [...field.types].sort(([, one], [, other]) => other - one);
   const total = all.reduce((sum, [, each]) => sum + each, 0);
   return all

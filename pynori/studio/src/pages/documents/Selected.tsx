@@ -1,7 +1,7 @@
-// What can be done with the selected rows of a collection.
+// The toolbar with the actions for the selected rows of a collection.
 import { useMemo, useRef } from "preact/hooks";
 import { counted } from "../../format";
-import { type JsonObject, metadata, spell } from "../../json";
+import { type JsonObject, metadata, stringify } from "../../json";
 import { Action } from "../../parts/actions";
 import { Copy, Pending } from "../../parts/basics";
 import { databasePath, useAnswer } from "../../server";
@@ -56,7 +56,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
   return (
     <div class="bar" role="group" aria-label="Selection">
       <strong>{counted(rows.length, "document")} selected</strong>
-      {!rows.some(isShortened) && <Copy label="Copy JSON" text={() => spell(rows, "")} />}
+      {!rows.some(isShortened) && <Copy label="Copy JSON" text={() => stringify(rows, "")} />}
       <Action
         label="Clone"
         needs="write"

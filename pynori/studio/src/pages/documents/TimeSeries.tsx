@@ -1,5 +1,5 @@
 // The time series of a document as charts. A long range is drawn from averages.
-import { count, dateOf, duration, localOf, quoted } from "../../format";
+import { count, dateOf, duration, quoted, toLocalInput } from "../../format";
 import { type JsonObject, member, metadata } from "../../json";
 import { Action, Field, type Values } from "../../parts/actions";
 import { Empty, Moment, Pending } from "../../parts/basics";
@@ -57,9 +57,9 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
     isLong ? queryCall(props, series, `group by '${seconds} seconds' select avg()`, [from, to]) : undefined,
   );
   const points = isLong
-    ? averages.value?.Results[0]?.Results.map((each) => ({ Timestamp: each.From, Values: each.Average }))
+    ? averages.value?.Results[0]?.Results.map((result) => ({ Timestamp: result.From, Values: result.Average }))
     : answer.value?.Entries;
-  const width = Math.max(0, ...(points ?? []).map((each) => each.Values.length));
+  const width = Math.max(0, ...(points ?? []).map((point) => point.Values.length));
   const lines = Array.from({ length: width }, (_, index) => ({
     label: names[index] ?? `Value ${index + 1}`,
     values: points!.map(({ Values }) => (Number.isFinite(Values[index]) ? Number(Values[index]) : null)),
@@ -103,11 +103,11 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
         ) : (
           <Chart
             label={`Chart of ${series.Name}`}
-            x={points.map((each) => +dateOf(each.Timestamp))}
+            x={points.map((point) => +dateOf(point.Timestamp))}
             series={lines}
             height={240}
             fromZero={false}
-            onZoom={(first, last) => go(linkWith({ from: localOf(first), to: localOf(last + 1_000) }))}
+            onZoom={(first, last) => go(linkWith({ from: toLocalInput(first), to: toLocalInput(last + 1_000) }))}
           />
         )}
       </div>

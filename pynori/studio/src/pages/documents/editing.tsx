@@ -6,7 +6,7 @@ import { perform } from "../../parts/actions";
 import { Copy } from "../../parts/basics";
 import { unsaved } from "../../route";
 import { asCurl, type Call, databasePath, useAnswer } from "../../server";
-import { checked, editable, resultsOf } from "./stored";
+import { editable, requireJsonObject, resultsOf } from "./stored";
 
 const POLL_MS = 2_000;
 const POLLED_SIZE_BYTES_MAX = 256 * 1_024;
@@ -38,13 +38,13 @@ export function useStored(database: string, id?: string, isFollowed?: boolean) {
   return { answer, stored: last.current };
 }
 
-export function useUnsaved(isThere: boolean) {
+export function useUnsaved(hasChanges: boolean) {
   useLayoutEffect(() => {
-    unsaved.isThere = isThere;
+    unsaved.hasChanges = hasChanges;
     return () => {
-      unsaved.isThere = false;
+      unsaved.hasChanges = false;
     };
-  }, [isThere]);
+  }, [hasChanges]);
 }
 
 export interface Saved {
@@ -66,11 +66,11 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
     const call = isDue && !state.isBusy && attempt(callOf);
     if (!call) return;
     setState({ isBusy: true });
-    const { value, error, status, isGone } = await perform<Saved>("Save", call, "The document is saved.");
+    const { value, error, status, isUnreachable } = await perform<Saved>("Save", call, "The document is saved.");
     const reason =
       status === 412
         ? "a document with this id exists."
-        : isGone
+        : isUnreachable
           ? "the server does not respond. Your changes stay in the editor."
           : error;
     setState({ error: reason && `Not saved: ${reason}`, status });
@@ -93,7 +93,7 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
     forget,
     curl: <Copy label="Copy as curl" text={() => attempt(() => asCurl(callOf()))} />,
     format: (text: string, onText: (text: string) => void) => (
-      <button type="button" onClick={() => attempt(() => onText(pretty(checked(text))))}>
+      <button type="button" onClick={() => attempt(() => onText(pretty(requireJsonObject(text))))}>
         Format
       </button>
     ),

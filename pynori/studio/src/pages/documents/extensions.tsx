@@ -1,7 +1,7 @@
 // The attachments and the counters of a document.
 import { useState } from "preact/hooks";
 import { size } from "../../format";
-import { Digits, type Json, member } from "../../json";
+import { ExactNumber, type Json, member } from "../../json";
 import { Action, perform } from "../../parts/actions";
 import { Empty, Pending, Problem } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
@@ -68,10 +68,10 @@ export function Attachments({ database, id, stored }: TabProps) {
   const [state, setState] = useState<{ sending?: string; error?: string }>({});
   const pathOf = (name: string, contentType?: string) =>
     databasePath(database, "attachments", { id, name, contentType });
-  const chosen = attachments.find((each) => each.Name === route.value.given.name) ?? attachments[0];
+  const chosen = attachments.find((attachment) => attachment.Name === route.value.given.name) ?? attachments[0];
   async function upload(files: File[]) {
     for (const file of files) {
-      const isTaken = attachments.some((each) => each.Name.toLowerCase() === file.name.toLowerCase());
+      const isTaken = attachments.some((attachment) => attachment.Name.toLowerCase() === file.name.toLowerCase());
       if (isTaken && !confirm(`Replace the attachment ${file.name} of ${id}?`)) continue;
       setState({ sending: file.name });
       const { error } = await perform(
@@ -148,13 +148,13 @@ export function Counters({ database, id, stored }: TabProps) {
     POLL_MS,
     stored,
   );
-  const change = (Type: string, CounterName: string, Delta?: Digits) => ({
+  const change = (Type: string, CounterName: string, Delta?: ExactNumber) => ({
     path: databasePath(database, "counters"),
     body: { Documents: [{ DocumentId: id, Operations: [{ Type, CounterName, Delta }] }] },
   });
   function increment(name: string, delta: string) {
     if (!/^[-+]?\d+$/.test(delta.trim())) throw new Error(`The amount must be a whole number, got ${delta}.`);
-    return change("Increment", name, new Digits(`${BigInt(delta)}`));
+    return change("Increment", name, new ExactNumber(`${BigInt(delta)}`));
   }
   const amount = { name: "delta", label: "Amount", value: "1", hint: "A negative amount subtracts." };
   const buttons = ({ CounterName: name }: Counter) => (

@@ -1,4 +1,4 @@
-// The documents of a collection for a table of any length: only the pages in sight are fetched and kept.
+// Feeds a table of any length with the documents of a collection. Only the visible pages are fetched and kept.
 import { useEffect, useState } from "preact/hooks";
 import { type JsonObject, member } from "../../json";
 import { ask, type Call, databasePath, refreshes } from "../../server";
@@ -38,7 +38,7 @@ export function usePages(database: string, collection: string | undefined, first
           listing(database, collection, page * PAGE_SIZE, PAGE_SIZE),
           controller.signal,
         );
-        if (controller.signal.aborted || answer.isGone) return;
+        if (controller.signal.aborted || answer.isUnreachable) return;
         setError(answer.error);
         const rows = answer.value?.Results;
         if (!rows) return;

@@ -1,4 +1,4 @@
-// Stored documents as texts to edit and to merge.
+// Turns stored documents into text for the editor, validates that text, and merges several versions of it.
 import { itemsOf, jsonProblem, membersOf, objectOf, pretty } from "../../jsonText";
 
 const SET_BY_SERVER = [
@@ -28,7 +28,7 @@ export function editable(text: string): string {
 export const newIdLike = (id: string) => `${id.includes("/") ? id.slice(0, id.lastIndexOf("/")) : id}/`;
 
 /** Throws an Error that says where the text is not a JSON object. */
-export function checked(text: string): string {
+export function requireJsonObject(text: string): string {
   const problem = jsonProblem(text);
   if (problem)
     throw new Error(`Line ${text.slice(0, problem.from).split("\n").length} is not valid JSON: ${problem.message}`);
@@ -46,10 +46,10 @@ export interface Merge {
  * Joins versions of a document member by member. With the `base` from which they came, a change wins over no change.
  * Without it, every member is kept, and arrays are united.
  */
-export function merged(versions: string[], base?: string): Merge {
+export function mergeVersions(versions: string[], base?: string): Merge {
   const clashes: string[] = [];
   function join(texts: (string | undefined)[], before: string | undefined, path: string): string | undefined {
-    const changed = [...new Set(texts.filter((each) => each !== before))];
+    const changed = [...new Set(texts.filter((text) => text !== before))];
     if (changed.length < 2) return changed.length ? changed[0] : before;
     if (changed.every((each) => each?.[0] === "{")) {
       const [all, earlier] = [

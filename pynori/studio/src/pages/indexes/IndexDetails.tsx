@@ -1,6 +1,6 @@
 // One index: why it is stale, its errors, its terms, its batches, its map-reduce tree and its definition.
 import { count, dateOf, duration, fieldName, quoted, size } from "../../format";
-import { type Json, spell } from "../../json";
+import { type Json, stringify } from "../../json";
 import { Action } from "../../parts/actions";
 import { chosenTab, documentLink, Empty, Heading, Moment, Tabs } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
@@ -44,8 +44,8 @@ function WhyStale(props: Props) {
         <strong>Why it is stale:</strong> {cause}
       </p>
       <ul>
-        {reasons.map((each) => (
-          <li>{each}</li>
+        {reasons.map((reason) => (
+          <li>{reason}</li>
         ))}
       </ul>
     </section>
@@ -118,10 +118,10 @@ function TermsOf({ field, ...props }: Props & { field: string }) {
         <>
           {terms.length ? (
             <ul class="plain-list terms" aria-label={`Terms of ${field}`}>
-              {terms.map((each) => (
+              {terms.map((term) => (
                 <li>
-                  <a href={finder(each)}>
-                    <bdi>{each}</bdi>
+                  <a href={finder(term)}>
+                    <bdi>{term}</bdi>
                   </a>
                 </li>
               ))}
@@ -174,8 +174,8 @@ function Batches(props: Props) {
             <Chart
               label="Duration of batches"
               format={duration}
-              x={rows.map((each) => dateOf(each.Started).getTime())}
-              series={[{ label: "Duration", values: rows.map((each) => each.DurationInMs) }]}
+              x={rows.map((row) => dateOf(row.Started).getTime())}
+              series={[{ label: "Duration", values: rows.map((row) => row.DurationInMs) }]}
             />
           )}
           <List
@@ -241,7 +241,7 @@ const Definition = (props: Props) => (
 /** Each deployed definition beside the one before it. */
 function History(props: Props) {
   type Deployed = { Definition: Json; CreatedAt: string };
-  const textOf = (each?: Deployed) => (each ? spell(each.Definition, "") : "");
+  const textOf = (each?: Deployed) => (each ? stringify(each.Definition, "") : "");
   return (
     <Loaded answer={useOf<{ History: Deployed[] }>(props, "indexes/history")}>
       {({ History: all }) =>

@@ -138,7 +138,7 @@ function DefinitionForm({ database, stored, example }: { database: string; store
   const addReduce = () =>
     change({
       Reduce: reduceOf(example),
-      Maps: maps.map((each) => (each === mapOf(example) ? mapOf(example, ", Count: 1") : each)),
+      Maps: maps.map((map) => (map === mapOf(example) ? mapOf(example, ", Count: 1") : map)),
     });
   function save() {
     if (isNew && taken?.some((each) => each.toLowerCase() === Name.toLowerCase()))

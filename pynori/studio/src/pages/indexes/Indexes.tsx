@@ -16,7 +16,7 @@ export function Indexes({ database }: { database: string }) {
   const answer = useAnswer<{ Results: IndexStats[] }>({ path: databasePath(database, "indexes/stats") }, POLL_MS);
   const own = nodeTag.value ? { path: databasePath(database, "instances", { node: nodeTag.value }) } : undefined;
   const lags = useAnswer<{ Nodes: Instance[] }>(own, POLL_MS).value?.Nodes[0]?.Indexes;
-  const lagOf = (index: IndexStats) => lags?.find((each) => each.Name === index.Name)?.LagSeconds;
+  const lagOf = (index: IndexStats) => lags?.find((lag) => lag.Name === index.Name)?.LagSeconds;
   const { name } = route.value.given;
   const all = answer.value?.Results ?? [];
   const chosen = all.find((each) => each.Name.toLowerCase() === name?.toLowerCase());

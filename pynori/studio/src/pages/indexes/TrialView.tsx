@@ -1,6 +1,6 @@
-// What a definition makes of documents: entries, or a tree of groups with the rows that documents gave them.
+// Shows the result of testing an index definition: its entries or, for map-reduce, its groups with each document's rows.
 import { count, counted } from "../../format";
-import { type Json, spell } from "../../json";
+import { type Json, stringify } from "../../json";
 import { documentLink, Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 
@@ -52,13 +52,13 @@ export function TrialView({ trial, source = "Documents" }: { trial: Trial; sourc
           {groups.map((group, number) => (
             <details key={group.Key} open={number < 2}>
               <summary>
-                <strong>{group.Key}</strong> <code>{group.Results.map((each) => spell(each)).join(" ")}</code>{" "}
+                <strong>{group.Key}</strong> <code>{group.Results.map((result) => stringify(result)).join(" ")}</code>{" "}
                 <span class="quiet">from {counted(group.RowsCount, "row")}</span>
               </summary>
               <ul>
-                {group.Rows.map((each) => (
+                {group.Rows.map((row) => (
                   <li>
-                    {linked(each)} <code>{spell(each.Fields)}</code>
+                    {linked(row)} <code>{stringify(row.Fields)}</code>
                   </li>
                 ))}
                 {group.RowsCount > group.Rows.length && (
@@ -74,7 +74,7 @@ export function TrialView({ trial, source = "Documents" }: { trial: Trial; sourc
           rows={entries}
           columns={[
             { title: "Document", cell: linked },
-            { title: "Entry", kind: "wrap", cell: (each) => <code>{spell(each.Fields)}</code> },
+            { title: "Entry", kind: "wrap", cell: (each) => <code>{stringify(each.Fields)}</code> },
           ]}
         />
       )}

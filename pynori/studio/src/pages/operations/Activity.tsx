@@ -24,10 +24,10 @@ function Storage({ database }: { database: string }) {
   type Index = { Name: string; EntriesCount: number; Memory: { DiskSize: { SizeInBytes: number } } };
   const indexes = (
     useAnswer<{ Results: Index[] }>({ path: databasePath(database, "indexes/stats") }).value?.Results ?? []
-  ).map((each) => ({
-    Name: `Index ${each.Name}`,
-    NumberOfEntries: each.EntriesCount,
-    AllocatedSpaceInBytes: each.Memory.DiskSize.SizeInBytes,
+  ).map((result) => ({
+    Name: `Index ${result.Name}`,
+    NumberOfEntries: result.EntriesCount,
+    AllocatedSpaceInBytes: result.Memory.DiskSize.SizeInBytes,
   }));
   const total = (parts: Report["Trees"]) => parts.reduce((sum, each) => sum + each.AllocatedSpaceInBytes, 0);
   return (

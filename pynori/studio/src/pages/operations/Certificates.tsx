@@ -5,7 +5,7 @@ import { download, Empty, Moment } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { pathOf, useAnswer } from "../../server";
 import { caller, may } from "../../session";
-import { Badge, Loaded, numberOf, post, words } from "./shared";
+import { Badge, Loaded, parseCount, post, splitList } from "./shared";
 
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
@@ -54,12 +54,12 @@ const rightsOf = (values: Values) => ({
   Name: values.Name.trim(),
   SecurityClearance: values.SecurityClearance,
   Permissions: Object.fromEntries(
-    Object.keys(ACCESSES).flatMap((access) => words(values[access]).map((name) => [name, access])),
+    Object.keys(ACCESSES).flatMap((access) => splitList(values[access]).map((name) => [name, access])),
   ),
 });
 
 function generate(values: Values) {
-  const days = numberOf("The number of days", values.days);
+  const days = parseCount("The number of days", values.days);
   if (days && days > 36_500) throw new Error("A certificate can be valid for at most 36,500 days.");
   const NotAfter = days ? new Date(Date.now() + days * DAY_MS).toISOString() : null;
   return {

@@ -115,10 +115,10 @@ function Charts({ history }: { history: History }) {
   if (!charts.length) return <p class="note">The charts appear when the server has run for ten seconds.</p>;
   return (
     <div class="columns">
-      {charts.map((each) => (
-        <section key={each.label} class="box">
-          <h2>{each.label}</h2>
-          <Chart {...each} height={130} />
+      {charts.map((chart) => (
+        <section key={chart.label} class="box">
+          <h2>{chart.label}</h2>
+          <Chart {...chart} height={130} />
         </section>
       ))}
     </div>

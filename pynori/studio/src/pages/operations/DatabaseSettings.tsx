@@ -7,7 +7,7 @@ import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, checkbox, Facts, Loaded, numberOf, post, timespanOf, timespanText } from "./shared";
+import { Badge, checkbox, Facts, formatTimespan, Loaded, parseCount, parseTimespan, post } from "./shared";
 
 interface Rule {
   Disabled?: boolean;
@@ -43,7 +43,7 @@ const ruleFields = (rule?: Rule): FieldSpec[] => [
     label: "At least for",
     placeholder: "ever",
     hint: "Such as 30d.",
-    value: timespanText(rule?.MinimumRevisionAgeToKeep ?? ""),
+    value: formatTimespan(rule?.MinimumRevisionAgeToKeep ?? ""),
   },
   { name: "purges", label: "Delete the revisions of a deleted document", ...checkbox(rule?.PurgeOnDelete) },
 ];
@@ -51,8 +51,8 @@ const ruleFields = (rule?: Rule): FieldSpec[] => [
 const ruleOf = ({ isOn, count, age, purges }: Values, earlier?: Rule): Rule => ({
   ...earlier,
   Disabled: !isOn,
-  MinimumRevisionsToKeep: numberOf("The number of revisions", count),
-  MinimumRevisionAgeToKeep: timespanOf("The age", age),
+  MinimumRevisionsToKeep: parseCount("The number of revisions", count),
+  MinimumRevisionAgeToKeep: parseTimespan("The age", age),
   PurgeOnDelete: Boolean(purges),
 });
 
@@ -65,10 +65,10 @@ function Revisions({ database, record }: Props) {
   }));
   const titleOf = (name: string) => name || "All other collections";
   const free = ["", ...Object.keys(useContext(KnownCollections)?.Collections ?? {})].filter(
-    (name) => !name.startsWith("@") && !rules.some((each) => each.name === name),
+    (name) => !name.startsWith("@") && !rules.some((rule) => rule.name === name),
   );
   function save(name: string, rule?: Rule) {
-    const all = [...rules.filter((each) => each.name !== name), ...(rule ? [{ name, rule }] : [])];
+    const all = [...rules.filter((rule) => rule.name !== name), ...(rule ? [{ name, rule }] : [])];
     const Collections = Object.fromEntries(all.filter((each) => each.name).map((each) => [each.name, each.rule]));
     return post(databasePath(database, "admin/revisions/config"), {
       Default: all.find((each) => !each.name)?.rule ?? null,
@@ -93,7 +93,7 @@ function Revisions({ database, record }: Props) {
           {
             title: "Kept at least",
             cell: ({ rule }) =>
-              [rule.MinimumRevisionsToKeep ?? "", timespanText(rule.MinimumRevisionAgeToKeep ?? "")]
+              [rule.MinimumRevisionsToKeep ?? "", formatTimespan(rule.MinimumRevisionAgeToKeep ?? "")]
                 .filter((each) => each !== "")
                 .join(", ") || "all",
           },
@@ -175,7 +175,7 @@ const Expiration = ({ database, record }: Props) => (
           call={({ isOn, every }) =>
             post(databasePath(database, `admin/${path}/config`), {
               Disabled: !isOn,
-              [interval]: numberOf("The interval", every),
+              [interval]: parseCount("The interval", every),
               MaxItemsToProcess: record[field]?.MaxItemsToProcess ?? null,
             })
           }
@@ -203,10 +203,10 @@ function Limits({ database, record }: Props) {
     value: String(stored.find(([each]) => isSame(each, name))?.[1] ?? ""),
   }));
   function call(values: Values) {
-    const others = stored.filter(([name]) => !fields.some((each) => isSame(name, each.name)));
+    const others = stored.filter(([name]) => !fields.some((field) => isSame(name, field.name)));
     const given = fields
-      .filter((each) => values[each.name].trim())
-      .map(({ name, label }) => [name, String(numberOf(label, values[name]))]);
+      .filter((field) => values[field.name].trim())
+      .map(({ name, label }) => [name, String(parseCount(label, values[name]))]);
     return {
       method: "PUT",
       path: databasePath(database, "admin/configuration/settings"),
@@ -216,7 +216,7 @@ function Limits({ database, record }: Props) {
   if (!may("operator"))
     return (
       <>
-        <Facts facts={Object.fromEntries(fields.map((each) => [each.label, each.value || each.placeholder]))} />
+        <Facts facts={Object.fromEntries(fields.map((field) => [field.label, field.value || field.placeholder]))} />
         <p class="quiet">Only an operator changes limits.</p>
       </>
     );
@@ -245,7 +245,7 @@ function Clients({ database, record: { Client: client } }: Props) {
       ...client,
       Disabled: !isOn,
       ReadBalanceBehavior: reads || null,
-      MaxNumberOfRequestsPerSession: numberOf("The number of requests", requests),
+      MaxNumberOfRequestsPerSession: parseCount("The number of requests", requests),
     },
   });
   return (

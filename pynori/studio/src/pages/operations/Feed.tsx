@@ -1,8 +1,8 @@
-// A list that grows while it is open, from one node or from all. Each node is asked by itself, so a silent one delays no other.
+// A live list of events from one node or all. Each node is polled separately, so a silent node delays no other.
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { count } from "../../format";
-import { type Json, spell } from "../../json";
+import { type Json, stringify } from "../../json";
 import { download, Empty, Pending } from "../../parts/basics";
 import { List, type ListColumn } from "../../parts/List";
 import { route } from "../../route";
@@ -80,10 +80,10 @@ function Entries<Entry>({
   const [isPaused, setPaused] = useState(false);
   const answers = usePages<Entry>(path, tags, isPaused);
   const pages = Object.entries(answers).flatMap(([tag, { value }]) => (value ? [{ tag, ...value }] : []));
-  const page = pages.find((each) => each.tag === nodeTag.value) ?? pages[0];
+  const page = pages.find((page) => page.tag === nodeTag.value) ?? pages[0];
   const nodes = new Map(
     pages.flatMap(({ tag, Entries: entries }) =>
-      entries.filter((each) => !hides?.(each)).map((each) => [each, tag] as const),
+      entries.filter((entry) => !hides?.(entry)).map((entry) => [entry, tag] as const),
     ),
   );
   const kept = [...nodes.keys()].toSorted(
@@ -92,7 +92,7 @@ function Entries<Entry>({
   const rows = route.value.given.filter ? filtered(kept, (each) => Object.values(each as object).join(" ")) : kept;
   const missed = pages.reduce((sum, each) => sum + each.Missed, 0);
   const lineOf = (entry: Entry) =>
-    `${spell({ ...(tags.length > 1 && { Node: nodes.get(entry) }), ...entry } as Json)}\n`;
+    `${stringify({ ...(tags.length > 1 && { Node: nodes.get(entry) }), ...entry } as Json)}\n`;
   return (
     <>
       <div class="bar filters">

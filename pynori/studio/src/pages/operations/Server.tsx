@@ -37,10 +37,10 @@ function Alerts() {
       {({ Alerts: alerts, Nodes: nodes }) => (
         <>
           {nodes.map(
-            (each) =>
-              each.Error && (
+            (node) =>
+              node.Error && (
                 <p class="error">
-                  The alerts of node {each.Tag} are missing: {each.Error}
+                  The alerts of node {node.Tag} are missing: {node.Error}
                 </p>
               ),
           )}

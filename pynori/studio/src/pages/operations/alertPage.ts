@@ -1,4 +1,4 @@
-// The page on which the cause of an alert can be seen and removed.
+// Links an alert to the page on which its cause can be seen and fixed.
 import { type Arguments, link } from "../../route";
 
 const OF_DATABASE: [RegExp, string, Arguments?][] = [

@@ -1,4 +1,4 @@
-// The value that an editor changes. Leaving its page with unsaved changes asks first.
+// A hook for the value that an editor is changing. Leaving the page with unsaved changes asks for confirmation.
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { KnownCollections } from "../../parts/basics";
 import { go, unsaved } from "../../route";
@@ -7,21 +7,21 @@ export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: 
   const [draft, setDraft] = useState(first);
   useEffect(
     () => () => {
-      unsaved.isThere = false;
+      unsaved.hasChanges = false;
     },
     [],
   );
   return [
     draft,
     (changed) => {
-      unsaved.isThere = true;
+      unsaved.hasChanges = true;
       setDraft((last) => ({ ...last, ...changed }));
     },
   ];
 }
 
 export function leave(address: string): void {
-  unsaved.isThere = false;
+  unsaved.hasChanges = false;
   go(address);
 }
 

@@ -1,6 +1,6 @@
-// Lists that grow while they are open: slow queries, live requests and log lines.
+// The live lists of slow queries, requests and log lines.
 import { count, duration } from "../../format";
-import { type Json, spell } from "../../json";
+import { type Json, stringify } from "../../json";
 import { Action, Field } from "../../parts/actions";
 import { Moment } from "../../parts/basics";
 import { link, linkWith, replace, route } from "../../route";
@@ -89,7 +89,7 @@ export function Requests({ database }: { database?: string }) {
   const path = pathOfFeed("requests", database);
   const { polls } = route.value.given;
   function controls(_: unknown, rows: Request[]) {
-    const times = rows.map((each) => each.DurationMs);
+    const times = rows.map((row) => row.DurationMs);
     return (
       <>
         <Field
@@ -156,7 +156,7 @@ export function Logs() {
         {Object.entries(more).map(([name, value]) => (
           <small>
             <pre>
-              {name}: {typeof value === "string" ? value : spell(value)}
+              {name}: {typeof value === "string" ? value : stringify(value)}
             </pre>
           </small>
         ))}

@@ -5,7 +5,7 @@ import { Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { link, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
-import { Badge, figure, Loaded, NodeChoice, POLL_MS, post, seconds } from "./shared";
+import { Badge, Loaded, NodeChoice, numberColumn, POLL_MS, post, seconds } from "./shared";
 
 export const useReport = <Value,>(name: string, everyMs?: number) =>
   useAnswer<Value>({ path: pathOf(`admin/monitoring/${name}`, { node: route.value.given.node }) }, everyMs);
@@ -24,7 +24,7 @@ export function RunningQueries({ database }: { database?: string }) {
     <Loaded answer={answer}>
       {({ Nodes: nodes }) => (
         <>
-          {nodes.map((each) => each.Error && <p class="error">{each.Error}</p>)}
+          {nodes.map((node) => node.Error && <p class="error">{node.Error}</p>)}
           <List
             label="Running queries"
             keyOf={(each) => `${each.node} ${each.Database} ${each.Id}`}
@@ -46,7 +46,7 @@ export function RunningQueries({ database }: { database?: string }) {
                 ),
               },
               { title: "Node", cell: (each) => each.node },
-              figure("Running for", "DurationMs", duration),
+              numberColumn("Running for", "DurationMs", duration),
               {
                 title: "Actions",
                 kind: "actions",
@@ -108,11 +108,11 @@ export function Indexing() {
                     <Badge text="up to date" />
                   ),
               },
-              figure("Time", "DurationMs", duration),
-              figure("Documents", "Documents", count),
-              figure("Per document", "MsPerDocument", (ms) => `${count(Math.round(ms * 1_000))} µs`),
-              figure("Longest batch", "LongestBatchMs", duration),
-              figure("Errors", "Errors", count),
+              numberColumn("Time", "DurationMs", duration),
+              numberColumn("Documents", "Documents", count),
+              numberColumn("Per document", "MsPerDocument", (ms) => `${count(Math.round(ms * 1_000))} µs`),
+              numberColumn("Longest batch", "LongestBatchMs", duration),
+              numberColumn("Errors", "Errors", count),
             ]}
           >
             <Empty title="No loaded database of this node has an index">
@@ -151,7 +151,7 @@ export function Threads() {
                 ),
               },
               { title: "State", cell: (each) => each.State },
-              figure("CPU time", "CpuSeconds", seconds),
+              numberColumn("CPU time", "CpuSeconds", seconds),
               {
                 title: "Stack",
                 kind: "wrap",
@@ -192,10 +192,10 @@ export function Storage() {
               rows={Object.entries(times).map(([name, each]) => ({ name, ...each }))}
               columns={[
                 { title: "Disk operation", cell: (each) => titles[each.name] ?? each.name },
-                figure("Count", "Count", count),
-                figure("Mean", "MeanMs", duration),
-                figure("Median", "P50Ms", duration),
-                figure("99th percentile", "P99Ms", duration),
+                numberColumn("Count", "Count", count),
+                numberColumn("Mean", "MeanMs", duration),
+                numberColumn("Median", "P50Ms", duration),
+                numberColumn("99th percentile", "P99Ms", duration),
               ]}
             />
             <List
@@ -209,12 +209,12 @@ export function Storage() {
                     <a href={link("databases/activity", { database: each.Name, view: "Storage" })}>{each.Name}</a>
                   ),
                 },
-                figure("Size", "SizeBytes", size),
-                figure("Commits", "Commits", count),
-                figure("Syncs", "Syncs", count),
-                figure("Written to journals", "JournalBytes", size),
-                figure("Checkpoints", "Checkpoints", count),
-                figure("Queued", "QueuedTransactions", count),
+                numberColumn("Size", "SizeBytes", size),
+                numberColumn("Commits", "Commits", count),
+                numberColumn("Syncs", "Syncs", count),
+                numberColumn("Written to journals", "JournalBytes", size),
+                numberColumn("Checkpoints", "Checkpoints", count),
+                numberColumn("Queued", "QueuedTransactions", count),
               ]}
             >
               <Empty title="No database is loaded on this node" />

@@ -1,4 +1,4 @@
-// What the pages for administration have in common.
+// Components, hooks and parsers of form fields that the administration pages share.
 import type { ComponentChildren } from "preact";
 import { dateOf, duration } from "../../format";
 import { Field, type FieldSpec } from "../../parts/actions";
@@ -64,7 +64,7 @@ export const post = (path: string, body?: object): Call => ({ method: "POST", pa
 
 export const seconds = (value: number) => duration(value * 1_000);
 
-export const words = (text: string) =>
+export const splitList = (text: string) =>
   text
     .split(/[\n,]/)
     .map((each) => each.trim())
@@ -78,7 +78,7 @@ export const addressOf = (typed: string) =>
     .replace(/\/studio(\/.*)?$/, "");
 
 /** The number in a field, or null if it is empty. */
-export function numberOf(label: string, text: string): number | null {
+export function parseCount(label: string, text: string): number | null {
   if (!text.trim()) return null;
   if (!/^\d{1,15}$/.test(text.trim())) throw new Error(`${label} must be a whole number, got '${text}'.`);
   return Number(text);
@@ -100,7 +100,7 @@ const UNIT_SECONDS: Record<string, number> = {
 };
 
 /** "14d", "90 min" or the server's own form "14.00:00:00", as the server reads it; null if the field is empty. */
-export function timespanOf(label: string, given: string): string | null {
+export function parseTimespan(label: string, given: string): string | null {
   const text = given.trim();
   if (!text || /^(\d+\.)?\d\d:\d\d:\d\d(\.\d+)?$/.test(text)) return text || null;
   const [, amount, unit] = /^(\d{1,7}) ?(?!ms$)([a-z]+?)s?$/.exec(text.toLowerCase()) ?? [];
@@ -110,8 +110,8 @@ export function timespanOf(label: string, given: string): string | null {
   return `${Math.floor(total / 86_400)}.${new Date((total % 86_400) * 1_000).toISOString().slice(11, 19)}`;
 }
 
-/** The reverse of `timespanOf`. */
-export function timespanText(given?: string | null): string {
+/** The reverse of `parseTimespan`. */
+export function formatTimespan(given?: string | null): string {
   const [, days = "0", ...rest] = /^(?:(\d+)\.)?(\d\d):(\d\d):(\d\d)(?:\.0+)?$/.exec(given ?? "") ?? [];
   if (!rest.length) return given ?? "";
   const total = Number(days) * 86_400 + rest.reduce((sum, each) => sum * 60 + Number(each), 0);
@@ -203,7 +203,7 @@ export function NodeChoice({ offersAll }: { offersAll?: boolean }) {
 }
 
 /** A column of figures, by which a list can be sorted. */
-export const figure = <Name extends string>(title: string, name: Name, format: (value: number) => string) => ({
+export const numberColumn = <Name extends string>(title: string, name: Name, format: (value: number) => string) => ({
   title,
   kind: "number" as const,
   sort: (row: Record<Name, number>) => row[name],
@@ -216,7 +216,7 @@ export const checkbox = (isOn?: unknown) => ({ type: "checkbox", value: isOn ? "
 /** The rows that contain the address's `filter`. */
 export function filtered<Row>(rows: readonly Row[], textOf: (row: Row) => string): Row[] {
   const wanted = route.value.given.filter?.toLowerCase() ?? "";
-  return rows.filter((each) => textOf(each).toLowerCase().includes(wanted));
+  return rows.filter((row) => textOf(row).toLowerCase().includes(wanted));
 }
 
 /** Opens the Studio of a node in a new tab. Its address comes from the cluster, so only HTTP is linked. This node may be behind a proxy. */

@@ -8,7 +8,7 @@ import { recall, remember } from "../../session";
 
 const HISTORY_MAX = 50;
 
-interface Past {
+interface PastQuery {
   query: string;
   parameters: string;
   time: string;
@@ -16,7 +16,7 @@ interface Past {
 }
 
 export const historyOf = (database: string) =>
-  recall<Past[]>(`queries/${database}`, []).toSorted((one, other) => Number(!one.isKept) - Number(!other.isKept));
+  recall<PastQuery[]>(`queries/${database}`, []).toSorted((one, other) => Number(!one.isKept) - Number(!other.isKept));
 
 export function addToHistory(database: string, query: string, parameters: string): void {
   const all = historyOf(database);
@@ -28,20 +28,20 @@ export function addToHistory(database: string, query: string, parameters: string
   ]);
 }
 
-export const PastLink = ({ past: { query, parameters }, onClick }: { past: Past; onClick?: () => void }) => (
+export const PastQueryLink = ({ past: { query, parameters }, onClick }: { past: PastQuery; onClick?: () => void }) => (
   <a href={linkWithin("databases/query", { query, parameters })} onClick={onClick}>
     <code>{query}</code>
   </a>
 );
 
 export function History({ database }: { database: string }) {
-  const [rows, setRows] = useState<Past[]>();
+  const [rows, setRows] = useState<PastQuery[]>();
   const close = () => setRows(undefined);
-  const store = (next: Past[]) => {
+  const store = (next: PastQuery[]) => {
     remember(`queries/${database}`, next);
     setRows(next);
   };
-  const star = (past: Past) => (
+  const star = (past: PastQuery) => (
     <button
       type="button"
       aria-label="Keep"
@@ -62,16 +62,16 @@ export function History({ database }: { database: string }) {
             label="History"
             rows={rows}
             columns={[
-              { title: "Query", kind: "wrap", cell: (past) => <PastLink past={past} onClick={close} /> },
+              { title: "Query", kind: "wrap", cell: (past) => <PastQueryLink past={past} onClick={close} /> },
               { title: "Last run", cell: (each) => <Moment utc={each.time} /> },
               { title: "Keep", kind: "actions", cell: star },
             ]}
           >
             <Empty title="No query has been run yet" />
           </List>
-          {rows.some((each) => !each.isKept) && (
+          {rows.some((row) => !row.isKept) && (
             <div>
-              <button type="button" onClick={() => store(rows.filter((each) => each.isKept))}>
+              <button type="button" onClick={() => store(rows.filter((row) => row.isKept))}>
                 Clear those without a star
               </button>
             </div>

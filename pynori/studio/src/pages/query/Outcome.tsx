@@ -1,7 +1,7 @@
 // The results of a query in their views, its plan, and the ways to export or delete what it finds.
 import { useContext, useMemo, useState } from "preact/hooks";
 import { count, counted } from "../../format";
-import { type Json, type JsonObject, metadata, spell } from "../../json";
+import { type Json, type JsonObject, metadata, stringify } from "../../json";
 import { Action } from "../../parts/actions";
 import { chosenTab, Empty, KnownCollections, lazy, Pending, Tabs } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
@@ -72,9 +72,9 @@ function Plan({ asked }: { asked: Asked }) {
   ];
   return (
     <>
-      {plan.value?.Results.map((each) => (
+      {plan.value?.Results.map((result) => (
         <p>
-          It reads <strong>{each.Index}</strong>, because {each.Reason}.
+          It reads <strong>{result.Index}</strong>, because {result.Reason}.
         </p>
       ))}
       {!timed.value ? (
@@ -125,7 +125,7 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
     Debug?: { Info: string[]; Actions: { PutDocument: { Id: string }[]; DeleteDocument: string[] } };
   }>({ method: "PATCH", path: databasePath(asked.database, "docs", { id, test: true }), body, as: "exact" });
   const { OriginalDocument, ModifiedDocument, Debug } = answer.value ?? {};
-  const text = (document?: Json) => (document ? editable(spell(document)) : "");
+  const text = (document?: Json) => (document ? editable(stringify(document)) : "");
   const lines = [
     ...(Debug?.Info ?? []),
     ...(Debug?.Actions.PutDocument.map((each) => `It would store ${each.Id}.`) ?? []),
@@ -153,8 +153,8 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
 
 function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   const { start, size } = paging();
-  const turn = (label: string, to: number, isThere: boolean) =>
-    isThere ? (
+  const turn = (label: string, to: number, hasChanges: boolean) =>
+    hasChanges ? (
       <a class="button" href={linkWith({ start: `${to}` })}>
         {label}
       </a>
@@ -171,8 +171,8 @@ function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
         value={size}
         onChange={(event) => go(linkWith({ size: event.currentTarget.value }))}
       >
-        {PAGE_SIZES.map((each) => (
-          <option value={each}>{count(each)} a page</option>
+        {PAGE_SIZES.map((size) => (
+          <option value={size}>{count(size)} a page</option>
         ))}
       </select>
       {turn("Previous", Math.max(0, start - size), start > 0)}
@@ -255,7 +255,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
                 ? `${count(total)} found`
                 : counted(total, "result")}
           </strong>
-          {`${patch ? ", found" : ""} in ${spell(found.DurationInMs)} ms from `}
+          {`${patch ? ", found" : ""} in ${stringify(found.DurationInMs)} ms from `}
           {!isOfIndex ? index : <a href={linkWithin("databases/indexes", { name: found.IndexName })}>{index}</a>}{" "}
           {found.IsStale && (
             <span class="badge warning">The index is still catching up, so results may be missing</span>

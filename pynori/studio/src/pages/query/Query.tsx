@@ -1,4 +1,4 @@
-// A query editor and its results. Running a query puts it into the address. That only reads: a patch shows its preview.
+// The query page. Running a query puts it into the URL. Opening such a URL never writes: a patch shows only its preview.
 import { useContext, useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { queryOf } from "../../format";
 import { isObject } from "../../json";
@@ -8,9 +8,9 @@ import { Editor } from "../../parts/heavy";
 import { go, linkWith, route } from "../../route";
 import { type Answer, asCurl, ask, databasePath, useAnswer } from "../../server";
 import { completion } from "./completion";
-import { addToHistory, History, historyOf, PastLink } from "./History";
+import { addToHistory, History, historyOf, PastQueryLink } from "./History";
 import { callOf, type Found, Outcome } from "./Outcome";
-import { markOf, patchOf } from "./rql";
+import { locateError, patchOf } from "./rql";
 
 const EXAMPLES_MAX = 3;
 const PAST_SHOWN = 5;
@@ -34,7 +34,7 @@ function Examples({ database }: { database: string }) {
     <Empty title="Write a query, or start with one of these">
       {past.map((each) => (
         <p>
-          <PastLink past={each} />
+          <PastQueryLink past={each} />
         </p>
       ))}
       {queries
@@ -65,7 +65,7 @@ function useSyntaxMark(database: string, text: string): Mark | undefined {
         { path: databasePath(database, "queries/check"), body: { Query: text } },
         controller.signal,
       );
-      const mark = markOf(text, value?.Error ?? undefined);
+      const mark = locateError(text, value?.Error ?? undefined);
       if (value) setFound({ text, mark: mark && mark.from < text.trimEnd().length ? mark : undefined });
     }, TYPING_PAUSE_MS);
     return () => {
@@ -113,7 +113,7 @@ function QueryForm({ database, query, parameters, error, isRunning, onRun, onCan
         value={draft.query}
         onChange={(text) => setDraft((last) => ({ ...last, query: text }))}
         onSubmit={run}
-        mark={markOf(query, refusal) ?? typo}
+        mark={locateError(query, refusal) ?? typo}
       />
       <div class="bar">
         <label for="parameters" class="quiet">

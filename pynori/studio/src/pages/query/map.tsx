@@ -2,7 +2,7 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import world from "world-atlas/countries-110m.json";
 import { counted } from "../../format";
-import { isNumber, isObject, type Json, type JsonObject, metadata, spell } from "../../json";
+import { isNumber, isObject, type Json, type JsonObject, metadata, stringify } from "../../json";
 import { documentLink, Empty } from "../../parts/basics";
 
 const MARGIN = 30; // pixels
@@ -114,7 +114,7 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
       pan(step[0], step[1]);
     }
   }
-  const step = GRID_STEPS.find((each) => each * across > 70) ?? 90;
+  const step = GRID_STEPS.find((step) => step * across > 70) ?? 90;
   const lines = (middle: number, limit: number) =>
     Array.from({ length: 31 }, (_, index) =>
       Number(((Math.round(middle / step) + index - 15) * step).toFixed(4)),
@@ -154,7 +154,7 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
           const id = metadata(row, "@id");
           const dot = (
             <circle cx={xOf(x)} cy={yOf(y)} r={5}>
-              <title>{`${id || spell(row).slice(0, 80)} (${y}, ${x})`}</title>
+              <title>{`${id || stringify(row).slice(0, 80)} (${y}, ${x})`}</title>
             </circle>
           );
           return id ? (

@@ -1,4 +1,4 @@
-// Results as a chart.
+// Draws the results of a query as a bar chart or a line chart.
 import { fieldsOf } from "../../fields";
 import { dateOf } from "../../format";
 import { isNumber, isObject, type Json, type JsonObject, metadata, valueAt } from "../../json";
@@ -9,10 +9,10 @@ import { linkWith, replace, route } from "../../route";
 
 const BARS_MAX = 200;
 
-const numberOf = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);
+const parseCount = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);
 
 export function Bars({ label, bars }: { label: string; bars: { name: string; value: number; text?: string }[] }) {
-  const most = Math.max(Number.MIN_VALUE, ...bars.map((each) => Math.abs(each.value)));
+  const most = Math.max(Number.MIN_VALUE, ...bars.map((bar) => Math.abs(bar.value)));
   return (
     <section class="panel bars" tabIndex={0} aria-label={label}>
       {bars.map(({ name, value, text }) => (
@@ -74,7 +74,7 @@ const spread = (row: JsonObject): JsonObject =>
 export function ResultChart({ results }: { results: JsonObject[] }) {
   const rows = flattened(results).map(spread);
   const fields = fieldsOf(rows).filter((each) => !each.path.includes("[]"));
-  const having = (type: string) => fields.filter((each) => each.types.has(type)).map((each) => each.path);
+  const having = (type: string) => fields.filter((field) => field.types.has(type)).map((field) => field.path);
   const [numbers, times] = [having("number"), having("timestamp")];
   if (!numbers.length) {
     return (
@@ -88,10 +88,10 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
   const labels = [...times, ...having("string"), ...numbers, "@id"];
   const { given } = route.value;
   const x =
-    labels.find((each) => each === given.x) ?? (labels[0] === numbers[0] && numbers.length < 2 ? "@id" : labels[0]);
-  const y = numbers.find((each) => each === given.y) ?? numbers.find((each) => each !== x) ?? x;
+    labels.find((label) => label === given.x) ?? (labels[0] === numbers[0] && numbers.length < 2 ? "@id" : labels[0]);
+  const y = numbers.find((number) => number === given.y) ?? numbers.find((number) => number !== x) ?? x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
-  const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
+  const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: parseCount(at(row, y)) }));
   const timed = points
     .map(({ name, value }) => ({ time: +dateOf(name), value }))
     .filter((each) => !Number.isNaN(each.time))

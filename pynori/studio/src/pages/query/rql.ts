@@ -1,4 +1,4 @@
-// What the query page needs to know of a query's text. The server alone parses it.
+// Finds and rewrites the clauses of a query's text for the query page. Only the server really parses RQL.
 import { unquoted } from "../../format";
 import type { Mark } from "../../jsonText";
 
@@ -45,7 +45,7 @@ export function sourceOf(query: string): { name?: string; isIndex?: boolean; ali
   };
 }
 
-/** Of a patch: the query that finds its documents, and a script that does to one document what the patch would. */
+/** Splits a patch into the query that finds its documents and a script that patches one. Other queries give undefined. */
 export function patchOf(query: string): { finder: string; script: string } | undefined {
   const shape = outline(query);
   const update = /(?<![.\w])update\s*\{\s*\}/i.exec(shape);
@@ -94,7 +94,7 @@ export function withTimings(query: string): string {
 }
 
 /** The place that an error of the server names: by its line and column, or else by a name that it quotes. */
-export function markOf(query: string, error?: string): Mark | undefined {
+export function locateError(query: string, error?: string): Mark | undefined {
   const [, line, column] = /line (\d+), column (\d+)/.exec(error ?? "") ?? [];
   const message = error?.split("\n")[0] ?? "";
   if (line) {

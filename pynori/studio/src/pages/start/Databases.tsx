@@ -159,9 +159,9 @@ function Card({ database, alerts }: { database: Database; alerts: number }) {
 
 function Cards({ databases, alerts }: { databases: Database[]; alerts: Alert[] }) {
   const { filter = "" } = route.value.given;
-  const shown = databases.filter((each) => each.Name.toLowerCase().includes(filter.toLowerCase()));
+  const shown = databases.filter((database) => database.Name.toLowerCase().includes(filter.toLowerCase()));
   const alertsOf = ({ Name }: Database) =>
-    alerts.filter((each) => each.Database === Name && each.Severity !== "hint").length;
+    alerts.filter((alert) => alert.Database === Name && alert.Severity !== "hint").length;
   return (
     <>
       {(filter || databases.length >= FILTER_CARDS_MIN) && (
@@ -186,7 +186,7 @@ export function Databases() {
   const answer = useAnswer<{ Databases: Database[] }>({ path: "databases" }, POLL_MS);
   const alerts = useAnswer<{ Alerts?: Alert[] }>({ path: "alerts" }, POLL_MS).value?.Alerts ?? [];
   const databases = answer.value?.Databases;
-  const names = databases?.map((each) => each.Name) ?? [];
+  const names = databases?.map((database) => database.Name) ?? [];
   const open = `pynori.open("${urlOf(encodeURIComponent(names[0] ?? "Shop"))}"${caller.value ? ', certificate="client.pem"' : ""})`;
   return (
     <div class="start">

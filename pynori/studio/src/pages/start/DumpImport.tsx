@@ -54,8 +54,8 @@ function Previewed({ preview, isCut }: { preview: Preview; isCut: boolean }) {
       {preview.Indexes.length > 0 && (
         <p class="bar">
           Indexes:{" "}
-          {preview.Indexes.map((each) => (
-            <span class="badge plain">{each}</span>
+          {preview.Indexes.map((index) => (
+            <span class="badge plain">{index}</span>
           ))}
         </p>
       )}

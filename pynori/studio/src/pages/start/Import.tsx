@@ -37,13 +37,13 @@ export function Import({ database }: { database: string }) {
       </FileDrop>
       {files.length > 1 && (
         <div class="bar" role="group" aria-label="Files">
-          {files.map((each, place) => (
+          {files.map((file, place) => (
             <button
               type="button"
               aria-pressed={place === index}
               onClick={() => setChosen({ files, index: place, round })}
             >
-              {each.name}
+              {file.name}
             </button>
           ))}
         </div>

@@ -8,7 +8,7 @@ import { List } from "../../parts/List";
 import { Table } from "../../parts/Table";
 import { linkWithin } from "../../route";
 import { type Answer, ask, databasePath } from "../../server";
-import { stemOf } from "./creating";
+import { nameForFile } from "./creating";
 import { Advice, LISTS, type OnAdvice, OPTIONS } from "./importOptions";
 import { PREVIEW_SIZE_BYTES, Run } from "./running";
 
@@ -49,9 +49,9 @@ interface Imported {
 function Remarks({ of: { Notes, RejectedRows: rows }, onAdvice }: { of: Preview | Imported; onAdvice: OnAdvice }) {
   return (
     <>
-      {Notes.map((each) => (
+      {Notes.map((note) => (
         <p class="note">
-          <Advice text={each} onAdvice={onAdvice} />
+          <Advice text={note} onAdvice={onAdvice} />
         </p>
       ))}
       {rows.length > 0 && (
@@ -63,7 +63,7 @@ function Remarks({ of: { Notes, RejectedRows: rows }, onAdvice }: { of: Preview 
               onClick={() =>
                 download(
                   "rejected.jsonl",
-                  rows.map((each) => `${JSON.stringify(each)}\n`),
+                  rows.map((row) => `${JSON.stringify(row)}\n`),
                 )
               }
             >
@@ -155,7 +155,7 @@ function usePreview(path: string, file: File, onExport: () => void): Answer<Prev
 }
 
 export function TableImport({ database, file, onDump }: { database: string; file: File; onDump: () => void }) {
-  const [options, setOptions] = useState<Values>({ collection: stemOf(file) });
+  const [options, setOptions] = useState<Values>({ collection: nameForFile(file) });
   const [types, setTypes] = useState<Values>({});
   const [imported, setImported] = useState<Imported>();
   const form = useRef<HTMLDivElement>(null);
@@ -206,8 +206,8 @@ export function TableImport({ database, file, onDump }: { database: string; file
         <details>
           <summary>How the file is read</summary>
           <div class="fields">
-            {OPTIONS.map((each) => (
-              <Field {...each} {...bound(each.name)} />
+            {OPTIONS.map((option) => (
+              <Field {...option} {...bound(option.name)} />
             ))}
           </div>
         </details>

@@ -1,4 +1,4 @@
-// The three ways to a first database: an empty one, the sample, and one for a file.
+// The actions that create a database: an empty one, one with sample data, or one for an imported file.
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { Action, Dialog, type FieldSpec, Form, perform, type Values } from "../../parts/actions";
@@ -18,13 +18,13 @@ export const sampleCall = (database: string): Call => ({
 });
 
 /** The name of a file without its endings, as a name of a database or a collection. RavenDB's is "Dump of NAME DATE". */
-export function stemOf(file: File): string {
+export function nameForFile(file: File): string {
   const words = file.name
     .normalize()
     .replace(/^Dump of (\S+) .*/, "$1")
     .replace(/(\.[a-z][\w-]*)+$/i, "")
     .match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
-  return words.map((each) => each[0].toUpperCase() + each.slice(1)).join("");
+  return words.map((word) => word[0].toUpperCase() + word.slice(1)).join("");
 }
 
 function unused(name: string, taken: string[]): string {
@@ -120,7 +120,7 @@ export function DatabaseForFile({ taken }: { taken: string[] }) {
             label="Create and preview"
             call={creationHere}
             onDone={({ Name }) => open(Name)}
-            fields={[{ name: "name", label: "Name", value: unused(stemOf(files[0]), taken), required: true }]}
+            fields={[{ name: "name", label: "Name", value: unused(nameForFile(files[0]), taken), required: true }]}
           />
           {taken.length > 0 && (
             <div class="field" role="group" aria-labelledby="existing">

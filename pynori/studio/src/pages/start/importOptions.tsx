@@ -1,4 +1,4 @@
-// The options of an import as fields. The server's advice names them as flags, which become buttons here.
+// The form fields for the options of an import. Flags that the server's error messages suggest become buttons.
 import type { FieldSpec } from "../../parts/actions";
 
 const DETECT = ["", "Detect"] as const;
@@ -47,7 +47,7 @@ export function Advice({ text, onAdvice }: { text: string; onAdvice: OnAdvice })
     const option = NAMED.find((each) => each.name === name);
     if (!option) continue;
     const value = given?.replace(/^(['"])(.*)\1$/s, "$2").replace(/\\(['"\\])/g, "$1");
-    const shown = option.options?.find((each) => each[0] === value && typeof each !== "string")?.[1] ?? value;
+    const shown = option.options?.find((option) => option[0] === value && typeof option !== "string")?.[1] ?? value;
     const onClick = () => onAdvice(name, option.type === "checkbox" ? "true" : value);
     parts.push(
       text.slice(end, index),

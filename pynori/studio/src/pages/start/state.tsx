@@ -1,4 +1,4 @@
-// Where a database is and whether this node serves it, as its card and its pages show it.
+// Shows which nodes hold a database and whether this node serves it.
 import { Action } from "../../parts/actions";
 import { Empty, Heading, Problem } from "../../parts/basics";
 import { link, route } from "../../route";

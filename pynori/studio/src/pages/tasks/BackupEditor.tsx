@@ -5,7 +5,7 @@ import { Operation, type Started } from "../../parts/Operation";
 import { databasePath } from "../../server";
 import { may } from "../../session";
 import { useDraft } from "../operations/draft";
-import { numberOf, post, timespanOf, timespanText } from "../operations/shared";
+import { formatTimespan, parseCount, parseTimespan, post } from "../operations/shared";
 import { DestinationFields, type Destinations } from "./destination";
 import type { Common, EditorProps } from "./kinds";
 import { Schedule } from "./Schedule";
@@ -46,13 +46,13 @@ export function useBackup<Definition extends Backup>(
   const policy = first.RetentionPolicy?.Disabled ? undefined : first.RetentionPolicy;
   const [draft, change] = useDraft<Backup>(first);
   const [kept, keep] = useDraft({
-    age: timespanText(policy?.MinimumBackupAgeToKeep),
+    age: formatTimespan(policy?.MinimumBackupAgeToKeep),
     count: String(policy?.MinimumBackupCountToKeep || ""),
   });
   function made() {
     const [age, count] = [
-      timespanOf("The time to keep backups", kept.age),
-      numberOf("The number of backups", kept.count),
+      parseTimespan("The time to keep backups", kept.age),
+      parseCount("The number of backups", kept.count),
     ];
     return {
       ...draft,

@@ -31,10 +31,10 @@ const mappingOf = ({ SourceTableSchema, SourceTableName, PrimaryKeyColumns, Colu
   SourceTableSchema,
   SourceTableName,
   PrimaryKeyColumns,
-  Columns: Columns.map((each) => ({
-    Column: each.Name,
-    Name: pascal(each.Name),
-    ...(each.SuggestedType !== "Default" && { Type: each.SuggestedType }),
+  Columns: Columns.map((column) => ({
+    Column: column.Name,
+    Name: pascal(column.Name),
+    ...(column.SuggestedType !== "Default" && { Type: column.SuggestedType }),
   })),
 });
 

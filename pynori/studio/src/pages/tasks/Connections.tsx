@@ -5,7 +5,7 @@ import { Empty, Problem } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { addressOf, Loaded, post, words } from "../operations/shared";
+import { addressOf, Loaded, post, splitList } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { type Bucket, bucketFields, bucketOf } from "./destination";
 import type { StringType } from "./kinds";
@@ -66,7 +66,7 @@ const TARGETS: Target[] = [
       { name: "database", label: "Database", value: stored?.Database, required: true },
     ],
     made: ({ address, database }) => ({
-      TopologyDiscoveryUrls: words(address).map(addressOf),
+      TopologyDiscoveryUrls: splitList(address).map(addressOf),
       Database: database.trim(),
     }),
   },
@@ -137,7 +137,7 @@ const TARGETS: Target[] = [
 ];
 
 const targetOf = (stored: Connection) =>
-  TARGETS.find((each) => each.type === stored.Type && (each.matches?.(stored) ?? true));
+  TARGETS.find((target) => target.type === stored.Type && (target.matches?.(stored) ?? true));
 
 /** Reading them is audited, so they are not polled. */
 export function useConnections(database: string) {
@@ -180,9 +180,9 @@ interface Props {
 }
 
 function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Props & { onClose: () => void }) {
-  const targets = stored ? [targetOf(stored)!] : TARGETS.filter((each) => !type || each.type === type);
+  const targets = stored ? [targetOf(stored)!] : TARGETS.filter((target) => !type || target.type === type);
   const [title, setTitle] = useState(targets[0].title);
-  const target = targets.find((each) => each.title === title)!;
+  const target = targets.find((target) => target.title === title)!;
   const typed = useRef<Values>({});
   const made = (values: Values) => ({
     ...stored,
@@ -200,7 +200,7 @@ function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Pro
   return (
     <Dialog title={stored ? `Edit ${stored.Name}` : "New connection string"} onClose={onClose}>
       {targets.length > 1 && (
-        <Field label="Target" options={targets.map((each) => each.title)} value={title} onChange={setTitle} />
+        <Field label="Target" options={targets.map((target) => target.title)} value={title} onChange={setTitle} />
       )}
       <Form
         key={title}

@@ -7,7 +7,7 @@ import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { databasePath, useAnswer } from "../../server";
 import { useDraft, useFirstCollection, withItem } from "../operations/draft";
-import { Loaded, post, words } from "../operations/shared";
+import { Loaded, post, splitList } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { useConnections } from "./Connections";
 import { type Common, type EditorProps, KINDS } from "./kinds";
@@ -35,8 +35,8 @@ type Tested = Record<string, Json> & { TransformationErrors: { Error: string }[]
 
 const transformOf = ({ typed, isReset: _, ...script }: Script): Transform => ({
   ...script,
-  Collections: words(typed),
-  ApplyToAllDocuments: !words(typed).length,
+  Collections: splitList(typed),
+  ApplyToAllDocuments: !splitList(typed).length,
 });
 
 function newScript(type: string, collection: string, number: number): Script {
@@ -60,7 +60,7 @@ interface ScriptProps {
 
 function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) {
   const [id, setId] = useState("");
-  const [name] = words(script.typed);
+  const [name] = splitList(script.typed);
   const example = useAnswer<{ Results: { "@metadata": { "@id": string } }[] }>(
     name ? { path: databasePath(database, "collections/docs", { name, pageSize: 1 }) } : undefined,
   );
@@ -111,7 +111,11 @@ function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) 
       {test.answer && (
         <Loaded answer={test.answer}>
           {({ TransformationErrors: errors, ...sent }) =>
-            errors.length ? <Problem error={errors.map((each) => each.Error).join("\n")} /> : <JsonView value={sent} />
+            errors.length ? (
+              <Problem error={errors.map((error) => error.Error).join("\n")} />
+            ) : (
+              <JsonView value={sent} />
+            )
           }
         </Loaded>
       )}
@@ -126,9 +130,9 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
     Name: "",
     ...(type === "SqlEtl" && { SqlTables: [{ TableName: collection, DocumentIdColumn: "Id" }] }),
     ...stored,
-    Transforms: stored?.Transforms?.map((each): Script => ({ ...each, typed: each.Collections?.join(", ") ?? "" })) ?? [
-      newScript(type, collection, 1),
-    ],
+    Transforms: stored?.Transforms?.map(
+      (transform): Script => ({ ...transform, typed: transform.Collections?.join(", ") ?? "" }),
+    ) ?? [newScript(type, collection, 1)],
   });
   const { Transforms: scripts, SqlTables: tables } = draft;
   const EtlType = KINDS[type].stringType!;
@@ -141,7 +145,7 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
     Transforms,
     ...(EtlType === "Queue" && BrokerType && { BrokerType }),
   });
-  const reset = scripts.filter((each) => each.isReset).map((each) => each.Name);
+  const reset = scripts.filter((script) => script.isReset).map((script) => script.Name);
   const call = () => ({
     method: "PUT",
     path: databasePath(database, "admin/etl", { id: draft.TaskId, reset }),
@@ -153,7 +157,7 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
         <ScriptEditor
           database={database}
           script={script}
-          isStored={Boolean(stored?.Transforms?.some((each) => each.Name === script.Name))}
+          isStored={Boolean(stored?.Transforms?.some((transform) => transform.Name === script.Name))}
           tested={(transform) => [`admin/etl/${EtlType.toLowerCase()}/test`, task([transform])]}
           set={(changed) => change({ Transforms: withItem(scripts, index, changed) })}
         />

@@ -193,7 +193,9 @@ export function Restore({ database }: { database?: string }) {
     <Loaded answer={answer}>
       {({ PeriodicBackups, Results }) => (
         <Choice
-          scheduled={(PeriodicBackups ?? Results).find((each) => each.LocalSettings?.FolderPath || each.S3Settings)}
+          scheduled={(PeriodicBackups ?? Results).find(
+            (backup) => backup.LocalSettings?.FolderPath || backup.S3Settings,
+          )}
         />
       )}
     </Loaded>

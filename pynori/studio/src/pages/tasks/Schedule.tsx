@@ -1,4 +1,4 @@
-// A cron expression, chosen from the usual ones or typed, and said in words.
+// A field for a cron expression. It offers common schedules, and describes the chosen one in words.
 import { Field } from "../../parts/actions";
 
 const DAYS = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];

@@ -5,7 +5,7 @@ import { List } from "../../parts/List";
 import { linkWith, route } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { leave, useDraft } from "../operations/draft";
-import { Badge, Loaded, post, words } from "../operations/shared";
+import { Badge, Loaded, post, splitList } from "../operations/shared";
 import { type Backup, newBackup, useBackup } from "./BackupEditor";
 import { inWords } from "./Schedule";
 
@@ -31,7 +31,7 @@ function Editor({ stored }: { stored?: Shared }) {
         call={() => ({
           method: "PUT",
           path: `${ROOT}/backup`,
-          body: { ...made(), ExcludedDatabases: words(excluded) },
+          body: { ...made(), ExcludedDatabases: splitList(excluded) },
         })}
       >
         <Field label="Name" value={draft.Name} placeholder="optional" onChange={(Name) => change({ Name })} />

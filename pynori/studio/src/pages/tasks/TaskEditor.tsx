@@ -8,7 +8,7 @@ import { useKept } from "../operations/draft";
 import { BackupEditor } from "./BackupEditor";
 import { CaptureEditor } from "./CaptureEditor";
 import { EtlEditor } from "./EtlEditor";
-import { type Common, type EditorProps, KINDS, needOf, type Task } from "./kinds";
+import { type Common, type EditorProps, KINDS, permissionFor, type Task } from "./kinds";
 import { ReplicationEditor, SubscriptionEditor } from "./simpleEditors";
 
 const EDITORS = {
@@ -34,7 +34,7 @@ export function TaskEditor({ database }: { database: string }) {
         <Heading title="New task" />
         <ul class="cards">
           {Object.entries(KINDS)
-            .filter(([name]) => may(needOf(name)))
+            .filter(([name]) => may(permissionFor(name)))
             .map(([name, { title, purpose }]) => (
               <li>
                 <h2>

@@ -51,7 +51,7 @@ export const useGroup = (database: string) =>
 export function TaskFrame(props: FrameProps) {
   const { database, type, draft, change, call, buttons, children } = props;
   const group = useGroup(database);
-  const members = group?.NodesTopology.Members.map((each) => each.NodeTag) ?? [];
+  const members = group?.NodesTopology.Members.map((member) => member.NodeTag) ?? [];
   const close = () => leave(linkWithin("databases/tasks"));
   const mentor = draft.MentorNode ?? "";
   return (

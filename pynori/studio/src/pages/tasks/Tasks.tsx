@@ -13,13 +13,13 @@ import {
   type Instance,
   Loaded,
   POLL_MS,
+  parseTimespan,
   post,
   seconds,
   type TaskStatus,
-  timespanOf,
 } from "../operations/shared";
 import { Connections } from "./Connections";
-import { isPipeline, KINDS, needOf, type Task } from "./kinds";
+import { isPipeline, KINDS, permissionFor, type Task } from "./kinds";
 import { Restore } from "./Restore";
 
 const BackupOnce = lazy(async () => (await import("./BackupEditor")).BackupOnce);
@@ -27,23 +27,28 @@ const BackupOnce = lazy(async () => (await import("./BackupEditor")).BackupOnce)
 /** `statuses` come from the responsible node: one for each script of an ETL task, none for a backup. */
 type Row = Task & { statuses: TaskStatus[]; nodeError?: string };
 
-const mayChange = (task: Task) => may(task.IsServerWide ? "operator" : needOf(task.TaskType));
+const mayChange = (task: Task) => may(task.IsServerWide ? "operator" : permissionFor(task.TaskType));
 
-const errorOf = (row: Row) => row.statuses.find((each) => each.Failure)?.Failure ?? row.Error ?? row.nodeError;
+const errorOf = (row: Row) => row.statuses.find((status) => status.Failure)?.Failure ?? row.Error ?? row.nodeError;
 
 const folderOf = (task: Task) =>
   Object.values(task.DestinationStatus ?? {}).find((each) => each.BackupDirectory)?.BackupDirectory;
 
 function lastSuccess(row: Row): string | undefined {
   const checked = Object.values(row.DestinationStatus ?? {}).map((each) => each.CurrentAt);
-  return [row.LastFullBackup, row.LastIncrementalBackup, ...checked, ...row.statuses.map((each) => each.LastSuccess)]
+  return [
+    row.LastFullBackup,
+    row.LastIncrementalBackup,
+    ...checked,
+    ...row.statuses.map((status) => status.LastSuccess),
+  ]
     .filter(Boolean)
     .toSorted()
     .at(-1);
 }
 
 function State({ row }: { row: Row }) {
-  const has = (state: string) => row.statuses.some((each) => each.State === state);
+  const has = (state: string) => row.statuses.some((status) => status.State === state);
   const {
     OnGoingBackup: running,
     ResponsibleNode: { NodeTag: node },
@@ -88,9 +93,9 @@ function Lag({ row }: { row: Row }) {
         <small>{next.IsFull ? "full" : "incremental"}</small>
       </>
     );
-  if (statuses.every((each) => each.Lag == null && each.LagSeconds == null)) return <>–</>;
+  if (statuses.every((status) => status.Lag == null && status.LagSeconds == null)) return <>–</>;
   const lag = statuses.reduce((sum, each) => sum + (each.Lag ?? 0), 0);
-  const age = Math.max(...statuses.map((each) => each.LagSeconds ?? 0));
+  const age = Math.max(...statuses.map((status) => status.LagSeconds ?? 0));
   return (
     <>
       {lag ? counted(lag, row.TaskType === "Replication" ? "etag" : "document") : !age && "none"}
@@ -116,7 +121,9 @@ function Buttons({ database, row }: { database: string; row: Row }) {
         title={`Stop and postpone ${name}?`}
         fields={[{ name: "delay", label: "For", value: "1h", required: true }]}
         call={({ delay }) =>
-          post(pathOf("admin/backup-task/delay", { database, taskId: id, duration: timespanOf("The delay", delay)! }))
+          post(
+            pathOf("admin/backup-task/delay", { database, taskId: id, duration: parseTimespan("The delay", delay)! }),
+          )
         }
       />
     ) : (
@@ -178,10 +185,10 @@ function TaskList({ database }: { database: string }) {
   const wantsBackup =
     route.value.page === "databases/backups" &&
     may("admin") &&
-    answer.value?.OngoingTasks.every((each) => each.TaskType !== "Backup");
+    answer.value?.OngoingTasks.every((task) => task.TaskType !== "Backup");
   useEffect(() => void (wantsBackup && replace(linkWithin("databases/tasks/edit", { type: "Backup" }))), [wantsBackup]);
   function rowOf(task: Task): Row {
-    const instance = instances?.find((each) => each.Tag === task.ResponsibleNode.NodeTag);
+    const instance = instances?.find((instance) => instance.Tag === task.ResponsibleNode.NodeTag);
     return {
       ...task,
       nodeError: instance?.Error ?? undefined,
@@ -243,7 +250,7 @@ function TaskList({ database }: { database: string }) {
               ]}
             />
           )}
-          {!tasks.some((each) => each.TaskType === "Backup") && (
+          {!tasks.some((task) => task.TaskType === "Backup") && (
             <Empty title="This database has no scheduled backup">
               <p>
                 <strong>A replica is not a backup.</strong> A deleted or expired document disappears from every replica.

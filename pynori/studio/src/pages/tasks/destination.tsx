@@ -1,4 +1,4 @@
-// A folder or a bucket, as backups, restores, snapshots and Parquet files name it.
+// The form fields for a folder or an S3 bucket, which backups, restores, snapshots and Parquet tasks share.
 import { useState } from "preact/hooks";
 import { Field, type FieldSpec, type Values } from "../../parts/actions";
 import { Copy, Problem } from "../../parts/basics";
@@ -31,13 +31,13 @@ export const PLACES = [
 ] as const;
 
 export const bucketFields = (bucket?: Bucket | null) =>
-  BUCKET_FIELDS.map((each) => ({ ...each, value: String(bucket?.[each.name] || "") }));
+  BUCKET_FIELDS.map((field) => ({ ...field, value: String(bucket?.[field.name] || "") }));
 
 const settingOf = ({ type }: FieldSpec, value = "") => (type === "checkbox" ? Boolean(value) : value.trim() || null);
 
 export const bucketOf = (values: Values, earlier?: Bucket | null): Bucket => ({
   ...earlier,
-  ...Object.fromEntries(BUCKET_FIELDS.map((each) => [each.name, settingOf(each, values[each.name])])),
+  ...Object.fromEntries(BUCKET_FIELDS.map((field) => [field.name, settingOf(field, values[field.name])])),
 });
 
 /** The fields of a form that names one place. */
@@ -160,9 +160,9 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
         <Loaded answer={test.answer}>
           {(told) =>
             told.Success ? (
-              told.Messages.map((each) => (
+              told.Messages.map((message) => (
                 <p class="note" role="status">
-                  {each}
+                  {message}
                 </p>
               ))
             ) : (

@@ -54,7 +54,7 @@ export const KINDS: Record<string, Kind> = {
   },
 };
 
-export const needOf = (type: string): Need => (type === "Subscription" ? "write" : "admin");
+export const permissionFor = (type: string): Need => (type === "Subscription" ? "write" : "admin");
 
 export const isPipeline = (type: string) => type.endsWith("Etl") || type === "CdcSink";
 

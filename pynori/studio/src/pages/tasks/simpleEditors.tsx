@@ -7,7 +7,7 @@ import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { databasePath } from "../../server";
 import { useDraft, useFirstCollection } from "../operations/draft";
-import { Loaded, post, timespanOf, timespanText } from "../operations/shared";
+import { formatTimespan, Loaded, parseTimespan, post } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import type { Common, EditorProps } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
@@ -18,11 +18,11 @@ export function ReplicationEditor({ stored, ...props }: EditorProps<Common & { D
   const [draft, change] = useDraft({
     Name: "",
     ...stored,
-    DelayReplicationFor: timespanText(stored?.DelayReplicationFor),
+    DelayReplicationFor: formatTimespan(stored?.DelayReplicationFor),
   });
   const call = () =>
     post(databasePath(props.database, "admin/tasks/external-replication"), {
-      Watcher: { ...draft, DelayReplicationFor: timespanOf("The delay", draft.DelayReplicationFor) },
+      Watcher: { ...draft, DelayReplicationFor: parseTimespan("The delay", draft.DelayReplicationFor) },
     });
   return (
     <TaskFrame {...props} draft={draft} change={change} call={call}>
@@ -74,7 +74,7 @@ export function SubscriptionEditor({
   };
   const call = () =>
     Id
-      ? { ...post(databasePath(props.database, "subscriptions/update"), { ...body, Id }), alsoAnswers: 304 }
+      ? { ...post(databasePath(props.database, "subscriptions/update"), { ...body, Id }), acceptedStatus: 304 }
       : { method: "PUT", path: databasePath(props.database, "subscriptions"), body };
   const test = useTest<{ Results: Json[] }>("Test", () => ({
     ...post(databasePath(props.database, "subscriptions/try", { pageSize: TEST_DOCUMENTS }), { Query }),
