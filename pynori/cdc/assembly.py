@@ -32,6 +32,10 @@ class Assembly:
         self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
         self.doubtful: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
         self.contested: set[tuple[MappedTable, Key]] = set()  # tables and documents where a new row has met another
+        # For each table, a document with an item that may be the row which a change has not found.
+        self.unrecognized: dict[MappedTable, str] = {}
+        # By the id of an array, a map or an item: it, and the approximate keys that it had when a row was first missed.
+        self._approximate_keys: dict[int, tuple[object, set[object]]] = {}
         self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}  # by the id of an array or map: it, and its items
 
     def apply(self, change: Change) -> None:
@@ -144,8 +148,9 @@ class Assembly:
             found = None if obstacle else draft.body
         else:
             draft, parent = self._parent(table.parent, keys[:-1])
-            found = None if parent is None else self._occupant(parent, table, keys[-1])
-            found = found if found is not None and _is_same(table, found, keys[-1]) else None
+            found = None if parent is None else self._item(parent, table, keys)
+            if found is None and parent is not None:
+                self._note_missing_item(draft, parent, table, keys)
         if found is not None:
             return draft, found
         draft = self._space.get(orphans_id(table, keys))
@@ -156,12 +161,15 @@ class Assembly:
         draft, parent = self._parent(above, keys[:-1])
         if parent is None:
             parent = draft.body = _stand_in(above, keys[:-1])
-        item = self._occupant(parent, table, keys[-1])
+        item = self._occupant(parent, table, keys)
+        if item is None and not change.is_new and not change.is_load:
+            self._note_missing_item(draft, parent, table, keys)
         old_json = encode(item if table.definition.patch else None)
-        if item is not None and not _is_same(table, item, keys[-1]):
+        if item is not None and not _is_same(table, item, keys):
+            other_key = table.key_of(item, keys[:-1])
             if table.definition.type != "Value":
-                raise RowFailed(f"the item {encode(table.key_of(item)).decode()} has its key. Set 'CaseSensitiveKeys'.")
-            self._remove(draft, parent, table, (*keys[:-1], table.key_of(item)), item, frozenset())
+                raise RowFailed(f"the item {encode(other_key).decode()} has its key. Set 'CaseSensitiveKeys'.")
+            self._remove(draft, parent, table, (*keys[:-1], other_key), item, frozenset())
             item = None
         values = self._completed(change, keys, is_new=item is None)
         if item is not None:
@@ -170,7 +178,8 @@ class Assembly:
         elif table.definition.type == "Value":
             parent[table.name] = self._new_item(draft, table, keys, values)
         else:
-            item = self._index(parent, table)[_slot(table, keys[-1])] = self._new_item(draft, table, keys, values)
+            item = self._new_item(draft, table, keys, values)
+            self._index(parent, table, keys[:-1])[_slot(table, keys[-1])] = item
             if table.definition.type == "Map":
                 parent[table.name][",".join(keys[-1])] = item
             else:
@@ -181,6 +190,8 @@ class Assembly:
         table, on_delete = change.table, change.table.definition.on_delete
         draft, parent, item = self._find(table, above, keys)
         draft.is_changed |= self._is_repeat and draft.body is not None
+        if item is None and parent is not None and not on_delete.ignore_deletes:
+            self._note_missing_item(draft, parent, table, keys)
         if item is not None and on_delete.patch and not (change.is_move and on_delete.ignore_deletes):
             self._space.patch(draft, on_delete.patch, _deleted_row(change, item), encode(item))
             draft, parent, item = self._find(table, above, keys)
@@ -192,8 +203,21 @@ class Assembly:
 
     def _find(self, table: MappedTable, above: MappedTable, keys: Keys) -> tuple[Draft, Body | None, Body | None]:
         draft, parent = self._parent(above, keys[:-1])
-        item = None if parent is None else self._occupant(parent, table, keys[-1])
-        return draft, parent, item if item is not None and _is_same(table, item, keys[-1]) else None
+        return draft, parent, None if parent is None else self._item(parent, table, keys)
+
+    def _item(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
+        item = self._occupant(parent, table, keys)
+        return item if item is not None and _is_same(table, item, keys) else None
+
+    def _note_missing_item(self, draft: Draft, parent: Body, table: MappedTable, keys: Keys) -> None:
+        """Note the document if the row may be there after all, in an item whose key a client has dropped or changed."""
+        container = parent.get(table.name)
+        if id(container) not in self._approximate_keys:
+            stored: set[object] = {table.approximate_key_of(item, keys[:-1]) for item in table.items(parent)}
+            self._approximate_keys[id(container)] = container, stored
+        _, stored = self._approximate_keys[id(container)]
+        if None in stored or table.approximate_key(keys[-1]) in stored:
+            self.unrecognized[table] = draft.id
 
     def _remove(
         self, draft: Draft, parent: Body, table: MappedTable, keys: Keys, item: Body, dropped: frozenset[MappedTable]
@@ -202,25 +226,28 @@ class Assembly:
         if table.definition.type == "Value":
             parent[table.name] = None
         else:
-            del self._index(parent, table)[_slot(table, keys[-1])]
+            del self._index(parent, table, keys[:-1])[_slot(table, keys[-1])]
             if table.definition.type == "Map":
-                parent[table.name].pop(",".join(table.key_of(item)), None)
+                parent[table.name].pop(",".join(table.key_of(item, keys[:-1])), None)
             else:
                 parent[table.name].remove(item)
+            if (cached := self._approximate_keys.get(id(parent[table.name]))) is not None:
+                cached[1].discard(table.approximate_key(keys[-1]))
         draft.attachments |= dict.fromkeys(draft.attachment_names(attachment_prefix(table, keys)))
         draft.is_changed = True
 
-    def _occupant(self, parent: Body, table: MappedTable, key: Key) -> Body | None:
-        """The item that has the place of this key. It may be another row's."""
+    def _occupant(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
+        """The item that has the place of this row. It may be another row's."""
         if table.definition.type == "Value":
             return next(iter(table.items(parent)), None)
-        return self._index(parent, table).get(_slot(table, key))
+        return self._index(parent, table, keys[:-1]).get(_slot(table, keys[-1]))
 
-    def _index(self, parent: Body, table: MappedTable) -> dict[str, Body]:
+    def _index(self, parent: Body, table: MappedTable, parent_keys: Keys) -> dict[str, Body]:
         if type(value := parent.get(table.name)) is not type(table.empty()):
             value = parent[table.name] = table.empty()
         if id(value) not in self._indexes:
-            self._indexes[id(value)] = value, {_slot(table, table.key_of(item)): item for item in table.items(parent)}
+            by_slot = {_slot(table, table.key_of(item, parent_keys)): item for item in table.items(parent)}
+            self._indexes[id(value)] = value, by_slot
         return self._indexes[id(value)][1]
 
     # ---- both
@@ -308,8 +335,9 @@ def _spellings(table: MappedTable, key: Key) -> Iterator[Key]:
     return itertools.islice(itertools.product(*parts), _SPELLINGS_MAX)
 
 
-def _is_same(table: MappedTable, item: Body, key: Key) -> bool:
-    return (stored := table.key_of(item)) == key or normal_key(table, stored) == normal_key(table, key)
+def _is_same(table: MappedTable, item: Body, keys: Keys) -> bool:
+    stored = table.key_of(item, keys[:-1])
+    return stored == keys[-1] or normal_key(table, stored) == normal_key(table, keys[-1])
 
 
 def _slot(table: MappedTable, key: Key) -> str:

@@ -43,6 +43,27 @@ class KeyType(NamedTuple):
             return part
         return f"{time[1]}.{(time[2] or '').ljust(7, '0')}{'Z' if time[3] else ''}"
 
+    def approximate(self, part: str) -> str | None:
+        """Return what is left of a part of a key when a client saves it with less precision.
+
+        None means that its spelling does not tell which value it was.
+        """
+        name = self.type.name
+        if name in ("numeric", "money", *_FLOATS):
+            try:
+                return repr(float(part))
+            except ValueError:
+                return None
+        if name in ("timestamp", "timestamptz", "time"):
+            time = _TIME.fullmatch(part)
+            if time is None or bool(time[3]) != (name == "timestamptz"):
+                return None
+            milliseconds = (time[2] or "").ljust(3, "0")[:3]
+            return f"{time[1]}.{milliseconds}"
+        if name == "timetz":
+            return part[: len("00:00:00")]
+        return None if name == "date" and "T" in part else part
+
 
 class Cast(NamedTuple):
     sql_type: Literal["bpchar", "text", "numeric", "float8", "timestamp", "date"]

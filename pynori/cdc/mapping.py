@@ -93,6 +93,7 @@ class MappedTable:
         for level, ancestor in enumerate(self.chain[:-1]):
             if any(casts := self._casts_to(ancestor, self.places[level])):
                 self.casts[level] = casts
+        self._inherited_parts = self._find_inherited_parts()
         self.link_casts: dict[str, Casts] = {}  # the same by the property of a link
         self.children = [MappedTable(each, self, sources, types) for each in definition.embedded_tables]
 
@@ -182,9 +183,27 @@ class MappedTable:
 
     # ---- from what is stored
 
-    def key_of(self, item: Body) -> Key:
-        key = tuple([_key_part(item.get(name)) for name in self._key_properties])
+    def key_of(self, item: Body, ancestor_keys: Keys = ()) -> Key:
+        """Return the key of a stored item. If it lacks a part that refers to an ancestor, the ancestor gives that."""
+        values = self._key_values(item, ancestor_keys)
+        key = tuple(map(_key_part, values))
         return tuple(map(KeyType.respelt, self._own_key_types, key)) if self._may_be_respelt else key
+
+    def approximate_key(self, key: Key) -> tuple[str | None, ...]:
+        return tuple(map(KeyType.approximate, self._own_key_types, key))
+
+    def approximate_key_of(self, item: Body, ancestor_keys: Keys) -> tuple[str | None, ...] | None:
+        """Return None if a client has saved the item so that it could be any row."""
+        approximate = self.approximate_key(self.key_of(item, ancestor_keys))
+        is_unknown = None in approximate or None in self._key_values(item, ancestor_keys)
+        return None if is_unknown else approximate
+
+    def _key_values(self, item: Body, ancestor_keys: Keys) -> list[Any]:
+        values = [item.get(name) for name in self._key_properties]
+        for index, (level, position) in self._inherited_parts.items() if ancestor_keys else ():
+            if values[index] is None:
+                values[index] = ancestor_keys[level][position]
+        return values
 
     def mapped_names(self) -> list[str]:
         """Return the properties that the task writes for a row."""
@@ -219,6 +238,17 @@ class MappedTable:
     def _casts_to(self, parent: MappedTable, columns: Sequence[str]) -> Casts:
         pairs = zip(columns, parent.definition.primary_key_columns, strict=True)
         return tuple(cast_between(self._key_types[own], parent._key_types[theirs]) for own, theirs in pairs)
+
+    def _find_inherited_parts(self) -> dict[int, tuple[int, int]]:
+        """Map each part of its key that is spelt like a part of an ancestor's key to that level and position."""
+        own_columns = self.places[-1]
+        return {
+            own_columns.index(column): (level, position)
+            for level, ancestor in enumerate(self.chain[:-1])
+            if level not in self.casts and not ancestor.has_free_scale
+            for position, column in enumerate(self.places[level])
+            if column in own_columns
+        }
 
     def _parent_places(self) -> list[tuple[str, ...]]:
         """Join columns end with the key of the parent. They may begin with those of all further ancestors.

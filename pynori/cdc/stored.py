@@ -146,5 +146,5 @@ def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
         return
     found = [(keys, body)]
     for each in table.chain[len(keys) :]:
-        found = [((*above, each.key_of(item)), item) for above, parent in found for item in each.items(parent)]
+        found = [((*above, each.key_of(item, above)), item) for above, parent in found for item in each.items(parent)]
     yield from (keys for keys, _ in found)

@@ -101,6 +101,7 @@ class Stream:
         pgoutput.start(self._replication, self._names, self._end_lsn)
         self._activity.phase = "streaming"
         writer.after_commit, writer.fetch = self._committed, self._fetch
+        writer.warn_of_unrecognized = self._warn_of_unrecognized
         self._unconfirmed.append((writer.database.last_etag, self._end_lsn))
         while True:
             wait_ms = 0 if self._whole_count else max(0, self._tick_ms - self._now_ms())
@@ -360,6 +361,17 @@ class Stream:
         self._sparing.note(self._writer, table.root, f"table '{table.source.title}': {reason}")
         self._activity.staleness_warnings = self._sparing.warnings(self._writer.state)
         self._writer.commit()
+
+    def _warn_of_unrecognized(self, table: MappedTable, document_id: str) -> None:
+        """The commit that follows stores the warning. Reading the document again would drop what others have added."""
+        state = self._writer.state
+        if not self._sparing.is_noted(state, table.root):
+            reason = (
+                f"a row of '{table.source.title}' was not found in '{document_id}', where an item has been saved "
+                "without its key properties, or with other values in them"
+            )
+            self._sparing.note(self._writer, table.root, reason)
+            self._activity.staleness_warnings = self._sparing.warnings(state)
 
     def _reload(self, table: MappedTable, reason: str) -> NoReturn:
         self._flush(self._whole_count)

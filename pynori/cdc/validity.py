@@ -38,6 +38,10 @@ class Sparing:
         log.warn("cdc", f"the collection '{root.collection}' may be stale: {reason}", db=writer.database.name)
         writer.state.collections[root.collection].staleness = self.discards, reason
 
+    def is_noted(self, state: State, root: MappedTable) -> bool:
+        staleness = state.collections[root.collection].staleness
+        return staleness is not msgspec.UNSET and staleness[0] == self.discards
+
     def warnings(self, state: State) -> tuple[str, ...]:
         """Return one for each collection that may be stale."""
         return tuple(

@@ -88,6 +88,7 @@ class Writer:
         self.expected: str | None = None  # the change vector of the state document, until it is first written
         self.fetch: Fetch = lambda table, keys: None
         self.after_commit: Callable[[], None] = lambda: None
+        self.warn_of_unrecognized: Callable[[MappedTable, str], None] = lambda table, document_id: None
         self.is_repeat = False  # as in `Assembly`
         self.etag = 0  # of the last commit
         self.row_count = 0  # since the last report
@@ -117,6 +118,8 @@ class Writer:
                         break
                 self._note_doubts(assembly, changes[start:end])
                 self._note_contests(assembly, changes[start:end])
+                for table, id in assembly.unrecognized.items():
+                    self.warn_of_unrecognized(table, id)
                 advance(end)
                 self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()))
                 self.row_count += end - start

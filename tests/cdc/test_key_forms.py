@@ -43,3 +43,51 @@ def test_a_key_that_a_client_has_saved_with_other_digits_is_still_found(target):
     target.ask("PUT", "~/docs?id=T/1", {"id": 1, "l": items, "@metadata": {"@collection": "T"}})
     target.sql("delete from l where v = 1; update l set v = 3")
     target.becomes(lambda: [item["v"] for item in target.documents("T/")["1"]["l"]], [3])
+
+
+def capture_lines(target, key_type, keys, primary_key):
+    target.sql(f"""create table t (id int primary key); insert into t values (1);
+        create table l (t int, k {key_type}, v int, primary key ({primary_key.replace(" ", ", ")}));
+        insert into l values (1, '{keys[0]}', 1), (1, '{keys[1]}', 2)""")
+    target.define(root("t", "id", EmbeddedTables=[child("l", "t k v", "t", key=primary_key)]))
+    target.becomes(lambda: len(target.documents("T/").get("1", {}).get("l", ())), 2)
+
+
+def save_lines(target, items):
+    target.ask("PUT", "~/docs?id=T/1", {"id": 1, "l": items, "@metadata": {"@collection": "T"}})
+
+
+def test_an_item_that_is_saved_without_the_key_of_its_parent_is_still_found(target):
+    capture_lines(target, "int", (1, 2), "t k")
+    save_lines(target, [{"k": 1, "v": 1}, {"k": 2, "v": 2, "note": "kept"}])
+    target.sql("delete from l where v = 1; update l set v = 3")
+    target.becomes(lambda: target.documents("T/")["1"]["l"], [{"t": 1, "k": 2, "v": 3, "note": "kept"}])
+    save_lines(target, [{"k": 2, "v": 3}])
+    target.sql("truncate l")
+    target.becomes(lambda: target.documents("T/")["1"]["l"], [])
+    assert "may be stale" not in target.problems()
+
+
+@pytest.mark.parametrize(
+    ("key_type", "keys", "saved", "statement"),
+    [
+        ("int", (1, 2), None, "update l set v = 3"),
+        ("int", (1, 2), None, "delete from l"),
+        ("money", (1.5, 2), 1.5, "update l set v = 3"),
+        ("timestamptz", ("2024-03-01 10:00:00.123456Z", "2024-03-02"), "2024-03-01T10:00:00.123Z", "delete from l"),
+        ("timestamptz", ("2024-03-01 10:00:00Z", "2024-03-02"), "2024-03-01T12:00:00+02:00", "delete from l"),
+    ],
+)
+def test_a_row_that_misses_an_item_with_a_lost_key_is_a_problem(target, key_type, keys, saved, statement):
+    capture_lines(target, key_type, keys, "k")
+    save_lines(target, [{"t": 1, "k": saved, "v": 1}])
+    target.sql(f"{statement} where v = 1")
+    target.becomes(lambda: "was not found in 'T/1'" in target.problems(), True)
+
+
+def test_a_row_whose_item_the_application_has_removed_is_no_problem(target):
+    capture_lines(target, "timestamptz", ("2024-03-01 00:00Z", "2024-03-02 00:00Z"), "k")
+    save_lines(target, [{"t": 1, "k": "2024-03-02T00:00:00Z", "v": 2}])
+    target.sql("delete from l where v = 1; update l set v = 3")
+    target.becomes(lambda: [item["v"] for item in target.documents("T/")["1"]["l"]], [3])
+    assert "may be stale" not in target.problems()
