@@ -235,7 +235,6 @@ ETL_COLUMNS_MAX: Final = 2_000  # of all Parquet tables of a script; their types
 ETL_VALUE_SIZE_BYTES_MAX: Final = 64 * MIB  # an attachment that goes into a SQL column
 ETL_REQUEST_DOCUMENTS: Final = 256  # in one request to a document database
 ETL_EXTENSION_ITEMS: Final = 1_024  # changed counters, attachments or segments in a batch
-ETL_RETRY_DOCUMENTS: Final = 32  # documents of an outbox that are deleted at a time
 ETL_FIRST_BATCH_ITEMS: Final = 1_024  # later batches grow while what the script makes of them fits
 ETL_SCRIPT_CALLS: Final = 32  # calls of the engine, each with many documents, that are under way together
 ETL_RECENT_LOADS: Final = 64  # loaded documents that come with the first calls of the next batch

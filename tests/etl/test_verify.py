@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from pynori import limits
 from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
-from pynori.server.tasks.etl.export import Export
+from pynori.server.tasks.etl.script_pipeline import ScriptPipeline
 from pynori.verify import captured, outgoing, tables
 from tests.cdc.sinks import Target, child, root
 from tests.etl.conftest import Db
@@ -326,13 +326,13 @@ def test_a_repair_never_overwrites_a_newer_change(db, sqlite, monkeypatch):
     db.define_sql(sqlite.url, COPY, "t")
     db.settle()
     sqlite.execute("DELETE FROM t")
-    resend = Export.resend
+    resend = ScriptPipeline.resend
 
     async def resend_late(self, entries, etags):
         await asyncio.to_thread(lambda: (db.put("a/1", n=2), db.settle()))
         return await resend(self, entries, etags)
 
-    monkeypatch.setattr(Export, "resend", resend_late)
+    monkeypatch.setattr(ScriptPipeline, "resend", resend_late)
     assert verify(db, "--repair")["Outcome"] == "Equal"
     assert sqlite.execute("SELECT n FROM t") == [(2,)]
 

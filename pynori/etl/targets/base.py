@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, ClassVar, Final, NamedTuple
@@ -82,7 +82,7 @@ class Target(ABC):
         self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
-        self.unsent: Sequence[Unsent] = ()  # as of the next batch, if it has cascades
+        self.read_unsent: Callable[[], list[Unsent]] = list  # is set for each batch, if it has cascades
         self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions

@@ -29,12 +29,11 @@ from pynori.etl.targets.base import (
     HalvingTarget,
     Refused,
     Setting,
-    Unsent,
     failure_of,
     own_metadata,
 )
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
-from pynori.etl.targets.sql_cascades import Cascades
+from pynori.etl.targets.sql_cascades import Cascades, UnsentChanges
 from pynori.etl.targets.sql_faults import Duplicate
 from pynori.etl.targets.sql_tables import HELD_ROW, Fields, Group, TableChange, TargetTable
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
@@ -69,7 +68,7 @@ class SqlTarget(HalvingTarget):
         loaded = {name.lower() for name in setting.transform.loaded()}
         self._tables = [each for each in listed if each.name.lower() in loaded]
         self._task_tables = listed
-        self._unwritten_ids: set[str] = set()  # of the failed documents, and the entries that are not committed yet
+        self._unsent = UnsentChanges(self.read_unsent, [])  # of the present batch
         self._has_attachments = setting.transform.mentions("loadAttachment")
         self._dialect: Dialect | None = None
         self._relations: dict[Table, TargetTable] = {}  # as they were found during this batch
@@ -147,8 +146,7 @@ class SqlTarget(HalvingTarget):
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Documents that fail on their own for a unique value get a second attempt together."""
         self.open()
-        self._unwritten_ids = {change.id for change, _ in entries}
-        self._unwritten_ids.update(self.unsent[0].failed_ids if self.unsent else ())
+        self._unsent = UnsentChanges(self.read_unsent, entries)
         failed: list[Failed] = []
         contested: list[tuple[Entry, Refused]] = []
         has_duplicates = False
@@ -176,16 +174,17 @@ class SqlTarget(HalvingTarget):
         return [part for run in runs for part in self._by_attachments(run)] if self._has_attachments else runs
 
     def write(self, entries: Sequence[Entry], keeps: bool = True) -> None:
-        """keeps: False rolls the transaction back."""
+        """Write the entries in one transaction, which is rolled back unless `keeps` is true."""
+        ids = [change.id for change, _ in entries]
         try:
-            self._commit(entries, keeps)
+            self._commit(ids, self._rows(entries), keeps)
         except Duplicate as refusal:
             raise Contested(str(refusal)) if self._has_met_rows else refusal from None
         except Doubtful as refusal:
             if len(entries) == 1:
                 self._blame_tables(refusal)
             raise
-        self._unwritten_ids.difference_update(change.id for change, _ in entries)
+        self._unsent.note_commit(ids)
 
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
         rows, summary, error = self._rows([entry]), [], None
@@ -237,10 +236,8 @@ class SqlTarget(HalvingTarget):
                 return table
         raise Refused(f"the table '{name[:60]}' is not in 'SqlTables', or is not named by a literal", TRANSFORMATION)
 
-    def _commit(self, entries: Sequence[Entry], keeps: bool) -> None:
+    def _commit(self, ids: list[str], rows: dict[Table, Rows], keeps: bool) -> None:
         assert self._dialect is not None
-        rows = self._rows(entries)
-        ids = [change.id for change, _ in entries]
         try:
             self._commit_in_place(ids, rows, keeps)
         except Refused as refusal:
@@ -289,7 +286,7 @@ class SqlTarget(HalvingTarget):
         """
         self._has_met_rows = False
         tables = self._parents_first()
-        must_wait = Cascades(partial(self._unsent_beside, ids), self._tables_of_task).must_wait
+        must_wait = Cascades(partial(self._unsent.after, ids), self._tables_of_task).must_wait
         self._changes = changes = {
             table: TableChange(self._target_table(table), ids, self._groups(rows[table]), must_wait, keeps_dropped_rows)
             for table in tables
@@ -309,13 +306,6 @@ class SqlTarget(HalvingTarget):
         for change in reversed(changes.values()):
             change.finish()
         jobs.check()  # another run may have begun
-
-    def _unsent_beside(self, ids: list[str]) -> list[Unsent]:
-        """Return what each script has not sent once the documents of this transaction are written."""
-        if not self.unsent:
-            return []
-        own, *others = self.unsent
-        return [own._replace(failed_ids=tuple(self._unwritten_ids.difference(ids))), *others]
 
     def _groups(self, rows: Rows) -> list[Group]:
         if self._has_attachments:

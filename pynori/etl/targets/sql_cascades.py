@@ -9,8 +9,43 @@ from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from itertools import product
 
+from pynori.etl.script import Entry
 from pynori.etl.targets.base import Unsent
 from pynori.etl.targets.sql_tables import KeptRows, TargetTable
+
+
+class UnsentChanges:
+    """What the scripts of a task have not sent, while the transactions of one batch are committed.
+
+    Most batches delete no row, so nothing is collected until a deletion asks.
+    """
+
+    def __init__(self, read_unsent: Callable[[], list[Unsent]], entries: Sequence[Entry]) -> None:
+        self._read_unsent = read_unsent
+        self._entries = entries
+        self._committed: list[list[str]] = []  # the ids of each transaction since the last question
+
+    @cached_property
+    def _before_batch(self) -> list[Unsent]:
+        return self._read_unsent()
+
+    @cached_property
+    def _unwritten_ids(self) -> set[str]:
+        """The ids of this script's failed documents, and of the entries that are not committed yet."""
+        own = self._before_batch[0]
+        return {*own.failed_ids, *(change.id for change, _ in self._entries)}
+
+    def note_commit(self, ids: list[str]) -> None:
+        self._committed.append(ids)
+
+    def after(self, ids: list[str]) -> list[Unsent]:
+        """Return what each script has not sent once the documents with these ids are written too."""
+        if not self._before_batch:
+            return []
+        while self._committed:
+            self._unwritten_ids.difference_update(self._committed.pop())
+        own, *others = self._before_batch
+        return [own._replace(failed_ids=tuple(self._unwritten_ids.difference(ids))), *others]
 
 
 class Cascades:

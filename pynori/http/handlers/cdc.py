@@ -33,7 +33,7 @@ async def put(request: Request) -> Response:
     from pynori.server.tasks.etl.cdc_sinks import STATE_NAME, source_address
 
     record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
-    if string := CDC_SINK.string(record, task):
+    if string := CDC_SINK.connection_string(record, task):
         await asyncio.to_thread(source_address, string, request.server.databases.etl_folders)
     await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
     given, group = task.get("Postgres") or {}, group_id(record)
@@ -136,7 +136,7 @@ def _check_slot_is_free(request: Request, slot: str, string: Mapping[str, Any]) 
     state = request.server.state
     for record in map(state.records.shared, state.tables["records"]):
         for task in CDC_SINK.tasks(record):
-            places = (CDC_SINK.code.address(CDC_SINK, each) for each in (string, CDC_SINK.string(record, task)))
+            places = (CDC_SINK.address(each) for each in (string, CDC_SINK.connection_string(record, task)))
             is_same = isinstance(task.get("Postgres"), dict) and task["Postgres"].get("SlotName") == slot
             if is_same and len({place.rpartition("@")[2] for place in places}) == 1:
                 raise InvalidArgument(f"another CDC sink uses the slot '{slot}'")
@@ -151,7 +151,7 @@ async def _at_source(
 
     if string := typed(body, Connection=OBJECT).get("Connection"):
         request.require(Permission.OPERATOR, "a connection string")
-    elif not (string := CDC_SINK.string(record_of(request), naming)):
+    elif not (string := CDC_SINK.connection_string(record_of(request), naming)):
         name = naming.get("ConnectionStringName")
         raise InvalidArgument(f"SQL connection string '{name}' was not found in the database configuration.")
     interrupt = Interrupt()

@@ -17,7 +17,7 @@ from pynori.http.handlers import tasks
 from pynori.http.handlers.databases import record_of
 from pynori.parts.fields import OBJECT, SWITCH, TEXT, typed
 from pynori.server.databases.ongoing import known_task, named, task_type
-from pynori.server.tasks.etl.kinds import KINDS, OUTGOING, EtlKind, etl_tasks
+from pynori.server.tasks.etl.kinds import OUTGOING_KINDS, EtlKind, OutgoingKind, etl_tasks
 from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, RETRIES, STEERING, Site
 from pynori.server.tasks.responsible import responsible_node
 
@@ -26,28 +26,29 @@ PARQUET_2_LEVEL = 4  # of the nodes that write version 2 of the Parquet format
 
 async def put(request: Request) -> Response:
     """Create an ETL task, or replace the one that `id` names. `reset` names scripts that start again."""
-    from pynori.server.tasks.etl import export, outgoing
+    from pynori.server.tasks.etl.script_pipeline import check_channel
 
     given = request.json_object()
     kind, site = _outgoing_kind(given.get("EtlType")), _site_of(request)
     task = definition_of(request, kind, given)
     if kind.string_type == "Olap":
         _set_parquet_format(request, kind, task)
-    target, string = outgoing.TARGETS[kind.string_type], kind.string(record_of(request), task)
+    target = kind.target_class
+    string = kind.connection_string(record_of(request), task)
     if string:  # otherwise `define` refuses it
         target.admit(task, string)
-        export.check_channel(site, target, task, string)
+        check_channel(site, target, task, string)
         _admit_channel(request, task)
         for path in target.paths(task, string):
             await asyncio.to_thread(site.folders.allowed, path)
-    await asyncio.to_thread(outgoing.compile_scripts, kind, site, task)
+    await asyncio.to_thread(kind.compile_scripts, site, task)
     return await define(request, kind, task, request.texts("reset"))
 
 
 async def test(request: Request) -> Response:
     """Return what an ETL script makes of one document, without writing it."""
     from pynori.etl.targets.base import encode
-    from pynori.server.tasks.etl import export, outgoing
+    from pynori.server.tasks.etl.script_pipeline import check_channel
 
     kind, site = _outgoing_kind(request.route.path.split("/")[-2]), _site_of(request)
     switches = dict.fromkeys(("IsDelete", "PerformRolledBackTransaction", "IncludeRows"), SWITCH)
@@ -57,23 +58,22 @@ async def test(request: Request) -> Response:
     task = named(task_type(kind.name), options["Configuration"])
     if len(task["Transforms"]) != 1:
         raise InvalidArgument(f"a test must have one script in 'Transforms', got {len(task['Transforms'])}")
-    string = options.get("Connection") or kind.string(record_of(request), task)
+    string = options.get("Connection") or kind.connection_string(record_of(request), task)
     if kind.string_type == "Sql" and not string:
         raise InvalidArgument(f"there is no connection string '{task.get('ConnectionStringName')}' of type Sql")
     if options.get("PerformRolledBackTransaction") and kind.string_type == "Sql":
         if options.get("Connection"):
             request.require(Permission.OPERATOR, "a test with a connection string of its own")
-        export.check_channel(site, outgoing.TARGETS["Sql"], task, string)
+        check_channel(site, kind.target_class, task, string)
         _admit_channel(request, task)
-    return Response(200, encode(await asyncio.to_thread(outgoing.test, kind, site, task, string, options)))
+    return Response(200, encode(await asyncio.to_thread(kind.test_script, site, task, string, options)))
 
 
-def _outgoing_kind(etl_type: object) -> EtlKind:
-    kinds = [each for each in KINDS if each.module == OUTGOING]
-    for kind in kinds:
+def _outgoing_kind(etl_type: object) -> OutgoingKind:
+    for kind in OUTGOING_KINDS:
         if kind.string_type.lower() == str(etl_type).lower():
             return kind
-    known = ", ".join(each.string_type for each in kinds)
+    known = ", ".join(kind.string_type for kind in OUTGOING_KINDS)
     raise InvalidArgument(f"ETL of the type '{str(etl_type)[:40]}' is not supported. 'EtlType' must be one of {known}.")
 
 
@@ -118,7 +118,7 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
         kept = _generations(kind, earlier) if earlier else {}
         task[GENERATIONS] = {
             name: kept[name] if name in kept and name not in resets else _new_generation(record, kept.get(name, 0))
-            for name in kind.code.names(task)
+            for name in kind.pipeline_names(task)
         }
         task.update({field: earlier.get(field) or 0 for field in (RETRIES, DISCARDS)})
 
@@ -126,7 +126,7 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
 
 
 def _generations(kind: EtlKind, task: dict[str, Any]) -> dict[str, int]:
-    return {name: (task.get(GENERATIONS) or {}).get(name, 0) for name in kind.code.names(task)}
+    return {name: (task.get(GENERATIONS) or {}).get(name, 0) for name in kind.pipeline_names(task)}
 
 
 def _new_generation(record: Record, earlier: int) -> int:
@@ -172,7 +172,7 @@ async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, 
 async def statistics(request: Request) -> Response:
     """Return the state, lag and failed documents of each ETL task, or of those that `name` gives.
 
-    With `lag=false` the lag is not measured anew, which takes some milliseconds for a large backlog.
+    With `lag=false` the lag is not measured again, which takes some milliseconds for a large backlog.
     """
     record, part = record_of(request), request.server.databases.find(request.database_name).etl
     wanted, results = {name.lower() for name in request.texts("name")}, []
@@ -180,15 +180,16 @@ async def statistics(request: Request) -> Response:
     for kind, task in etl_tasks(record):
         if wanted and task["Name"].lower() not in wanted:
             continue
-        pipelines = [each for each in part.pipelines() if each.id == task["TaskId"]]
-        for each in pipelines if request.flag("lag", True) else ():
-            await each.tend()
+        pipelines = [pipeline for pipeline in part.pipelines() if pipeline.id == task["TaskId"]]
+        if request.flag("lag", True):
+            for pipeline in pipelines:
+                await pipeline.measure_backlog()
         node = responsible_node(record, task["TaskId"])
         results.append({
             "TaskId": task["TaskId"],
             "TaskName": task["Name"],
             "TaskType": kind.name,
-            "Address": kind.code.address(kind, kind.string(record, task)),
+            "Address": kind.address(kind.connection_string(record, task)),
             "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": urls.get(node)},
             "Stats": [{"TransformationName": each.name, "Statistics": part.statistics(each)} for each in pipelines],
         })  # fmt: skip

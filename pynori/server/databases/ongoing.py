@@ -82,7 +82,7 @@ TASK_TYPES = (
     BACKUP,
     *(
         TaskType(
-            each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.shape, each.checked,
+            each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.describe, each.validate,
             each.tasks, "ETL_TASKS_MAX", checked_when_disabled=False,
         )
         for each in etl.KINDS

@@ -14,7 +14,7 @@ async def measure_backlogs(monitor: Monitor, name: str) -> None:
     """ETL tasks do this by themselves only every few seconds."""
     found = _loaded(monitor, name)
     for pipeline in found.opened.etl.own() if found else ():
-        await pipeline.tend()
+        await pipeline.measure_backlog()
 
 
 def instance_report(monitor: Monitor, name: str) -> dict[str, Any]:

@@ -52,7 +52,7 @@ def tasks_in(record: Record) -> list[tuple[RestoredTask, Mapping[str, Any]]]:
     for task in record.get(external_replication.LIST_NAME) or ():
         target = external_replication.destination_of(record, task)
         found.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", task))
-    found += [(kind.name, kind.code.address(kind, kind.string(record, task)), task) for kind, task in etl_tasks(record)]
+    found += [(kind.name, kind.address(kind.connection_string(record, task)), task) for kind, task in etl_tasks(record)]
     return [
         (RestoredTask(task["TaskId"], task["Name"], kind, to, "it is disabled" if task.get("Disabled") else None), task)
         for kind, to, task in found

@@ -1,4 +1,4 @@
-"""The kind of task that captures changes from PostgreSQL: `pynori.cdc` within a server and its cluster."""
+"""Runs a CDC sink in a server: connects the capture of `pynori.cdc` to the cluster, and reports its state."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from pynori.parts.runner import Task
 from pynori.runtime.clock import wire_time
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
-from pynori.server.tasks.etl.kinds import Definition, EtlKind
+from pynori.server.tasks.etl.kinds import Definition
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.sql.addresses import TITLES, SqlAddress, parse_address
@@ -50,35 +50,18 @@ _DUPLICATES_ADVICE = (
 )
 
 
-def checked(kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
-    given = typed(given, **{OWNER: TEXT, STATE_NAME: TEXT})
-    name = given.get("Name") or ""
+def validate_sink(task: dict[str, Any]) -> dict[str, Any]:
+    """Check the fields that only a CDC sink has, and return the definition. Raises: InvalidArgument."""
+    task = typed(task, **{OWNER: TEXT, STATE_NAME: TEXT})
+    name = task.get("Name") or ""
     if not name.strip() or name[-1] in "/|" or len(name.encode()) > limits.ID_SIZE_BYTES_MAX // 2:
         raise InvalidArgument("a CDC sink must have a 'Name' of at most 256 bytes that does not end with '/' or '|'")
-    parse_sink(given)
-    return given
-
-
-def names(task: Definition) -> list[str]:
-    return [""]
-
-
-def pipelines(kind: EtlKind, site: Site, task: Definition, string: Definition) -> list[Pipeline]:
-    return [CdcSink(site, task, string)]
-
-
-def address(kind: EtlKind, string: Definition) -> str:
-    with suppress(PynoriError):
-        return str(parse_address(str(string.get("ConnectionString")), string.get("FactoryName")))
-    return ""
-
-
-def shape(kind: EtlKind, task: Definition, string: Definition) -> dict[str, Any]:
-    return {"FactoryName": string.get("FactoryName")}
+    parse_sink(task)
+    return task
 
 
 def source_address(string: Definition, folders: Folders) -> SqlAddress:
-    """With the real paths of its files. Blocks. Raises: BadRequest."""
+    """Return the address in a connection string, with the real paths of its files. Blocks. Raises: BadRequest."""
     string = typed(string, ConnectionString=TEXT, FactoryName=TEXT)
     found = parse_address(string.get("ConnectionString") or "", string.get("FactoryName"))
     if found.kind != "postgresql":
@@ -88,7 +71,7 @@ def source_address(string: Definition, folders: Folders) -> SqlAddress:
 
 
 class CdcSink(Pipeline):
-    """It is also the `Surroundings` of its capture."""
+    """The only pipeline of a CDC sink. It also implements `Surroundings`, through which its capture calls back."""
 
     def __init__(self, site: Site, task: Definition, string: Definition) -> None:
         super().__init__(site, task, "", string)
@@ -251,8 +234,8 @@ class CdcSink(Pipeline):
             )
         return found
 
-    async def tend(self) -> None:
-        """A stream measures its slot itself. A task that does not stream holds the most."""
+    async def measure_backlog(self) -> None:
+        """Count the orphans, and measure the slot unless a stream does. A task that does not stream holds most WAL."""
         await self._count_orphans()
         now_ms, is_streaming = self.site.clock.monotonic_ms(), self._is_running and self._activity.phase == "streaming"
         is_due = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2 and not is_streaming

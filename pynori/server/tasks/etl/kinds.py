@@ -1,94 +1,184 @@
-"""The table of the kinds of ETL tasks. The code of a kind is imported when a database has a task of it."""
+"""The kinds of ETL tasks: four that send documents to a target, and the CDC sink, which reads from PostgreSQL.
+
+Every server imports this module. The methods import the code that does the work, so that a server without such a task
+starts without it.
+"""
 
 from __future__ import annotations
 
-import importlib
+from abc import ABC, abstractmethod
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, PynoriError
 from pynori.parts.fields import NAMED_NUMBERS, NUMBER, typed
 from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIES, Pipeline, Site
 
-Definition = Mapping[str, Any]
-LEVEL = 3  # of the cluster
+if TYPE_CHECKING:
+    from pynori.etl.targets.base import Target
+
+Definition = Mapping[str, Any]  # a database record, a task or a connection string, as JSON
+LEVEL: Final = 3  # the cluster level from which nodes can run ETL tasks
 
 
-class Code(Protocol):
-    """The module of a kind. string: the connection string that the task names; empty if the record lacks it."""
+@dataclass(frozen=True)
+class EtlKind(ABC):
+    """What the server has to know about one type of task. A connection string is empty if the record lacks it."""
 
-    def checked(self, kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
-        """A definition as it is stored. Raises: InvalidArgument."""
-
-    def names(self, task: Definition) -> list[str]:
-        """Of its pipelines."""
-
-    def pipelines(self, kind: EtlKind, site: Site, task: Definition, string: Definition) -> list[Pipeline]: ...
-
-    def address(self, kind: EtlKind, string: Definition) -> str:
-        """The other end, for people. It has no password."""
-
-    def shape(self, kind: EtlKind, task: Definition, string: Definition) -> dict[str, Any]:
-        """What clients read of a task, beside `Configuration` and the fields that all types have."""
-
-
-@dataclass(frozen=True, slots=True)
-class EtlKind:
-    name: str  # the type of the ongoing task
-    list_name: str  # the field of the record that holds the definitions
-    string_type: str
-    title: str
-    module: str
-
-    @property
-    def code(self) -> Code:
-        return importlib.import_module(self.module)
+    name: str  # the type of the ongoing task, as clients spell it
+    list_name: str  # the field of the database record that holds the definitions
+    string_type: str  # the type of its connection strings
+    title: str  # for messages
 
     def tasks(self, record: Definition) -> list[dict[str, Any]]:
-        """Those with an id and a name. Earlier versions have stored disabled ones as a client gave them."""
-        listed = (each for each in record.get(self.list_name) or () if isinstance(each, dict))
-        return [each for each in listed if isinstance(each.get("TaskId"), int) and each["TaskId"] and each.get("Name")]
+        """Return the tasks that have an id and a name. Earlier versions have stored disabled ones unchecked."""
+        tasks = _objects_in(record.get(self.list_name))
+        return [task for task in tasks if isinstance(task.get("TaskId"), int) and task["TaskId"] and task.get("Name")]
 
-    def string(self, record: Definition, task: Definition) -> Definition:
-        strings = record.get(f"{self.string_type}ConnectionStrings") or {}
-        return strings.get(str(task.get("ConnectionStringName"))) or {}
+    def connection_string(self, record: Definition, task: Definition) -> Definition:
+        """Return the connection string that a task names."""
+        connection_strings = record.get(f"{self.string_type}ConnectionStrings") or {}
+        return connection_strings.get(str(task.get("ConnectionStringName"))) or {}
 
-    def checked(self, given: dict[str, Any]) -> dict[str, Any]:
-        """Raises: InvalidArgument."""
-        numbers = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
-        given = typed(given, **numbers, **{GENERATIONS: NAMED_NUMBERS})
-        if given.get(FAILURES_MAX) is not None and not 1 <= given[FAILURES_MAX] <= limits.ETL_FAILURES_MAX:
+    def validate(self, task: dict[str, Any]) -> dict[str, Any]:
+        """Check a definition, and return it as it is stored. Raises: InvalidArgument."""
+        field_types = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
+        task = typed(task, **field_types, **{GENERATIONS: NAMED_NUMBERS})
+        failures_max = task.get(FAILURES_MAX)
+        if failures_max is not None and not 1 <= failures_max <= limits.ETL_FAILURES_MAX:
             raise InvalidArgument(
                 f"'{FAILURES_MAX}' must be between 1 and ETL_FAILURES_MAX ({limits.ETL_FAILURES_MAX}), "
-                f"got {given[FAILURES_MAX]}"
+                f"got {failures_max}"
             )
-        return self.code.checked(self, given)
+        return task
 
-    def shape(self, record: Definition, task: Definition) -> dict[str, Any]:
-        string = self.string(record, task)
+    def describe(self, record: Definition, task: Definition) -> dict[str, Any]:
+        """Return what clients read about a task, beside the fields that all ongoing tasks have."""
         return {
             "ConnectionStringName": task.get("ConnectionStringName"),
-            "Address": self.code.address(self, string),
+            "Address": self.address(self.connection_string(record, task)),
             "Configuration": task,
-            **self.code.shape(self, task, string),
         }
 
+    @abstractmethod
+    def address(self, connection_string: Definition) -> str:
+        """Return the address of the other system for people to read, without a password."""
 
-OUTGOING = "pynori.server.tasks.etl.outgoing"
-KINDS: tuple[EtlKind, ...] = (
-    EtlKind("RavenEtl", "RavenEtls", "Raven", "RavenDB ETL", OUTGOING),
-    EtlKind("SqlEtl", "SqlEtls", "Sql", "SQL ETL", OUTGOING),
-    EtlKind("OlapEtl", "OlapEtls", "Olap", "OLAP ETL", OUTGOING),
-    EtlKind("QueueEtl", "QueueEtls", "Queue", "Queue ETL", OUTGOING),
+    @abstractmethod
+    def pipeline_names(self, task: Definition) -> list[str]:
+        """Return the names under which the progress of a task is stored."""
+
+    @abstractmethod
+    def pipelines(self, site: Site, task: Definition, connection_string: Definition) -> list[Pipeline]:
+        """Create the pipelines of a task, without starting them."""
+
+
+class OutgoingKind(EtlKind):
+    """A task that sends documents to a target. Each of its scripts is a pipeline."""
+
+    @property
+    def target_class(self) -> type[Target]:
+        from pynori.etl.targets.registry import TARGETS
+
+        return TARGETS[self.string_type]
+
+    def validate(self, task: dict[str, Any]) -> dict[str, Any]:
+        from pynori.etl.definitions import checked_task
+
+        # RavenDB's Node client cannot read a definition that has `EtlType`.
+        task = {name: value for name, value in super().validate(task).items() if name != "EtlType"}
+        return self.target_class.checked(checked_task(task, self.target_class.needs_script))
+
+    def describe(self, record: Definition, task: Definition) -> dict[str, Any]:
+        description = super().describe(record, task) | self.target_class.shape(self.connection_string(record, task))
+        are_disabled = [bool(script.get("Disabled")) for script in _objects_in(task.get("Transforms"))]
+        if any(are_disabled) and not task.get("Disabled"):
+            description["TaskState"] = "Disabled" if all(are_disabled) else "PartiallyEnabled"
+        return description
+
+    def address(self, connection_string: Definition) -> str:
+        return self.target_class.address(connection_string)
+
+    def pipeline_names(self, task: Definition) -> list[str]:
+        return [str(script.get("Name")) for script in _objects_in(task.get("Transforms"))]
+
+    def pipelines(self, site: Site, task: Definition, connection_string: Definition) -> list[Pipeline]:
+        from pynori.server.tasks.etl.script_pipeline import ScriptPipeline
+
+        try:
+            task = self.validate(dict(task))
+        except InvalidArgument:
+            if not task.get("Disabled"):
+                raise
+            return []  # it came with a database record, and cannot be enabled until it is corrected
+        return [
+            ScriptPipeline(site, task, script, connection_string, self.target_class) for script in task["Transforms"]
+        ]
+
+    def compile_scripts(self, site: Site, task: Definition) -> None:
+        """Compile the scripts of a task, to find their syntax errors. Blocks. Raises: JavaScriptError."""
+        from pynori.etl.definitions import Transform
+
+        flavour = self.target_class.flavour(task)
+        for script in task["Transforms"]:
+            site.database.scripts.define(Transform.of(script).program(flavour, site.database.id))
+
+    def test_script(
+        self, site: Site, task: Definition, connection_string: Definition, options: Definition
+    ) -> dict[str, Any]:
+        """Return what the only script of a task makes of the document that `options` name. Blocks."""
+        from pynori.server.tasks.etl.preview import preview_script
+
+        return preview_script(self, site, task, connection_string, options)
+
+
+class CdcSinkKind(EtlKind):
+    """A task that turns the rows of PostgreSQL tables into documents. It has one pipeline, which has no name."""
+
+    def validate(self, task: dict[str, Any]) -> dict[str, Any]:
+        from pynori.server.tasks.etl.cdc_sinks import validate_sink
+
+        return validate_sink(super().validate(task))
+
+    def describe(self, record: Definition, task: Definition) -> dict[str, Any]:
+        return super().describe(record, task) | {"FactoryName": self.connection_string(record, task).get("FactoryName")}
+
+    def address(self, connection_string: Definition) -> str:
+        from pynori.sql.addresses import parse_address
+
+        text = str(connection_string.get("ConnectionString"))
+        with suppress(PynoriError):
+            return str(parse_address(text, connection_string.get("FactoryName")))
+        return ""
+
+    def pipeline_names(self, task: Definition) -> list[str]:
+        return [""]
+
+    def pipelines(self, site: Site, task: Definition, connection_string: Definition) -> list[Pipeline]:
+        from pynori.server.tasks.etl.cdc_sinks import CdcSink
+
+        return [CdcSink(site, task, connection_string)]
+
+
+OUTGOING_KINDS: Final = (
+    OutgoingKind("RavenEtl", "RavenEtls", "Raven", "RavenDB ETL"),
+    OutgoingKind("SqlEtl", "SqlEtls", "Sql", "SQL ETL"),
+    OutgoingKind("OlapEtl", "OlapEtls", "Olap", "OLAP ETL"),
+    OutgoingKind("QueueEtl", "QueueEtls", "Queue", "Queue ETL"),
 )
-
-
-CDC_SINK = EtlKind("CdcSink", "CdcSinks", "Sql", "CDC Sink", "pynori.server.tasks.etl.cdc_sinks")
-KINDS += (CDC_SINK,)
+CDC_SINK: Final = CdcSinkKind("CdcSink", "CdcSinks", "Sql", "CDC Sink")
+KINDS: Final[tuple[EtlKind, ...]] = (*OUTGOING_KINDS, CDC_SINK)
 
 
 def etl_tasks(record: Definition) -> list[tuple[EtlKind, dict[str, Any]]]:
+    """Return all ETL tasks and CDC sinks of a database record, each with its kind."""
     return [(kind, task) for kind in KINDS for task in kind.tasks(record)]
+
+
+def _objects_in(value: object) -> list[dict[str, Any]]:
+    """Return the objects of a JSON array that has not been validated."""
+    return [item for item in value if isinstance(item, dict)] if isinstance(value, list | tuple) else []

@@ -1,4 +1,4 @@
-"""The ETL tasks of one open database: it makes their pipelines, hands them to the runner, and reports on them."""
+"""The ETL tasks of one open database: creates their pipelines, hands them to the task runner, and reports on them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pynori.parts.part import Part
 from pynori.parts.runner import Task, TaskRunner
 from pynori.runtime.problems import Problem
 from pynori.server.tasks.etl.kinds import etl_tasks
-from pynori.server.tasks.etl.pipeline import Pipeline, Site
+from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Site
 
 
 class DatabaseEtl(Part):
@@ -23,64 +23,79 @@ class DatabaseEtl(Part):
         self.verifications: dict[str, int] = {}  # the ids of the running operations, by the name of their task
 
     def follow(self, record: Record) -> None:
-        tasks, before = etl_tasks(record), self._pipelines
-        made = (kind.code.pipelines(kind, self.site, task, kind.string(record, task)) for kind, task in tasks)
-        now = {each.key: each for pipelines in made for each in pipelines}
-        for key, earlier in before.items():
-            if key in now and now[key].definition == earlier.definition:
-                now[key] = earlier
+        """Make the pipelines match a new database record. One whose definition is unchanged goes on undisturbed."""
+        wanted = {
+            pipeline.key: pipeline
+            for kind, task in etl_tasks(record)
+            for pipeline in kind.pipelines(self.site, task, kind.connection_string(record, task))
+        }
+        for key, existing in self._pipelines.items():
+            if key in wanted and wanted[key].definition == existing.definition:
+                wanted[key] = existing
             else:
-                earlier.end(is_removed=key not in now)
-        for key, each in now.items():
-            if each is not before.get(key):
-                each.begin()
-        self._pipelines = now
-        enabled: list[Task] = [each for each in now.values() if each.is_enabled]
-        self._runner.assign(self, [*enabled, _Tending(self)] if now else [])
+                existing.end(is_removed=key not in wanted)
+        for key, pipeline in wanted.items():
+            if pipeline is not self._pipelines.get(key):
+                pipeline.begin()
+        self._pipelines = wanted
+
+        tasks: list[Task] = [pipeline for pipeline in wanted.values() if pipeline.is_enabled]
+        if wanted:
+            tasks.append(_BacklogMeasurement(self))
+        self._runner.assign(self, tasks)
 
     def pipelines(self) -> list[Pipeline]:
         return list(self._pipelines.values())
 
     def own(self) -> list[Pipeline]:
-        """Those that this node is responsible for, enabled or not."""
-        return [each for each in self._pipelines.values() if self._runner.host.is_responsible(each)]
+        """Return the pipelines that this node is responsible for, enabled or not."""
+        return [pipeline for pipeline in self._pipelines.values() if self._runner.host.is_responsible(pipeline)]
 
     def problems(self) -> list[Problem]:
-        running = (each for each in self._runner.tasks() if isinstance(each, Pipeline))
-        return [problem for each in running for problem in each.problems()]
+        running = (task for task in self._runner.tasks() if isinstance(task, Pipeline))
+        return [problem for pipeline in running for problem in pipeline.problems()]
 
     def statistics(self, pipeline: Pipeline) -> dict[str, Any]:
+        """Return what `/etl/stats` shows of a pipeline."""
         progress = pipeline.stored()
         state, error = self._runner.status_of(pipeline.key) or ("NotOnThisNode", None)
-        is_stopped = pipeline.is_stopped(progress)
+        if not pipeline.is_enabled:
+            state = "Disabled"
+        elif pipeline.is_stopped(progress):
+            state = "Stopped"
         return {
-            "State": "Disabled" if not pipeline.is_enabled else "Stopped" if is_stopped else state,
+            "State": state,
             "Error": error,
             "LoadSuccesses": progress.loaded,
             "LastSuccessTime": progress.succeeded_at,
-            "TransformationErrors": sum(each.step == "Transformation" for each in progress.failures),
-            "LoadErrors": sum(each.step == "Load" for each in progress.failures),
-            "FailedDocuments": [
-                {name: value for name, value in msgspec.to_builtins(each).items() if name != "Origin"}
-                for each in progress.failures
-            ],
+            "TransformationErrors": sum(failure.step == "Transformation" for failure in progress.failures),
+            "LoadErrors": sum(failure.step == "Load" for failure in progress.failures),
+            "FailedDocuments": [_public_fields(failure) for failure in progress.failures],
             **pipeline.backlog(),
         }
 
     async def close(self) -> None:
-        for each in self._pipelines.values():
-            each.end(is_removed=False)
+        for pipeline in self._pipelines.values():
+            pipeline.end(is_removed=False)
         self._pipelines = {}
 
 
-class _Tending(Task):
-    key, title = "etl/backlog", "measuring the backlog of ETL tasks"
+class _BacklogMeasurement(Task):
+    """Runs on every instance of the database, also without a majority."""
+
+    key = "etl/backlog"
+    title = "measuring the backlog of ETL tasks"
     interval_ms = limits.ETL_TEND_INTERVAL_MS
-    is_local, needs_majority = True, False
+    is_local = True
+    needs_majority = False
 
     def __init__(self, part: DatabaseEtl) -> None:
         self._part = part
 
     async def run(self) -> None:
-        for each in self._part.pipelines():
-            await each.tend()
+        for pipeline in self._part.pipelines():
+            await pipeline.measure_backlog()
+
+
+def _public_fields(failure: Failure) -> dict[str, Any]:
+    return {name: value for name, value in msgspec.to_builtins(failure).items() if name != "Origin"}

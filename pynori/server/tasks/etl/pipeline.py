@@ -48,7 +48,7 @@ class Progress(msgspec.Struct, rename="pascal", frozen=True):
     """How far a pipeline has come."""
 
     generation: int = 0
-    retries: int = 0  # as in the definition, when they were last obeyed
+    retries: int = 0  # as in the definition, when they were last carried out
     discards: int = 0
     position: dict[str, Any] = {}  # each kind has its own fields
     failures: list[Failure] = []
@@ -72,7 +72,10 @@ class Site:
 
 
 class Pipeline(Task):
-    """Making one must neither fail nor do anything. uses: what else replaces it when it changes."""
+    """A part of a task that has a progress of its own. Creating one must neither fail nor have an effect.
+
+    A pipeline is replaced when its task changes, or the connection string that it `uses`.
+    """
 
     retry_ms_max = limits.ETL_RETRY_MS_MAX
 
@@ -91,7 +94,7 @@ class Pipeline(Task):
         self.failures_max: int = task.get(FAILURES_MAX) or limits.ETL_FAILURES
 
     def stored(self) -> Progress:
-        """The progress that the cluster has."""
+        """Return the progress that the cluster has stored."""
         return self.stored_of(self.name)
 
     def generation_of(self, name: str) -> int:
@@ -106,11 +109,11 @@ class Pipeline(Task):
         return Progress(generation, self.retries, self.discards) if is_void else progress
 
     async def save(self, progress: Progress) -> None:
-        """Raises: Unavailable."""
+        """Store a progress in the cluster, beside those of the other pipelines of the task. Raises: Unavailable."""
         site = self.site
         async with site.saving:
             names = self.task.get(GENERATIONS)
-            status = {name: each for name, each in self._status().items() if not names or name in names}
+            status = {name: stored for name, stored in self._status().items() if not names or name in names}
             key = TaskKey(site.database.name, site.group_id, self.first_id)
             if not await publish_status(site.state, key, status | {self.name: msgspec.to_builtins(progress)}):
                 raise Unavailable("the cluster cannot store the position of the task")
@@ -124,7 +127,7 @@ class Pipeline(Task):
             raise Unavailable("the task has moved to another node")
 
     def is_stopped(self, progress: Progress) -> bool:
-        """Whether so many documents have failed that it has to wait for a retry."""
+        """Return whether so many documents have failed that it has to wait for a retry."""
         return self.failures_left(progress) < 0
 
     def failures_left(self, progress: Progress) -> int:
@@ -139,7 +142,7 @@ class Pipeline(Task):
         return ("NotActive", self._why_stopped()) if self.is_stopped(self.stored()) else ("Active", None)
 
     def problems(self) -> list[Problem]:
-        """Asked on the node that runs it."""
+        """Return what `/health` shows. Only the node that runs the pipeline asks."""
         progress, key = self.stored(), f"etl-documents/{self.first_id}/{self.name}"
         advice = "List them with `pynori etl failures`, fix the cause, and run `pynori etl retry`."
         if self.is_stopped(progress):
@@ -148,24 +151,24 @@ class Pipeline(Task):
         return [Problem(key, text, advice, severity=Severity.HINT)] if progress.failures else []
 
     def backlog(self) -> dict[str, Any]:
-        """As last measured. Known fields: LagDocuments, IsLagExact, LagSeconds, HeldTombstones, HeldWalBytes."""
+        """Return the last measurement: LagDocuments, IsLagExact, LagSeconds, HeldTombstones or HeldWalBytes."""
         return {}
 
     def details(self) -> dict[str, Any]:
-        """What clients read of the task's activity, beside its definition."""
+        """Return what clients read of the task's activity, beside its definition."""
         return {}
 
-    async def tend(self) -> None:
-        """Measure the backlog. Called on every instance, now and then and for each request. Raises: PynoriError."""
+    async def measure_backlog(self) -> None:
+        """Update what `backlog` returns. Every instance calls it periodically and for statistics."""
 
     def progress_changed(self) -> None:
-        """Some status of the database has changed in the cluster."""
+        """React to a change of any task status of the database in the cluster."""
 
     def begin(self) -> None:
-        """This instance has it from now on, whether or not it runs it."""
+        """Acquire what the pipeline holds on every instance, whether or not that instance runs it."""
 
     def end(self, is_removed: bool) -> None:
-        """It is replaced, or the database closes, or its task is removed. Called on every instance."""
+        """Release what `begin` has acquired, since the pipeline is replaced or removed, or the database closes."""
 
     def _status(self) -> Mapping[str, Any]:
         return read_status(self.site.state, self.site.database.name, self.first_id)

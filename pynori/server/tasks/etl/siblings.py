@@ -7,8 +7,10 @@ once it has written a batch that left no change behind, from a snapshot that had
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Final
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, NamedTuple
 
 from pynori.documents.stream.readers import Departure
 from pynori.etl.definitions import Transform
@@ -18,6 +20,15 @@ from pynori.server.tasks.etl.pipeline import Failure, Pipeline
 
 PATIENCE_MS: Final = 250  # scripts that keep up need less, and then no deletion is listed as waiting
 POLL_INTERVAL_MS: Final = 5
+
+
+class _ScriptState(NamedTuple):
+    """As `Unsent`, but with the etag whose state the script has sent in place of the ids that are ahead of it."""
+
+    tables: frozenset[str]
+    caught_up_etag: float
+    failed_ids: tuple[str, ...]
+    held_ids: tuple[str, ...]
 
 
 class Siblings:
@@ -32,7 +43,8 @@ class Siblings:
         }
         own_script = next(script for script in pipeline.task["Transforms"] if script["Name"] == pipeline.name)
         self._own_tables = frozenset(map(str.lower, Transform.of(own_script).loaded()))
-        self._marks: dict[str, int] = {}  # by id, an etag after a deletion that is tried again and has none
+        # A deletion that is retried has no etag. By id, this has an etag that is known to come after it.
+        self._retry_etags: dict[str, int] = {}
 
     def announce(self, etag: int) -> None:
         """Let the others know that this script has sent the state of an etag."""
@@ -49,30 +61,43 @@ class Siblings:
                 return
             await asyncio.sleep(POLL_INTERVAL_MS / 1_000)
 
-    def unsent(self, entries: Sequence[Entry], failures: Sequence[Failure], has_backlog: bool) -> list[Unsent]:
-        """Return what this script, and then each of the others, still owes to these entries.
+    def unsent(
+        self, entries: Sequence[Entry], failures: Sequence[Failure], has_backlog: bool
+    ) -> Callable[[], list[Unsent]]:
+        """Return a function that tells what this script, and then each of the others, has not sent before a batch.
 
+        It describes the present moment, and any thread may call it. Only a batch that deletes rows does so.
         failures: those of this script. has_backlog: it may have later changes, and is going to read them.
         """
         last_etag = self._pipeline.site.database.last_etag
-        listed = {failure.document_id for failure in failures} - {change.id for change, _ in entries if change.etag}
-        self._marks = {id: self._marks.get(id, last_etag) for id in listed}
-        etags = {change.id: change.etag or self._marks.get(change.id, last_etag) for change, _ in entries}
-        early_ids = self._early_ids(self._pipeline.name, etags) if has_backlog else frozenset()
-        own = Unsent(self._own_tables, early_ids, tuple(failure.document_id for failure in failures), ())
-        return [own, *(self._unsent_of(name, etags) for name in self._tables)]
+        still_listed = {failure.document_id for failure in failures}
+        if still_listed:
+            still_listed -= {change.id for change, _ in entries if change.etag}
+        self._retry_etags = {id: self._retry_etags.get(id, last_etag) for id in still_listed}
 
-    def _early_ids(self, name: str, etags: dict[str, int]) -> frozenset[str]:
-        caught_up_etag = self._caught_up_etag(name)
-        return frozenset(id for id, etag in etags.items() if etag > caught_up_etag)
+        own_etag = self._caught_up_etag(self._pipeline.name) if has_backlog else math.inf
+        own = _ScriptState(self._own_tables, own_etag, tuple(failure.document_id for failure in failures), ())
+        scripts = [own, *map(self._state_of, self._tables)]
+        return partial(_collect_unsent, scripts, entries, self._retry_etags, last_etag)
 
-    def _unsent_of(self, name: str, etags: dict[str, int]) -> Unsent:
+    def _state_of(self, name: str) -> _ScriptState:
         failures = self._pipeline.stored_of(name).failures
         failed_ids = tuple(failure.document_id for failure in failures if failure.error != HELD_DELETION)
         held_ids = tuple(failure.document_id for failure in failures if failure.error == HELD_DELETION)
-        return Unsent(self._tables[name], self._early_ids(name, etags), failed_ids, held_ids)
+        return _ScriptState(self._tables[name], self._caught_up_etag(name), failed_ids, held_ids)
 
     def _caught_up_etag(self, name: str) -> int:
-        """After a reset, a script has everything to send again."""
+        """Return the last etag whose state a script has sent. After a reset, it has everything to send again."""
         generation, etag = self._pipeline.site.caught_up.get((self._pipeline.first_id, name), (0, 0))
         return etag if generation == self._pipeline.generation_of(name) else 0
+
+
+def _collect_unsent(
+    scripts: list[_ScriptState], entries: Sequence[Entry], retry_etags: dict[str, int], last_etag: int
+) -> list[Unsent]:
+    etags = {change.id: change.etag or retry_etags.get(change.id, last_etag) for change, _ in entries}
+    unsent = []
+    for script in scripts:
+        early_ids = frozenset(id for id, etag in etags.items() if etag > script.caught_up_etag)
+        unsent.append(Unsent(script.tables, early_ids, script.failed_ids, script.held_ids))
+    return unsent

@@ -1,4 +1,4 @@
-"""Runs the verification of an ETL task or a CDC sink in a thread, and is its way to the running pipelines."""
+"""Runs the verification of an ETL task or a CDC sink in a thread, which reaches the running task through here."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.base.operations import Operation
 from pynori.server.tasks.etl.cdc_sinks import CdcSink
-from pynori.server.tasks.etl.export import Export, check_channel
 from pynori.server.tasks.etl.part import DatabaseEtl
 from pynori.server.tasks.etl.pipeline import Pipeline
+from pynori.server.tasks.etl.script_pipeline import ScriptPipeline, check_channel
 from pynori.sql.postgresql import Interrupt, Session
 from pynori.verify.captured import CapturedComparison
 from pynori.verify.documents import DocumentComparison
@@ -56,11 +56,11 @@ class Verifying:
         self._loop = asyncio.get_running_loop()
         self._job = Job(part.site.database.id)
         self._interrupt = Interrupt()
-        self._exports = [pipeline for pipeline in part.pipelines() if isinstance(pipeline, Export)]
+        self._scripts = [pipeline for pipeline in part.pipelines() if isinstance(pipeline, ScriptPipeline)]
         if not pipelines:
             raise InvalidArgument("the definition of the task is invalid, so it cannot be verified")
         for pipeline in pipelines:
-            if isinstance(pipeline, Export):
+            if isinstance(pipeline, ScriptPipeline):
                 if pipeline.target_class not in _COMPARISONS:
                     raise InvalidArgument("only SQL targets, other databases and CDC sinks can be verified")
                 pipeline.target_class.admit(pipeline.task, pipeline.setting.string)
@@ -110,7 +110,7 @@ class Verifying:
         for pipeline in self._pipelines:
             if isinstance(pipeline, CdcSink):
                 self._verify_sink(verification, pipeline)
-            elif isinstance(pipeline, Export):
+            elif isinstance(pipeline, ScriptPipeline):
                 # Another identity, or its transactions would wait for the lock of the task's.
                 setting = replace(pipeline.setting, identity=f"verify/{pipeline.setting.identity}")
                 setting = replace(setting, tls=self._part.site.state.tls)
@@ -127,25 +127,25 @@ class Verifying:
                 task = _Capturing(self, sink)
                 verification.run(CapturedComparison(sink.site.database, session, root, task, self._options))
 
-    def _others(self, export: Export) -> list[Export]:
+    def _others(self, script: ScriptPipeline) -> list[ScriptPipeline]:
         """Return the other scripts of the database that have the same kind of target."""
-        return [other for other in self._exports if other is not export and other.target_class is export.target_class]
+        return [other for other in self._scripts if other is not script and other.target_class is script.target_class]
 
 
-def _source_of(export: Export) -> Source:
-    return Source(export.site.database, export.setting.transform.collections)
+def _source_of(script: ScriptPipeline) -> Source:
+    return Source(script.site.database, script.setting.transform.collections)
 
 
-def _loads_together(first: Export, second: Export) -> bool:
+def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
     """Return whether two scripts plainly load to some of the same tables or collections."""
 
-    def place(export: Export) -> list[Any]:
-        shape = export.target_class.shape(export.setting.string)
-        port = SqlTarget.port(export.setting.string) if export.target_class is SqlTarget else None
+    def place(script: ScriptPipeline) -> list[Any]:
+        shape = script.target_class.shape(script.setting.string)
+        port = SqlTarget.port(script.setting.string) if script.target_class is SqlTarget else None
         return [port, *(value for name, value in shape.items() if name.startswith("Destination"))]
 
-    def names(export: Export) -> set[str]:
-        transform = export.setting.transform
+    def names(script: ScriptPipeline) -> set[str]:
+        transform = script.setting.transform
         return {name.lower() for name in transform.loaded() or transform.collections}
 
     is_overlapping = not names(first) or not names(second) or not names(first).isdisjoint(names(second))
@@ -188,7 +188,7 @@ class _Watching(Generic[Watched]):
         return self._verifying.on_loop(call())
 
 
-class _Sending(_Watching[Export]):
+class _Sending(_Watching[ScriptPipeline]):
     def position(self) -> Position:
         return Position.of(self._read(self._pipeline.stored).position, self._pipeline.site.database)
 

@@ -1,4 +1,4 @@
-"""What a run of an ETL script waits for: documents that depend on others, and a target that takes nothing."""
+"""Decides when an ETL script retries the documents that wait for others, such as a child that lacks its parent."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class RetrySchedule:
         self._earliest_ms = -math.inf
 
     def note(self, failures: Sequence[Failure]) -> None:
-        """Follow the list of failed documents."""
+        """Take note of the list of failed documents. If other ones wait now, the pause starts again at its minimum."""
         keys = {key_of(failure.document_id) for failure in failures if failure.is_waiting}
         if keys != self._keys:
             self._keys = keys
@@ -39,25 +39,8 @@ class RetrySchedule:
         return max(0, max(self._due_ms, self._earliest_ms) - self._clock.monotonic_ms())
 
     def attempted(self, began_ms: float) -> None:
+        """Schedule the next attempt, after one that began at this time and has just ended."""
         now_ms = self._clock.monotonic_ms()
         self._pause_ms = min(2 * self._pause_ms, limits.ETL_RETRY_MS_MAX)
         self._due_ms = now_ms + self._pause_ms
         self._earliest_ms = began_ms + (now_ms - began_ms) / RETRY_TIME_SHARE_MAX
-
-
-class Stall:
-    """Measures how long the target has been asked to take documents without taking one."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._since_ms: float | None = None
-
-    def begin(self) -> None:
-        if self._since_ms is None:
-            self._since_ms = self._clock.monotonic_ms()
-
-    def end(self) -> None:
-        self._since_ms = None
-
-    def duration_ms(self) -> float:
-        return 0 if self._since_ms is None else self._clock.monotonic_ms() - self._since_ms

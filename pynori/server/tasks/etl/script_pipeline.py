@@ -1,0 +1,170 @@
+"""One script of an outgoing ETL task, as one instance of the database sees it.
+
+On the responsible node it starts one `Run` after another. On every node it measures how far the script lags behind, and
+keeps the tombstones that the script has not sent, since that node may have to take the task over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from pynori_core.documents import DocumentSnapshot, now_ticks
+
+from pynori import limits
+from pynori.documents.stream.follower import Follower
+from pynori.errors import InvalidArgument, Unavailable
+from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
+from pynori.etl.script import Entry, Failed
+from pynori.etl.source import Backlog, Position, Source
+from pynori.etl.targets.base import Setting, Target
+from pynori.runtime.problems import Problem
+from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
+from pynori.server.tasks.etl.run import Run
+
+TICKS_PER_SECOND: Final = 10_000_000
+
+
+def check_channel(site: Site, target_class: type[Target], task: Definition, connection_string: Definition) -> None:
+    """Raise InvalidArgument if an encrypted database would be sent in the clear, and the task does not allow that."""
+    is_encryption_required = site.state.records.is_encrypted(site.database.name) and not task[UNENCRYPTED]
+    if is_encryption_required and not target_class.is_encrypted(connection_string):
+        raise InvalidArgument(
+            f"the database is encrypted, but {target_class.address(connection_string)} is not reached by TLS. "
+            f"Require TLS in the connection string, or set '{UNENCRYPTED}'."
+        )
+
+
+class _EndOfRun(NamedTuple):
+    stored: Progress  # in the cluster
+    reached: Progress  # in the target, which is further if the cluster could not store it
+
+
+class ScriptPipeline(Pipeline):
+    def __init__(
+        self,
+        site: Site,
+        task: Definition,
+        script: Definition,
+        connection_string: Definition,
+        target_class: type[Target],
+    ) -> None:
+        super().__init__(site, task, script["Name"], connection_string)
+        self.is_enabled = self.is_enabled and not script["Disabled"]
+        transform = Transform.of(script)
+        identity = f"{site.group_id}/{self.key}/{self.generation}"
+        self.setting = Setting(
+            site.database, task, transform, connection_string, site.folders, site.state.tls, identity
+        )
+        self.target_class = target_class
+        unopened_target = target_class(self.setting)
+        self._takes_deletions = unopened_target.takes_deletions
+        self._source = Source(site.database, transform.collections, unopened_target.extensions)
+        self._run: Run | None = None
+        self._end_of_last_run: _EndOfRun | None = None
+        self._tombstone_holder: Follower | None = None  # follows the stored position
+        self._measuring = asyncio.Lock()
+        self._backlog = Backlog()
+
+    def begin(self) -> None:
+        database = self.site.database
+        etag = Position.of(self.stored().position, database).etag
+        self._tombstone_holder = Follower(
+            database, self.key, etag, sees_deletions=self._takes_deletions, in_thread=True
+        )
+
+    def end(self, is_removed: bool) -> None:
+        if self._tombstone_holder is not None:
+            self._tombstone_holder.close()
+        self._tombstone_holder = None
+
+    def progress_changed(self) -> None:
+        if self._run is not None:
+            self._run.note_stored_progress(self.stored())
+
+    async def run(self) -> None:
+        self.is_working = False
+        self.target_class.admit(self.task, self.setting.string)
+        check_channel(self.site, self.target_class, self.task, self.setting.string)
+        progress = self.stored()
+        if self._end_of_last_run is not None and self._end_of_last_run.stored == progress:
+            progress = self._end_of_last_run.reached  # or its last batch would be sent again at each attempt
+        while True:
+            if progress != self.stored():
+                await self.save(progress)
+            run = Run(self, self._source, self._create_target(), progress)
+            self._run = run
+            try:
+                progress = await run.work()
+            finally:
+                self._run = None
+                await run.close()
+                self._end_of_last_run = _EndOfRun(run.writer.stored, run.writer.progress)
+
+    async def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
+        """Have the run write a repair, as `resends.py` describes. Raises: Unavailable."""
+        if self._run is None:
+            raise Unavailable("the task is not running")
+        return await self._run.resends.ask(entries, etags)
+
+    async def measure_backlog(self) -> None:
+        """Release the tombstones that have been sent, and count the changes that have not."""
+        async with self._measuring:
+            holder = self._tombstone_holder
+            if holder is None:
+                return
+            stored = Position.of(self.stored().position, self.site.database)
+            backlog = None
+            async for backlog in holder.backlog(partial(self._skip_sent_changes, stored)):
+                await holder.acknowledge()
+                if backlog is not None:
+                    break
+            self._backlog = backlog or Backlog()
+
+    def backlog(self) -> dict[str, Any]:
+        backlog = self._backlog
+        lag_ticks = max(0, now_ticks() - backlog.first_ticks)
+        return {
+            "LagDocuments": backlog.changes,
+            "IsLagExact": backlog.is_complete,
+            "LagSeconds": round(lag_ticks / TICKS_PER_SECOND, 3) if backlog.changes else 0,
+            "HeldTombstones": backlog.tombstones if self._takes_deletions else 0,
+        }
+
+    def status(self) -> tuple[str, str | None]:
+        stall = self._describe_stall()
+        return ("Reconnect", stall) if stall else super().status()
+
+    def problems(self) -> list[Problem]:
+        stall = self._describe_stall()
+        advice = "Look at the target for locks, a full queue or a full disk. The task goes on by itself."
+        stalls = [Problem(f"etl-target/{self.first_id}/{self.name}", stall, advice)] if stall else []
+        return stalls + super().problems()
+
+    def _create_target(self) -> Target:
+        state = self.site.state
+        _, url_of_first_node = min(state.node_urls(state.url).items())
+        return self.target_class(replace(self.setting, url=url_of_first_node, tls=state.tls))
+
+    def _skip_sent_changes(
+        self, stored: Position, snapshot: DocumentSnapshot, held_etag: int
+    ) -> tuple[Backlog | None, int]:
+        """Pass over some changes that have been sent, and return the backlog behind them and the etag reached.
+
+        The backlog is None while there may be more to pass over. This runs in a worker thread.
+        """
+        last_etag = snapshot.counts()[2]
+        start_etag = max(held_etag, stored.etag)
+        sent_etag = self._source.done_until(snapshot, stored._replace(etag=start_etag), now_ticks())
+        if start_etag < sent_etag < last_etag:
+            return None, sent_etag
+        return self._source.backlog(snapshot, stored._replace(etag=sent_etag)), sent_etag
+
+    def _describe_stall(self) -> str | None:
+        obstacle = None if self._run is None else self._run.obstacle()
+        if obstacle is None:
+            return None
+        address = self.target_class.address(self.setting.string)
+        return f"{self.title} has waited more than {limits.ETL_STALL_MS / 1_000:g} s for {address}: {obstacle}"
