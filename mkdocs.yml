@@ -11,6 +11,7 @@ theme:
 extra_css: [site.css]
 
 markdown_extensions:
+  - sane_lists # a numbered list keeps its numbers after a block of code
   - codehilite:
       guess_lang: false
       noclasses: true
