@@ -172,7 +172,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     ),
     "Patches and scripts": (
         Limit("PREPARE_REQUESTS_WAITING_MAX", "queued patches", "Retry the patch later."),
-        Limit("PREPARE_TRIES_MAX", "attempts of one patch", "Have fewer clients write the same document."),
+        Limit(
+            "PREPARE_TRIES_MAX",
+            "attempts of one patch, while others write a document that it changes or loads",
+            "Write that document less often, or pass its values to the patch as arguments.",
+        ),
         Limit("JSON_PATCH_OPERATIONS_MAX", "operations of one JSON patch", "Send several patches."),
         Limit("JSON_PATCH_COPIED_SIZE_BYTES_MAX", "all that one JSON patch copies", "Send several patches."),
         Limit("SCRIPT_SIZE_BYTES_MAX", "a script", "Pass data as arguments."),

@@ -121,6 +121,12 @@ class TableComparison(OutgoingComparison):
         departure = Departure(0, id, next(iter(self.transform.collections), ""), "")
         return [departure, document] if document and self.source.has(document.collection) else [departure]
 
+    def can_repairs_cascade(self) -> bool:
+        reader = self._target.reader
+        with reader.transaction(keeps=False):
+            names = [self._target.relation(table).quoted for table in self._replaced]
+            return any(reference.follows_deletion for name in names for reference in reader.catalog.references(name))
+
     def notes(self) -> list[str]:
         names = [table.name for table in self._target.tables if table.is_insert_only]
         return super().notes() + [f"Extra rows are allowed in the insert-only table {name}." for name in names]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
 from typing import Final, NamedTuple, Protocol
 
 from pynori import limits
@@ -23,6 +24,7 @@ Findings = dict[str, Finding]  # by id
 SUSPECTS_MAX: Final = 16_384  # that share one wait for the task
 ROUNDS: Final = 3  # of comparing a document that keeps changing
 RETRY_WAIT_MS: Final = 5_000  # for documents that the task tries again by itself
+PASSES_MAX: Final = 3  # of comparing everything, while repairs may cascade
 _POLL_MS: Final = 50
 
 
@@ -71,6 +73,10 @@ class Comparison(ABC):
     def repair(self, findings: Findings) -> dict[str, str]:
         """Have the task write these documents again. Return the target's refusals by id. Raises: Unavailable."""
 
+    def can_repairs_cascade(self) -> bool:
+        """Return whether the repair of one document can delete or change the data of another."""
+        return False
+
     @abstractmethod
     def notes(self) -> list[str]:
         """Return sentences about what was not compared."""
@@ -88,9 +94,22 @@ class Verification:
         self._clock = clock
         self._on_progress = on_progress
         self._has_waited_in_vain = False  # later pages do not wait again
+        self._may_have_cascaded = False  # a repair of this pass may have spoilt documents that were compared before it
 
-    def run(self, comparison: Comparison) -> None:
-        """Add what a comparison finds to the report. Raises: PynoriError."""
+    def run(self, make_comparisons: Callable[[], Iterator[Comparison]]) -> None:
+        """Fill in the report. Raises: PynoriError."""
+        for _ in range(PASSES_MAX):
+            repairs = [difference for difference in self.report.differences if difference.is_repaired]
+            self.report = Report(repaired=self.report.repaired, differences=repairs)
+            self._may_have_cascaded = False
+            for comparison in make_comparisons():
+                with closing(comparison):
+                    self._run_comparison(comparison)
+            if not self._may_have_cascaded:
+                return
+        self.report.obstacles.append("the last repairs may have cascaded to other rows, so verify again")
+
+    def _run_comparison(self, comparison: Comparison) -> None:
         self._has_waited_in_vain = False
         suspects: list[str] = []
         for page in comparison.scan():
@@ -120,6 +139,8 @@ class Verification:
             reasons = dict.fromkeys(repairable, str(error))
         remaining, in_flight = self._confirm(comparison, list(repairable))
         self.report.in_flight += len(in_flight)
+        if len(remaining) < len(repairable) and comparison.can_repairs_cascade():
+            self._may_have_cascaded = True
         for id, finding in repairable.items():
             del findings[id]
             if id not in remaining and id not in in_flight:

@@ -108,6 +108,18 @@ def verify_during(steps, db, name="task"):
 # ---- SQL targets
 
 
+def test_rows_that_a_repair_removes_by_a_cascade_are_reported(db, sql):
+    sql.execute("CREATE TABLE t (id varchar(40) PRIMARY KEY, up varchar(40) REFERENCES t (id) ON DELETE CASCADE)")
+    sql.execute("INSERT INTO t VALUES ('stranger', NULL)")
+    db.put("orders/1", up="stranger")
+    url = f"{sql.url}?foreign_keys=on" if sql.url.startswith("sqlite") else sql.url
+    db.define_sql(url, "loadTot({ up: this.up })", "t")
+    db.settle()
+    report = verify(db, "--repair", "--unknown", "delete", "--wait", "1")
+    assert report["ById"]["stranger"]["IsRepaired"]
+    assert (report["Outcome"], list(unrepaired(report))) == ("Different", ["orders/1"])
+
+
 def test_rows_are_compared_as_the_target_converts_them_and_repaired(db, sql):
     stamp = "datetime" if sql.url.startswith("mysql") else "timestamp"
     sql.execute(

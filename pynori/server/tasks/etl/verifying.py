@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import replace
@@ -107,25 +107,28 @@ class Verifying:
 
     @with_our_errors
     def _work(self, verification: Verification) -> None:
-        for pipeline in self._pipelines:
-            if isinstance(pipeline, CdcSink):
-                self._verify_sink(verification, pipeline)
-            elif isinstance(pipeline, ScriptPipeline):
-                # Another identity, or its transactions would wait for the lock of the task's.
-                setting = replace(pipeline.setting, identity=f"verify/{pipeline.setting.identity}")
-                setting = replace(setting, tls=self._part.site.state.tls)
-                others = self._others(pipeline)
-                neighbours = [_source_of(other) for other in others if _loads_together(pipeline, other)]
-                sides = Sides(setting, _Sending(self, pipeline), neighbours, [*map(_source_of, others)], self._options)
-                with closing(_COMPARISONS[pipeline.target_class](sides)) as comparison:
-                    verification.run(comparison)
-
-    def _verify_sink(self, verification: Verification, sink: CdcSink) -> None:
+        sink = next((pipeline for pipeline in self._pipelines if isinstance(pipeline, CdcSink)), None)
+        if sink is None:
+            verification.run(self._script_comparisons)
+            return
         with closing(Session(sink.source_address(), self._interrupt)) as session:
             session.query(READ_SETTINGS)
-            for root in bind(session, parse_sink(sink.task).enabled_tables):
-                task = _Capturing(self, sink)
-                verification.run(CapturedComparison(sink.site.database, session, root, task, self._options))
+            verification.run(partial(self._sink_comparisons, sink, session))
+
+    def _script_comparisons(self) -> Iterator[Comparison]:
+        for script in self._pipelines:
+            assert isinstance(script, ScriptPipeline)
+            # With the script's own identity, its transactions would wait for the lock that the task takes.
+            identity = f"verify/{script.setting.identity}"
+            setting = replace(script.setting, identity=identity, tls=self._part.site.state.tls)
+            others = self._others(script)
+            neighbours = [_source_of(other) for other in others if _loads_together(script, other)]
+            sides = Sides(setting, _Sending(self, script), neighbours, [*map(_source_of, others)], self._options)
+            yield _COMPARISONS[script.target_class](sides)
+
+    def _sink_comparisons(self, sink: CdcSink, session: Session) -> Iterator[Comparison]:
+        for root in bind(session, parse_sink(sink.task).enabled_tables):
+            yield CapturedComparison(sink.site.database, session, root, _Capturing(self, sink), self._options)
 
     def _others(self, script: ScriptPipeline) -> list[ScriptPipeline]:
         """Return the other scripts of the database that have the same kind of target."""
