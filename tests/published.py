@@ -1,28 +1,39 @@
-"""Test data that others have published. It is no part of the project: whoever has it gets more tests."""
+"""Finds the test data and the programs that others have published. Tests that need a missing one are skipped.
+
+`ci/test-data` puts them into build/test-data. docs/testing.md lists the sets, with their sources and licences.
+
+A machine can also keep one copy for all its checkouts: in the folders that PYNORI_SHARED_DATA and PYNORI_PEER name, or
+in the folders `shared/data` and `shared/peer` of any directory above the checkout.
+"""
 
 import os
 from pathlib import Path
 
-PROJECT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parent.parent
+DOWNLOADS = ROOT / "build" / "test-data"
 
 
 def published(*names: str) -> Path:
-    """A folder of such data, which may be absent: below PYNORI_SHARED_DATA, else below shared/data beside the project
-    or higher up."""
-    return _shared("data", "PYNORI_SHARED_DATA").joinpath(*names)
+    """Return the folder of a data set, such as `published("json", "test_parsing")`. It may not exist."""
+    return _locate(Path(*names), variable="PYNORI_SHARED_DATA", shared_folder="shared/data")
 
 
-def peer(name: str) -> Path:
-    """A program of RavenDB's side, which may be absent: below PYNORI_PEER, else below shared/peer in the same way."""
-    return _shared("peer", "PYNORI_PEER") / name
-
-
-def _shared(folder: str, variable: str) -> Path:
-    named = os.environ.get(variable)
-    beside = [each / "shared" / folder for each in PROJECT.parents]
-    return Path(named) if named else next((each for each in beside if each.is_dir()), beside[0])
+def csharp_runner() -> Path:
+    """Return the command that compiles a C# program against RavenDB's .NET client and runs it. It may not exist."""
+    return _locate(Path("csharp"), variable="PYNORI_PEER", shared_folder="shared/peer")
 
 
 def why_skipped(folder: Path) -> str:
-    """What a test says that is left out without its data."""
-    return f"NOT CHECKED: {folder} is absent; PYNORI_SHARED_DATA names the folder of published test data"
+    """Return the reason that a test gives when it is skipped because a data set is missing."""
+    return f"NOT CHECKED: {folder} is absent; docs/testing.md says under 'Test data of others' how to get it"
+
+
+def _locate(name: Path, variable: str, shared_folder: str) -> Path:
+    """Look in the folder that the environment variable names, else among the downloads and then the shared copies."""
+    configured_folder = os.environ.get(variable)
+    if configured_folder:
+        return Path(configured_folder) / name
+    for folder in (DOWNLOADS, *(parent / shared_folder for parent in ROOT.parents)):
+        if (folder / name).exists():
+            return folder / name
+    return DOWNLOADS / name

@@ -1,4 +1,4 @@
-"""What the benchmarks of whole servers share: processes, requests, waits, and what is measured of a process."""
+"""Helpers for the benchmarks of whole servers: they start processes, send requests, and measure time and memory."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self
 
+from pynori.drill.launcher import LaunchedServer
 from pynori.runtime.resources import private_bytes
 
 HERE = Path(__file__).resolve().parent
@@ -22,21 +23,19 @@ ROOT = HERE.parent.parent
 PYNORI = [sys.executable, "-m", "pynori"]
 
 
-class Served:
-    """A `pynori serve` that listens, on a free port unless the settings name one."""
+class Served(LaunchedServer):
+    """A listening server with one open connection to it. It gets a free port unless the settings name one."""
 
     def __init__(self, *settings: str) -> None:
-        has_url = any(each.startswith(("--url", "--ServerUrl")) for each in settings)
-        command = [*PYNORI, "serve", *settings, *([] if has_url else ["--url=http://127.0.0.1:0"])]
-        self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
-        line = next((each for each in self.process.stdout or () if each.startswith("Server available on:")), None)
-        if line is None:
-            sys.exit(f"the server exited with code {self.process.wait()} before it listened")
-        self.url = line.split()[-1]
+        has_url = any(setting.startswith(("--url", "--ServerUrl")) for setting in settings)
+        if not has_url:
+            settings = (*settings, "--url=http://127.0.0.1:0")
+        super().__init__(*settings, cwd=ROOT)
+        self.wait_until_listening()
         self.connection = http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=900)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        """A request over the one connection that stays open."""
+        """Send a request over the open connection, and return the JSON of the response."""
         self.connection.request(method, path, encoded(body))
         response = self.connection.getresponse()
         data = response.read()
@@ -45,8 +44,7 @@ class Served:
 
     def close(self) -> None:
         self.connection.close()
-        self.process.terminate()
-        self.process.wait(60)
+        self.stop()
 
     def __enter__(self) -> Self:
         return self
@@ -57,6 +55,7 @@ class Served:
 
 @contextlib.contextmanager
 def spawned(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a command for the length of a `with` block."""
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
     try:
         yield process
@@ -67,7 +66,7 @@ def spawned(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
 
 @contextlib.contextmanager
 def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A server process, from its first answer to its end."""
+    """Run any server, such as RavenDB, for the length of a `with` block, which begins when it responds at `url`."""
     with spawned(command) as process:
         deadline = time.monotonic() + 60
         while True:
@@ -83,15 +82,16 @@ def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
 
 @contextlib.contextmanager
 def processes(commands: list[list[str]]) -> Iterator[None]:
+    """Run several commands, without their output, for the length of a `with` block."""
     quiet = subprocess.DEVNULL
-    started = [subprocess.Popen(each, cwd=ROOT, stdout=quiet, stderr=quiet) for each in commands]
+    started = [subprocess.Popen(command, cwd=ROOT, stdout=quiet, stderr=quiet) for command in commands]
     try:
         yield
     finally:
-        for each in started:
-            each.terminate()
-        for each in started:
-            each.wait(20)
+        for process in started:
+            process.terminate()
+        for process in started:
+            process.wait(20)
 
 
 def free_port() -> int:
@@ -105,7 +105,7 @@ def encoded(body: Any) -> bytes | None:
 
 
 def fetch(method: str, url: str, body: Any = None) -> Any:
-    """A request over a connection of its own."""
+    """Send a request over a new connection, and return the JSON of the response."""
     with urllib.request.urlopen(urllib.request.Request(url, encoded(body), method=method), timeout=900) as response:
         return json.loads(response.read() or b"{}")
 
@@ -127,7 +127,7 @@ def seconds(call: Callable[..., object], *arguments: Any) -> float:
 
 
 def document(size_bytes: int) -> str:
-    """A document whose JSON has about this size."""
+    """Return the JSON text of an order that has about this size."""
     lines = []
     while len(json.dumps(lines)) < size_bytes - 120:
         number = len(lines)
@@ -136,13 +136,13 @@ def document(size_bytes: int) -> str:
 
 
 def processor_seconds(pid: int) -> float:
-    """What all threads of a process have used so far."""
+    """Return the CPU time that all threads of a process have used so far."""
     user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def private_megabytes(pid: int) -> int:
-    """Of a process and its children, without the pages of mapped files, which the kernel takes back when it must."""
+    """Return the memory of a process and its children, without mapped files, whose pages the kernel can reclaim."""
     size_bytes = private_bytes(pid)
     for listing in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(OSError):  # the thread has ended

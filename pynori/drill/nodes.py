@@ -6,12 +6,12 @@ import asyncio
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.drill.launcher import LaunchedServer, find_damage
 from pynori.drill.relays import Relays
 from pynori.errors import OperationFailed
 from pynori.runtime.chance import Chance, now_s, sleep_s
@@ -21,7 +21,6 @@ from pynori.runtime.scheduling.loop_thread import LoopThread
 
 FAILURES = (RequestFailed, ServerNotReachable)
 WAIT_S = 120.0  # for a start, and for a cluster to settle; the machine may be busy
-PYNORI = (sys.executable, "-m", "pynori")
 SETTINGS = (
     "--rotate-after", "2", "--rehab-after", "5", "--total-shards", "16", "--rebalance-shards-per-second", "4",
     "--disk-free-warn-percent", "0", "--disk-free-refuse-percent", "0", "--disk-free-refuse-mb", "16",
@@ -39,7 +38,7 @@ class Nodes:
         self.clone = count + 2  # is started on a copy of a member's files
         self.databases: list[str] = []
         self.environments: dict[int, dict[str, str]] = {}  # further variables of a node
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.processes: dict[int, subprocess.Popen[str]] = {}
         self.relays = Relays()
         self.thread = LoopThread("drill", asyncio.new_event_loop())
         self._port = self._free_ports()
@@ -73,31 +72,30 @@ class Nodes:
         for node in nodes:
             self.require(f"node {node} starts", lambda: self.ask(node, "GET", "/build/version"))  # noqa: B023
 
-    def spawn(self, node: int, named_as: int) -> subprocess.Popen[bytes]:
+    def spawn(self, node: int, named_as: int) -> subprocess.Popen[str]:
         """Start a server with the address and the directory of `node`. The caller sees to its end."""
         inherited = {
             name: value for name, value in os.environ.items() if not name.startswith(("PYNORI_", "RAVEN", "NORIKV_"))
         }
         self.thread.run(self.relays.open(node, self.address(node, 2), self.address(node)))
+        environment = inherited | self.environments.get(node, {})
         with (self.folder / f"node{node}.log").open("ab") as log:
-            return subprocess.Popen(
-                self._command(node, named_as),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=inherited | self.environments.get(node, {}),
-            )
+            return LaunchedServer(*self._options(node, named_as), env=environment, stdout=log, stderr=log).process
 
-    def _command(self, node: int, named_as: int) -> list[str]:
-        def rpc(each: int) -> str:
-            return f"127.0.0.{each}:{self._port + 1}"
+    def _options(self, node: int, named_as: int) -> list[str]:
+        def rpc_address(number: int) -> str:
+            return f"127.0.0.{number}:{self._port + 1}"
 
-        seeds = ("--seed-nodes", ",".join(map(rpc, self.holders))) if len(self.members) > 1 else ()
-        return [
-            *PYNORI, "serve", "--url", str(self.address(node)), "--public-url", str(self.address(node, 2)),
-            "--rpc-addr", rpc(node), "--node-id", f"node{named_as}", "--data-dir", str(self.directory(node)), *seeds,
-            *SETTINGS,
-        ]  # fmt: skip
+        options = [
+            f"--url={self.address(node)}",
+            f"--public-url={self.address(node, 2)}",
+            f"--rpc-addr={rpc_address(node)}",
+            f"--node-id=node{named_as}",
+            f"--data-dir={self.directory(node)}",
+        ]
+        if len(self.members) > 1:
+            options += ["--seed-nodes", ",".join(map(rpc_address, self.holders))]
+        return [*options, *SETTINGS]
 
     def kill(self, *nodes: int) -> None:
         self.signal(nodes, signal.SIGKILL)
@@ -121,9 +119,9 @@ class Nodes:
             except subprocess.TimeoutExpired:
                 found.append(f"node {node} does not stop on SIGTERM")
                 continue
-            checked = subprocess.run([*PYNORI, "check", str(self.directory(node))], capture_output=True, text=True)
-            if checked.returncode:
-                found.append(f"the files of node {node} are not sound: {checked.stdout}{checked.stderr}")
+            damage = find_damage(self.directory(node))
+            if damage is not None:
+                found.append(f"the files of node {node} are not sound: {damage}")
         return found
 
     def close(self) -> None:

@@ -25,6 +25,7 @@ import pynori
 from pynori.backup.chains import restore_points
 from pynori.backup.destinations import Folder
 from pynori.client.http import HttpClient, ServerNotReachable
+from pynori.drill.launcher import LaunchedServer
 from tests import soak_seeds
 
 WRITERS = ("plain", "carrying", "agreed")
@@ -82,9 +83,10 @@ class Soak:
 
     def run(self, kills: int) -> None:
         for life in range(kills + 1):
-            serving = self.process("serve", "--url=127.0.0.1:0", f"--data-dir={self.folder}/data", "--log-level=error")
-            with ThreadPoolExecutor(len(WRITERS) + 2) as threads, serving as server:
-                self.url = next(line for line in server.stdout if line.startswith("Server available")).split()[-1]
+            options = ("--url=127.0.0.1:0", f"--data-dir={self.folder}/data", "--log-level=error")
+            server = LaunchedServer(*options, stderr=subprocess.DEVNULL)
+            with ThreadPoolExecutor(len(WRITERS) + 2) as threads, server:
+                self.url = server.url
                 with HttpClient(self.url, WAIT_SECONDS_MAX * 1_000) as client:
                     self.review(client) if life else self.begin(client)
                 if life == kills:

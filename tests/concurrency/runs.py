@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 
 import pynori.kv
+from pynori.drill.launcher import LaunchedServer
+from pynori.errors import OperationFailed
 from tests import soak_seeds
 from tests.concurrency import http_reads, http_writes
 from tests.concurrency.crowd import Crowd
@@ -58,17 +60,6 @@ def races_in(folder):
     return [f"race: {line}" for line in lines if line.split()[0] not in PUBLISHED]
 
 
-def announcements(server):
-    """Return what a server prints until it is available, by label; nothing if it ends before."""
-    announced = {}
-    for line in server.stdout:
-        label, _, value = line.strip().partition(": ")
-        announced[label] = value
-        if label == "Server available on":
-            return announced
-    return {}
-
-
 def run_server(folder, seconds, seed, routes_used):
     """Return the failures. `routes_used` gets the method and the path of each kind of request that was sent."""
     options = ["--url", "http://127.0.0.1:0", "--data-dir", folder / "data", "--backup-root", folder / "backups"]
@@ -82,28 +73,27 @@ def run_server(folder, seconds, seed, routes_used):
     ]
     log_path = folder / "server.log"
     with log_path.open("w") as log:
-        command = stressed(folder, "pynori", "serve", *options)
-        server = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=log, text=True)
+        server = LaunchedServer(*options, command=stressed(folder, "pynori", "serve"), cwd=ROOT, stderr=log)
     try:
-        announced = announcements(server)
-        assert announced, log_path.read_text()
-        connect = partial(HttpCaller, announced["Server available on"], DATABASE, routes_used)
+        server.wait_until_listening()
+        connect = partial(HttpCaller, server.url, DATABASE, routes_used)
         with connect() as caller:
             http_reads.prepare(caller)
-        with pynori.kv.connect(announced["Key-value service (gRPC)"], timeout=WAIT_S) as kv:
+        with pynori.kv.connect(server.rpc_address, timeout=WAIT_S) as kv:
             scenarios = http_reads.SCENARIOS | http_writes.SCENARIOS
             scenarios["key values"] = partial(http_writes.key_values, kv)
             crowd = Crowd(connect, scenarios, Disturbances(folder / "backups").by_name())
             crowd.run(CONNECTIONS, seconds, seed)
-        server.terminate()
-        server.communicate(timeout=WAIT_S)
+        exit_code = server.stop(WAIT_S)
+    except OperationFailed as error:
+        error.add_note(log_path.read_text()[-8_000:])
+        raise
     finally:
         server.kill()
-        server.wait()
     print(f"server, seed {seed}: {crowd.runs.total():,} scenarios")
     failures = crowd.failures + races_in(folder)
-    if server.returncode or "Traceback" in log_path.read_text():
-        failures.append(f"the server ended with {server.returncode}, and logged:\n{log_path.read_text()[-8_000:]}")
+    if exit_code or "Traceback" in log_path.read_text():
+        failures.append(f"the server ended with {exit_code}, and logged:\n{log_path.read_text()[-8_000:]}")
     return failures
 
 

@@ -20,6 +20,7 @@ from pynori.cli.import_report import ProgressLines
 from pynori.cli.main import cli
 from pynori.client.bulk_insert import bulk_insert
 from pynori.client.http import HttpClient
+from pynori.drill.launcher import LaunchedServer
 from pynori.importer.resume import digest
 from pynori.runtime.clock import ManualClock
 
@@ -73,12 +74,8 @@ class Shop:
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
-    command = [*PROGRAM, "serve", "--url", "http://127.0.0.1:0", "--RunInMemory=true"]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield next(line for line in process.stdout if line.startswith("Server available on:")).split()[-1]
-        finally:
-            process.kill()
+    with LaunchedServer("--url", "http://127.0.0.1:0", "--RunInMemory=true", cwd=ROOT) as server:
+        yield server.url
 
 
 @pytest.fixture

@@ -16,7 +16,8 @@ import pytest
 import pynori.kv
 from pynori import errors
 from pynori.kv import Client, Entry, Event, Version
-from tests.rpc.nodes import ROOT, Node
+from tests.rpc.nodes import Node
+from tests.servers import ROOT
 from tests.system.e2e.test_manual import EXAMPLE, page, perform
 from tests.waiting import WAIT_SECONDS, wait_until
 

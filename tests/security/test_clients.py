@@ -17,8 +17,8 @@ from pynori.cli.main import VERBS, cli
 from pynori.testing.plugin import pynori_store, pynori_url  # noqa: F401
 from pynori.testing.server import LocalServer
 from tests.secured import Certificates
-from tests.system.official import test_dotnet_client, test_node_client
-from tests.system.official.test_node_client import node_modules  # noqa: F401
+from tests.system.official.csharp import needs_dotnet, run_csharp
+from tests.system.official.node import needs_node, node_modules  # noqa: F401
 
 # ruff: noqa: F811
 HERE = Path(__file__).parent
@@ -102,7 +102,7 @@ def test_the_official_python_client(pynori_store, tmp_path: Path, monkeypatch) -
     assert heard.get(timeout=60).key == "a"
 
 
-@test_node_client.pytestmark
+@needs_node
 def test_the_official_node_client(pynori_url: str, pynori_server: LocalServer, node_modules: Path) -> None:
     """A WebSocket, a bulk insert and a query."""
     files = pynori_server.certificate, pynori_server.authority
@@ -110,9 +110,9 @@ def test_the_official_node_client(pynori_url: str, pynori_server: LocalServer, n
     assert subprocess.check_output(command, timeout=120) == b"users/0 500\n"
 
 
-@test_dotnet_client.pytestmark
+@needs_dotnet
 def test_the_official_dotnet_client(pynori_url: str, pynori_server: LocalServer) -> None:
     """The same, with the PFX."""
     pfx = Path(pynori_server.certificate).with_suffix(".pfx")
-    output = test_dotnet_client.run(HERE / "client.cs", *pynori_url.rsplit("/", 1), pfx, pynori_server.authority)
+    output = run_csharp(HERE / "client.cs", *pynori_url.rsplit("/", 1), pfx, pynori_server.authority)
     assert output == "users/0 500\n"

@@ -1,14 +1,14 @@
 """Vectors in a group of three real nodes."""
 
-from tests.system.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
+from tests.servers import RestartableServer, nodes  # noqa: F401  (a fixture)
 from tests.waiting import wait_until
 
 
-def test_each_member_of_a_group_finds_the_nearest(nodes: list[Process]) -> None:  # noqa: F811
+def test_each_member_of_a_group_finds_the_nearest(nodes: list[RestartableServer]) -> None:  # noqa: F811
     """A vector that changes at one node changes the answers of all, and their files check clean."""
     nodes[0].ask("PUT", "/admin/databases?replicationFactor=3", {"DatabaseName": "db"})
 
-    def nearest(node: Process) -> list[str]:
+    def nearest(node: RestartableServer) -> list[str]:
         query = {"Query": "from Spots where vector.search(V, $v, null, 1)", "QueryParameters": {"v": [1, 0]}}
         return [each["@metadata"]["@id"] for each in node.ask("POST", "/databases/db/queries", query)["Results"]]
 

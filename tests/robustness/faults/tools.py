@@ -18,6 +18,8 @@ from typing import Any, NoReturn
 
 import pytest
 
+from pynori.drill.launcher import LaunchedServer
+from tests.servers import ANY_PORT_URL, ROOT
 from tests.waiting import wait_until
 
 SHIM_SOURCE = Path(__file__).with_name("fault_shim.c")
@@ -87,25 +89,18 @@ def volume(folder: Path, size_mb: int, options: str = "") -> Iterator[Volume]:
         subprocess.run(["umount", str(made.path)], capture_output=True)
 
 
-class ServerProcess:
-    """`pynori serve` on a data directory, with the shim preloaded if there is one."""
+class ServerProcess(LaunchedServer):
+    """A listening server on a data directory. With the `shim` preloaded, a test can make its disk slow or faulty."""
 
-    def __init__(self, data: Path, *words: str, shim: Path | None = None) -> None:
+    def __init__(self, data: Path, *options: str, shim: Path | None = None) -> None:
         environment = dict(os.environ)
-        self.plan = data.parent / "plan"
+        self.plan = data.parent / "plan"  # the file from which the shim reads the fault to inject
         if shim is not None:
             environment |= {"LD_PRELOAD": str(shim), "PYNORI_SHIM": str(self.plan)}
-        command = [sys.executable, "-m", "pynori", "serve", "--url", "http://127.0.0.1:0", "--data-dir", str(data)]
-        self.process = subprocess.Popen(
-            [*command, *words], cwd=SHIM_SOURCE.parents[2], env=environment, stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE, text=True,
-        )  # fmt: skip
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            if line.startswith("Server available on:"):
-                self.url = line.split(":", 1)[1].strip()
-                return
-        raise AssertionError(f"ended before it listened: {self.process.communicate()[1]}")
+        super().__init__(
+            "--url", ANY_PORT_URL, "--data-dir", data, *options, cwd=ROOT, env=environment, stderr=subprocess.PIPE
+        )
+        self.wait_until_listening()
 
     def disk(self, error: int, milliseconds: int = 0, name: str = "journal.") -> None:
         """From now on writes and syncs of files with this name wait, then fail."""
@@ -133,10 +128,9 @@ class ServerProcess:
             fields = {name.lower(): value for name, value in answer.headers.items()}
             return answer.status, json.loads(text) if text.startswith(b"{") else {}, fields
 
-    def kill(self) -> str:
-        """End it at once; what it wrote to standard error."""
+    def kill(self) -> None:
         self.process.kill()
-        return self.process.communicate()[1]
+        self.process.communicate()  # the pipes end when the server's own child processes have exited too
 
 
 @contextlib.contextmanager

@@ -1,85 +1,64 @@
-"""A real server process for tests that go from end to end."""
+"""Fixtures for end-to-end tests: `serve` starts a real server process, and `command_line` runs a `pynori` command."""
 
 import json
 import os
 import subprocess
-import sys
 import urllib.request
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
-from pathlib import Path
-from typing import Any, Protocol
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
-ROOT = Path(__file__).resolve().parents[3]
-EXIT_SECONDS_MAX = 20
+from pynori.drill.launcher import PYNORI, LaunchedServer
+from tests.servers import ANY_PORT_URL, ROOT, STOP_SECONDS_MAX
 
 
-class ServerProcess:
-    """One `pynori serve` process that listens at `url`."""
+class ServerProcess(LaunchedServer):
+    """A server on a free port, with its log captured. A `with` block waits until it listens, and ends by killing it."""
 
-    def __init__(self, process: subprocess.Popen[str], url: str) -> None:
-        self.process = process
-        self.url = url
+    def __init__(self, *options: str) -> None:
+        super().__init__("--url", ANY_PORT_URL, *options, cwd=ROOT, stderr=subprocess.PIPE)
 
     def call(self, method: str, path: str, body: object = None) -> Any:
-        """The JSON that is answered. Raises: urllib.error.HTTPError."""
+        """Send a request and return the JSON of the response. An error status raises `urllib.error.HTTPError`."""
         data = None if body is None else json.dumps(body).encode()
-        with urllib.request.urlopen(urllib.request.Request(self.url + path, data, method=method), timeout=20) as answer:
-            return json.loads(answer.read() or b"null")
+        request = urllib.request.Request(self.url + path, data, method=method)
+        with urllib.request.urlopen(request, timeout=20) as response:
+            return json.loads(response.read() or b"null")
 
     def text(self, path: str) -> str:
-        with urllib.request.urlopen(self.url + path, timeout=20) as answer:
-            return str(answer.read().decode())
+        """Send a GET request and return the body of the response as text."""
+        with urllib.request.urlopen(self.url + path, timeout=20) as response:
+            return str(response.read().decode())
 
     def terminate(self) -> tuple[int, str]:
-        """End it with SIGTERM; exit code and what it wrote to stderr."""
+        """Stop the server with SIGTERM. Return its exit code and what it wrote to standard error."""
         self.process.terminate()
-        _, talk = self.process.communicate(timeout=EXIT_SECONDS_MAX)
-        return self.process.returncode, talk
+        _, log = self.process.communicate(timeout=STOP_SECONDS_MAX)
+        return self.process.returncode, log
+
+    def __exit__(self, *_: object) -> None:
+        self.process.kill()
+        self.process.communicate()  # the pipes end when the server's own child processes have exited too
 
 
-class Serve(Protocol):
-    """Starts a server with these words behind `pynori serve`."""
-
-    def __call__(self, *words: str) -> AbstractContextManager[ServerProcess]: ...
+Serve = type[ServerProcess]
+CommandLine = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
 def serve() -> Serve:
-    """serve("--data-dir", ...) as a context manager; a process that still runs at the end of the block is killed."""
-
-    @contextmanager
-    def start(*words: str) -> Iterator[ServerProcess]:
-        command = [sys.executable, "-m", "pynori", "serve", "--url", "http://127.0.0.1:0", *words]
-        process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        try:
-            assert process.stdout is not None
-            for line in process.stdout:
-                if line.startswith("Server available on:"):
-                    break
-            else:
-                raise AssertionError(f"ended before it listened: {process.communicate()[1]}")
-            yield ServerProcess(process, line.split(":", 1)[1].strip())
-        finally:
-            process.kill()
-            process.communicate()
-
-    return start
+    """Return what starts a server with the given options: `with serve("--data-dir", folder) as server`."""
+    return ServerProcess
 
 
 @pytest.fixture
-def command_line() -> "CommandLine":
-    """command_line("export", ...): the finished process of one `pynori` command."""
+def command_line() -> CommandLine:
+    """Return a function that runs `pynori` with the given arguments, and returns the finished process."""
 
-    def run(*words: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "pynori", *words]
+    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
         environment = {**os.environ, "COLUMNS": "200"}
+        command = [*PYNORI, *arguments]
         return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, env=environment)
 
     return run
-
-
-class CommandLine(Protocol):
-    def __call__(self, *words: str) -> subprocess.CompletedProcess[str]: ...

@@ -2,87 +2,21 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 import threading
 import time
-import urllib.error
-import urllib.request
-from collections.abc import Iterator
 from http.client import HTTPException
-from pathlib import Path
-from typing import Any
 
-import pytest
 from ravendb import DocumentStore
 from ravendb.serverwide.database_record import DatabaseRecord
 from ravendb.serverwide.operations.common import CreateDatabaseOperation
 
-from tests.ports import reserve
+from tests.servers import ROOT, RestartableServer, nodes  # noqa: F401  (a fixture)
 from tests.waiting import wait_until
 
-ROOT = Path(__file__).resolve().parents[3]
 
-
-class Process:
-    """A `pynori serve` that can be killed and started again on its port and files."""
-
-    options: tuple[str, ...] = ()
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.url = "http://127.0.0.1:0"
-        self.process: subprocess.Popen[str]
-
-    def start(self) -> Process:
-        where = ["--url", self.url, "--data-dir", str(self.directory)]
-        command = [sys.executable, "-m", "pynori", "serve", *where, *self.options]
-        self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            if line.startswith("Server available on:"):
-                self.url = line.split(":", 1)[1].strip()
-                return self
-        raise AssertionError(f"the server ended with exit code {self.process.wait()}")
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait(10)
-        reserve(int(self.url.rpartition(":")[2]))
-
-    def ask(self, method: str, target: str, body: Any = None, timeout: float = 10) -> Any:
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self.url + target, data, method=method)
-        with urllib.request.urlopen(request, timeout=timeout) as answer:
-            text = answer.read()
-        return json.loads(text) if text else None
-
-
-@pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[list[Process]]:
-    """Three processes, joined; whoever runs at the end must stop cleanly and have clean files."""
-    started = [Process(tmp_path / name).start() for name in ("a", "b", "c")]
-    try:
-        for each in started[1:]:
-            started[0].ask("PUT", f"/admin/cluster/node?url={each.url}")
-        wait_until(
-            lambda: all(len(node.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3 for node in started),
-            ignore=(OSError,),
-        )
-        yield started
-    finally:
-        for each in started:
-            each.process.terminate()
-        codes = [each.process.wait(20) for each in started]
-    assert codes == [0, 0, 0]
-    for each in started:
-        command = [sys.executable, "-m", "pynori", "check", str(each.directory)]
-        checked = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-        assert checked.returncode == 0, checked.stdout + checked.stderr
-
-
-def test_leaders_are_killed_under_load(nodes: list[Process]) -> None:
+def test_leaders_are_killed_under_load(nodes: list[RestartableServer]) -> None:  # noqa: F811
     """Each leader in turn is killed with SIGKILL: every value that was confirmed is there afterwards."""
     nodes[0].ask("PUT", "/admin/databases?name=db&replicationFactor=1", {"DatabaseName": "db"})
     confirmed: set[str] = set()
@@ -135,7 +69,7 @@ def test_leaders_are_killed_under_load(nodes: list[Process]) -> None:
     assert confirmed <= {each["Key"] for each in listed}
 
 
-def test_nodes_by_the_command_line(nodes: list[Process]) -> None:
+def test_nodes_by_the_command_line(nodes: list[RestartableServer]) -> None:  # noqa: F811
     """`pynori cluster` shows the nodes, takes one out, and says why something cannot be done."""
 
     def cluster(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -158,7 +92,7 @@ def test_nodes_by_the_command_line(nodes: list[Process]) -> None:
     assert len(cluster("status").stdout.splitlines()) == 4
 
 
-def test_a_client_finds_the_node_of_its_database(nodes: list[Process]) -> None:
+def test_a_client_finds_the_node_of_its_database(nodes: list[RestartableServer]) -> None:  # noqa: F811
     """A store that knows one node only is led to the node that has the database."""
     nodes[0].ask(
         "PUT", "/admin/databases?name=far&replicationFactor=1",

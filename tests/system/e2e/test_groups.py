@@ -12,29 +12,22 @@ from typing import Any
 import pytest
 from ravendb import DocumentStore
 
-from tests.system.e2e.test_cluster import ROOT, Process
+from tests.servers import ROOT, RestartableServer, stop_all
 from tests.waiting import wait_until
 
 PERIODS = ("--rotate-after", "2", "--rehab-after", "5", "--replace-after", "100")
 
 
-class Member(Process):
-    """A process with short periods of the supervisor."""
-
-    options = PERIODS
-
-
 @pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[list[Process]]:
+def nodes(tmp_path: Path) -> Iterator[list[RestartableServer]]:
     """Three processes that know nothing of each other yet."""
-    started: list[Process] = [Member(tmp_path / name).start() for name in ("a", "b", "c")]
+    started = [RestartableServer(tmp_path / name, *PERIODS).start() for name in ("a", "b", "c")]
     try:
         yield started
     finally:
-        for each in started:
-            each.process.send_signal(signal.SIGCONT)
-            each.process.terminate()
-        codes = [each.process.wait(20) for each in started]
+        for server in started:
+            server.process.send_signal(signal.SIGCONT)
+        codes = stop_all(started)
     assert codes == [0, 0, 0]
 
 
@@ -43,12 +36,12 @@ def command(url: str, *words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(line, cwd=ROOT, capture_output=True, text=True, timeout=30)
 
 
-def group(node: Process, name: str) -> str:
+def group(node: RestartableServer, name: str) -> str:
     topology: dict[str, Any] = node.ask("GET", f"/admin/databases?name={name}")["Topology"]
     return "/".join("".join(topology[field]) for field in ("Members", "Promotables", "Rehabs"))
 
 
-def test_from_one_node_to_a_group(nodes: list[Process]) -> None:
+def test_from_one_node_to_a_group(nodes: list[RestartableServer]) -> None:
     """Passive nodes become a cluster, a database a group; a frozen member is set aside and comes back as the last."""
     first, second, third = nodes
     assert [each.ask("GET", "/cluster/topology")["NodeTag"] for each in nodes] == ["?", "?", "?"]
@@ -86,7 +79,7 @@ def test_from_one_node_to_a_group(nodes: list[Process]) -> None:
     wait_until(lambda: group(second, "Spade") == "ACB//", ignore=(OSError,))
 
 
-def test_a_database_outlives_its_nodes(nodes: list[Process]) -> None:
+def test_a_database_outlives_its_nodes(nodes: list[RestartableServer]) -> None:
     """The leader and preferred node is killed: its group is reordered; back on another port it is found again."""
     first, second, third = nodes
     for each in nodes[1:]:

@@ -17,7 +17,8 @@ from pynori.runtime.net.address import Address
 from pynori.server.kv.waiting import Outcome
 from pynori.shards.types import ShardStatus
 from tests.cluster import cluster_of_nodes
-from tests.system.scenarios.scenario import Refused, free_port
+from tests.ports import free_port
+from tests.system.scenarios.scenario import Refused
 from tests.waiting import until
 
 SETTINGS = {

@@ -18,9 +18,11 @@ from pynori import limits
 from pynori.config import load
 from pynori.errors import BadSetting, DiskFull, NoLeader, RequestTimeout
 from pynori.server.services.disk_watch import DiskSpace
+from tests.ports import free_port
 from tests.robustness.faults.tools import volume
+from tests.servers import ROOT
 from tests.system.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
-from tests.system.scenarios.scenario import ROOT, Refused, free_port
+from tests.system.scenarios.scenario import Refused
 from tests.waiting import until
 
 YAML = """\

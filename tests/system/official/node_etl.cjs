@@ -1,7 +1,7 @@
 // ETL tasks through the official Node client. The arguments are those of node_client.cjs.
 const assert = require("node:assert/strict");
 const path = require("node:path");
-const [modules, url, database, scenario] = process.argv.slice(2);
+const [modules, url] = process.argv.slice(2);
 const raven = require(path.join(modules, "ravendb"));
 
 const made = (Class, fields) => Object.assign(new Class(), fields);
@@ -19,7 +19,7 @@ async function until(holds) {
 
 const scenarios = {
     async documents(store) {
-        const target = await open(`${database}-copy`), send = (operation) => store.maintenance.send(operation);
+        const target = await open(`${store.database}-copy`), send = (operation) => store.maintenance.send(operation);
         const name = async () => (await target.openSession().load("users/1"))?.name;
         const session = store.openSession();
         await session.store({ name: "Ann", "@metadata": { "@collection": "Users" } }, "users/1");
@@ -70,7 +70,4 @@ const scenarios = {
     },
 };
 
-open(database).then((store) => scenarios[scenario](store).finally(() => store.dispose())).catch((error) => {
-    console.error(error);
-    process.exit(1);
-});
+require("./node_scenarios.cjs")(raven, url, scenarios);

@@ -1,7 +1,7 @@
 // Data subscriptions through the official Node client. The arguments are those of node_client.cjs.
 const assert = require("node:assert/strict");
 const path = require("node:path");
-const [modules, url, database, scenario] = process.argv.slice(2);
+const [modules, url] = process.argv.slice(2);
 const raven = require(path.join(modules, "ravendb"));
 
 async function save(store, documents) {
@@ -63,20 +63,4 @@ const scenarios = {
     },
 };
 
-async function main() {
-    const store = new raven.DocumentStore(url, database);
-    store.initialize();
-    await store.maintenance.server.send(new raven.CreateDatabaseOperation({ databaseName: database }));
-    try {
-        await scenarios[scenario](store);
-    } finally {
-        const deletion = new raven.DeleteDatabasesOperation({ databaseNames: [database], hardDelete: true });
-        await store.maintenance.server.send(deletion);
-        store.dispose();
-    }
-}
-
-main().catch((error) => {
-    console.error(error);
-    process.exitCode = 1;
-});
+require("./node_scenarios.cjs")(raven, url, scenarios);

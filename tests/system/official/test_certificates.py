@@ -11,7 +11,7 @@ from ravendb.serverwide.operations import certificates as api
 
 from pynori.security.issuing import rsa_key
 from tests.access.conftest import Node, node  # noqa: F401  (a fixture)
-from tests.system.official.test_node_client import FOLDER, node_modules  # noqa: F401  (a fixture)
+from tests.system.official.node import FOLDER, node_modules  # noqa: F401  (a fixture)
 
 
 def test_python(node: Node, certificates) -> None:  # noqa: F811

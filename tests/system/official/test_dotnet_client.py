@@ -1,7 +1,7 @@
 """The official .NET client, unmodified, against real server processes: the C# programs of `dotnet/`.
 
-They need the peer folder, whose `csharp` compiles a program against the client and runs it. With PYNORI_PEER_URL the
-scenarios for one node run against the server at that address instead, such as RavenDB, to check what they expect.
+`ci/test-data dotnet` installs the client. With PYNORI_PEER_URL, the scenarios for one node run against the server at
+that address instead, such as RavenDB, to check what they expect.
 """
 
 from __future__ import annotations
@@ -15,23 +15,18 @@ from pathlib import Path
 import pytest
 
 from tests.access.conftest import started
-from tests.published import peer
-from tests.system.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
+from tests.servers import RestartableServer, nodes  # noqa: F401  (a fixture)
+from tests.system.official.csharp import CSHARP, PROGRAM_SECONDS_MAX, needs_dotnet, run_csharp
 from tests.system.official.manual import first_program
 from tests.system.official.scenarios import Ask, answering
 
-CSHARP = peer("csharp")
 FOLDER = Path(__file__).parent / "dotnet"
 SUBJECTS = [
     "Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series", "Backups",
-    "Dumps",
-    "Restores", "Subscriptions",
+    "Dumps", "Restores", "Subscriptions",
 ]  # fmt: skip
-PROGRAM_SECONDS_MAX = 900  # the first run fetches the client
 
-pytestmark = pytest.mark.skipif(
-    not CSHARP.is_file(), reason=f"NOT CHECKED: the .NET client; {CSHARP} is absent, PYNORI_PEER names its folder"
-)
+pytestmark = needs_dotnet
 
 
 @pytest.fixture(scope="module")
@@ -41,12 +36,6 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     joined = tmp_path_factory.mktemp("dotnet") / "all.cs"
     joined.write_bytes(b"".join(b'#line 1 "%b"\n%b' % (path.name.encode(), path.read_bytes()) for path in sources))
     return joined
-
-
-def run(*arguments: str | Path) -> str:
-    done = subprocess.run([CSHARP, *arguments], capture_output=True, text=True, timeout=PROGRAM_SECONDS_MAX)
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
 
 
 @pytest.fixture(scope="module")
@@ -63,12 +52,12 @@ def test_scenarios(subject: str, client: Ask) -> None:
     assert sorted(lines) == sorted(f"passed {name}" for name in scenarios), "\n".join(lines)
 
 
-def test_failover(program: Path, nodes: list[Process]) -> None:  # noqa: F811
+def test_failover(program: Path, nodes: list[RestartableServer]) -> None:  # noqa: F811
     """Reads, writes, notifications and operations go on when the client's node is killed, and the node catches up."""
     by_url = {node.url: node for node in nodes}
     command = ["timeout", str(PROGRAM_SECONDS_MAX), CSHARP, program, "Failover", *by_url]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
-        for order, obey in (("kill", Process.kill), ("start", Process.start)):
+        for order, obey in (("kill", RestartableServer.kill), ("start", RestartableServer.start)):
             line = client.stdout.readline()
             assert line.startswith(order), line + client.stdout.read()
             obey(by_url[line.split()[1]])
@@ -81,9 +70,9 @@ def test_certificates(program: Path, certificates, monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("CLIENT_CERTIFICATE", str(certificates.server_pfx_path))
     monkeypatch.setenv("SSL_CERT_FILE", str(certificates.authority_path))
     with started(certificates) as node:
-        assert run(program, "Certificates", node.url) == "passed ATenantComesAndGoes\n"
+        assert run_csharp(program, "Certificates", node.url) == "passed ATenantComesAndGoes\n"
 
 
 def test_the_first_program_of_the_manual(store, tmp_path: Path) -> None:
     """It prints what the page says."""
-    assert run(first_program("csharp", store, tmp_path / "first.cs")) == "Ada\n"
+    assert run_csharp(first_program("csharp", store, tmp_path / "first.cs")) == "Ada\n"

@@ -1,28 +1,18 @@
-"""The official Node client, unmodified, against a real server process: what a first application does.
+"""The official Node client, unmodified, against a real server process: what a first application does."""
 
-The client is found in the folder that PYNORI_NODE_MODULES names, or npm installs it once into pytest's cache. Without
-node or npm the tests fail and say what is missing; PYNORI_SKIP_NODE=1 leaves them out on purpose.
-"""
-
-import fcntl
-import os
-import shutil
 import subprocess
-import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.system.official.manual import first_program
+from tests.system.official.node import FOLDER, needs_node, node_modules  # noqa: F401  (a fixture)
 from tests.system.official.scenarios import Ask, answering
 
-CLIENT = "ravendb@7.2"
-FOLDER = Path(__file__).parent
 SCENARIO_SECONDS_MAX = 30
-INSTALL_SECONDS_MAX = 300
 
-pytestmark = pytest.mark.skipif(os.environ.get("PYNORI_SKIP_NODE") == "1", reason="PYNORI_SKIP_NODE=1")
+pytestmark = needs_node
 
 SCENARIOS = {
     "life": "A document is stored, loaded, changed and deleted; its change vector moves with each save.",
@@ -58,39 +48,14 @@ QUERY_SCENARIOS = {
 }
 
 
-@pytest.fixture(scope="session")
-def node_modules(request: pytest.FixtureRequest) -> Path:
-    """The folder that holds the client."""
-    if shutil.which("node") is None:
-        pytest.fail("node is not installed (Debian: apt-get install nodejs npm); PYNORI_SKIP_NODE=1 skips these tests")
-    named = os.environ.get("PYNORI_NODE_MODULES")
-    if named:
-        modules = Path(named).resolve()
-        if not (modules / "ravendb").is_dir():
-            pytest.fail(f"PYNORI_NODE_MODULES={named} holds no ravendb; npm install {CLIENT} beside it")
-        return modules
-    if shutil.which("npm") is None:
-        pytest.fail(f"npm is not installed, and PYNORI_NODE_MODULES names no folder that holds {CLIENT}")
-    folder = request.config.cache.mkdir("node-client")
-    modules = Path(folder) / "node_modules"
-    with (folder / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # the processes of a parallel run share the folder
-        if not (modules / "ravendb" / "package.json").is_file():
-            command = ["npm", "install", "--prefix", str(folder), "--no-save", "--silent", CLIENT]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_SECONDS_MAX)
-            if done.returncode != 0:
-                pytest.fail(f"{' '.join(command)} failed:\n{done.stderr}")
-    return modules
-
-
 @pytest.fixture(scope="module")
-def application(server_url: str, node_modules: Path) -> Iterator[Ask]:
+def application(server_url: str, node_modules: Path) -> Iterator[Ask]:  # noqa: F811
     with answering("node", FOLDER / "node_client.cjs", node_modules, server_url) as ask:
         yield ask
 
 
 @pytest.fixture(scope="module")
-def queries(server_url: str, node_modules: Path) -> Iterator[Ask]:
+def queries(server_url: str, node_modules: Path) -> Iterator[Ask]:  # noqa: F811
     with answering("node", FOLDER / "node_queries.cjs", node_modules, server_url) as ask:
         yield ask
 
@@ -109,15 +74,8 @@ def test_node_client_queries(scenario: str, queries: Ask) -> None:
     assert lines == ["passed"], "\n".join([QUERY_SCENARIOS[scenario], *lines])
 
 
-def test_the_first_program_of_the_manual(store, node_modules: Path, tmp_path: Path) -> None:
+def test_the_first_program_of_the_manual(store, node_modules: Path, tmp_path: Path) -> None:  # noqa: F811
     """It prints what the page says."""
     (tmp_path / "node_modules").symlink_to(node_modules)
     program = first_program("javascript", store, tmp_path / "first.mjs")
     assert subprocess.check_output(["node", program], timeout=SCENARIO_SECONDS_MAX) == b"Ada\n"
-
-
-def run(script: str, scenario: str, server_url: str, node_modules: Path, proves: str) -> None:
-    database = f"node-{uuid.uuid4().hex[:12]}"
-    command = ["node", str(FOLDER / script), str(node_modules), server_url, database, scenario]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=SCENARIO_SECONDS_MAX)
-    assert done.returncode == 0, f"{proves}\n{done.stdout}{done.stderr}"

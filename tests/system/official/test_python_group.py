@@ -14,7 +14,7 @@ from ravendb.http.misc import ReadBalanceBehavior
 from ravendb.serverwide.database_record import DatabaseRecord
 from ravendb.serverwide.operations.common import CreateDatabaseOperation
 
-from tests.system.e2e.test_cluster import Process
+from tests.servers import RestartableServer, stop_all
 from tests.waiting import wait_until
 
 ROUNDS = int(os.environ.get("PYNORI_GROUP_ROUNDS", "10"))
@@ -23,7 +23,7 @@ ROUNDS = int(os.environ.get("PYNORI_GROUP_ROUNDS", "10"))
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[DocumentStore]:
     """A store over a database with an instance on each of three processes."""
-    started = [Process(tmp_path / name).start() for name in ("a", "b", "c")]
+    started = [RestartableServer(tmp_path / name).start() for name in ("a", "b", "c")]
     try:
         for each in started[1:]:
             started[0].ask("PUT", f"/admin/cluster/node?url={each.url}")
@@ -36,9 +36,7 @@ def store(tmp_path: Path) -> Iterator[DocumentStore]:
             store.maintenance.server.send(CreateDatabaseOperation(DatabaseRecord("db"), 3))
             yield store
     finally:
-        for each in started:
-            each.process.terminate()
-        codes = [each.process.wait(20) for each in started]
+        codes = stop_all(started)
     assert codes == [0, 0, 0]
 
 

@@ -13,9 +13,9 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from tests.published import peer
+from tests.published import csharp_runner
 
-CSHARP = peer("csharp")
+CSHARP = csharp_runner()
 HERE = Path(__file__).resolve().parent
 
 

@@ -1,7 +1,7 @@
-"""The scenario of a scenario: server processes on addresses of the loopback range, and a list of what was seen.
+"""The class `Scenario`: a set of server processes, requests to them, and a record of what was observed.
 
-Node n listens on 127.0.0.n, so that every node has an address of its own and all the same port. Grace periods are
-short. An observation that is not as expected is noted, and the scenario goes on, since what follows often tells why.
+Node n listens on 127.0.0.n, so every node has an address of its own and all have the same port. An observation that is
+not as expected is recorded as a failure, and the script goes on, since what follows often shows the cause.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.error
@@ -22,18 +21,24 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from pynori.drill.launcher import PYNORI, SERVE, LaunchedServer, find_damage
 from tests.ports import free_port, reserve
+from tests.servers import ROOT
 from tests.system.scenarios.network import Network
 
-ROOT = Path(__file__).resolve().parents[3]
 WAIT_S = 20.0
-LOOK_S = 0.05
-SETTINGS = ("--rotate-after", "2", "--rehab-after", "5", "--replace-after", "20",
-            "--unsecured-access-allowed", "PrivateNetwork")  # fmt: skip
+POLL_S = 0.05
+# The grace periods are short, so that the cluster reacts to a failed node within seconds.
+SETTINGS = (
+    "--rotate-after=2",
+    "--rehab-after=5",
+    "--replace-after=20",
+    "--unsecured-access-allowed=PrivateNetwork",
+)
 
 
 class Refused(Exception):
-    """An answer that is an error."""
+    """A node has responded with an error status."""
 
     def __init__(self, status: int, body: dict[str, Any]) -> None:
         super().__init__(f"{status}: {body.get('Message')}")
@@ -42,21 +47,24 @@ class Refused(Exception):
 
 
 class Scenario:
-    """Nodes by number, 1 to 9, and what was observed."""
+    """Runs nodes with the numbers 1 to 9, and records observations. The caller must call `end`, and look at `failures`.
+
+    The nodes run in the namespaces of `network`, where they can be cut off from each other, or else on loopback
+    addresses. A `quiet` scenario does not print its observations.
+    """
 
     def __init__(self, name: str, quiet: bool = False, network: Network | None = None) -> None:
-        """network: where the nodes run. Without one they run on the loopback range, and cannot be cut off."""
         self.name = name
         self.network = network
         self.failures: list[str] = []
         self.observations = 0
-        self.closers = contextlib.ExitStack()  # of clients, which end before the nodes
-        self.environments: dict[int, dict[str, str]] = {}  # more variables for a node's next start
+        self.closers = contextlib.ExitStack()  # closes the clients before the nodes stop
+        self.environments: dict[int, dict[str, str]] = {}  # further variables for a node's next start
         self._quiet = quiet
         self._directory = Path(tempfile.mkdtemp(prefix=f"pynori-scenario-{name}-"))
         self.backups = self._directory / "backups"  # a folder that all nodes share
         self._port = free_port()
-        self._processes: dict[int, subprocess.Popen[str]] = {}
+        self._servers: dict[int, LaunchedServer] = {}
         self._logs = (self._directory / "log").open("a")
 
     # ---- nodes
@@ -66,106 +74,103 @@ class Scenario:
         return f"http://{host}:{self._port}"
 
     def serve_command(self, node: int) -> list[str]:
-        """The command that starts a node."""
-        words = ("--url", self.url(node), "--data-dir", str(self.directory(node)), *SETTINGS)
-        return [sys.executable, "-m", "pynori", "serve", *words]
+        """Return the command that starts a node. Subclasses add options to it."""
+        return [*SERVE, "--url", self.url(node), "--data-dir", str(self.directory(node)), *SETTINGS]
 
     def start(self, *nodes: int) -> None:
-        """Start nodes, or start them again on their files."""
+        """Start nodes, or restart them on their files, and wait until they listen."""
         for node in nodes:
-            place = () if self.network is None else self.network.command(node)
-            process = subprocess.Popen(
-                [*place, *self.serve_command(node)], cwd=ROOT, stdout=subprocess.PIPE,
-                stderr=self._logs, text=True, env=os.environ | self.environments.get(node, {}),
-            )  # fmt: skip
-            self._processes[node] = process
+            command = self.serve_command(node)
+            if self.network is not None:
+                command = [*self.network.command(node), *command]
+            environment = os.environ | self.environments.get(node, {})
+            self._servers[node] = LaunchedServer(command=command, cwd=ROOT, env=environment, stderr=self._logs)
         for node in nodes:
-            output = self._processes[node].stdout
-            assert output is not None
-            for line in output:
-                if line.startswith("Server available on:"):
-                    break
-            else:
-                raise AssertionError(f"node {node} ended with exit code {self._processes[node].wait()}")
+            self._servers[node].wait_until_listening()
 
     def kill(self, *nodes: int) -> None:
-        """Kill nodes with SIGKILL."""
+        """Kill nodes with SIGKILL, all at the same moment."""
         for node in nodes:
-            self._processes[node].kill()
+            self._servers[node].process.kill()
         for node in nodes:
-            self._processes.pop(node).wait(10)
+            self._servers.pop(node).process.wait(10)
         reserve(self._port)
 
     def stop(self, node: int) -> None:
-        process = self._processes.pop(node)
-        process.terminate()
-        self.expect(f"node {node} stops on SIGTERM", 0, process.wait(60))
+        """Stop a node with SIGTERM, and expect the exit code 0."""
+        exit_code = self._servers.pop(node).stop()
+        self.expect(f"node {node} stops on SIGTERM", 0, exit_code)
         reserve(self._port)
 
     def freeze(self, node: int) -> None:
-        self._processes[node].send_signal(signal.SIGSTOP)
+        """Suspend a node until `thaw`. Its connections stay open, but it does not respond."""
+        self._servers[node].process.send_signal(signal.SIGSTOP)
 
     def thaw(self, node: int) -> None:
-        self._processes[node].send_signal(signal.SIGCONT)
+        self._servers[node].process.send_signal(signal.SIGCONT)
 
     def directory(self, node: int) -> Path:
         return self._directory / f"node{node}"
 
     def process_id(self, node: int) -> int:
-        return self._processes[node].pid
+        return self._servers[node].process.pid
 
     @property
     def running(self) -> list[int]:
-        return sorted(self._processes)
+        return sorted(self._servers)
 
     def end(self) -> None:
-        """Stop all nodes, and note whether each stops cleanly and has sound files."""
+        """Stop all nodes, and expect each to exit cleanly and leave sound files. The files are kept after a failure."""
         self.closers.close()
-        for node, process in sorted(self._processes.items()):
-            process.send_signal(signal.SIGCONT)
-            process.terminate()
+        for node, server in sorted(self._servers.items()):
+            self.thaw(node)
             try:
-                self.expect(f"node {node} stops on SIGTERM", 0, process.wait(30))
+                self.expect(f"node {node} stops on SIGTERM", 0, server.stop(timeout_s=30))
             except subprocess.TimeoutExpired:
                 self.expect(f"node {node} stops on SIGTERM", 0, "it hangs")
-                process.kill()
-                process.wait()
+                server.kill()
         for directory in sorted(self._directory.glob("node*")):
-            command = [sys.executable, "-m", "pynori", "check", str(directory)]
-            checked = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-            self.expect(f"the files of {directory.name} are sound", 0, checked.returncode)
+            self.expect(f"damage in the files of {directory.name}", None, find_damage(directory))
         self._logs.close()
-        if not self.failures:
-            shutil.rmtree(self._directory)
+        if self.failures:
+            self._print(f"      files and log are kept in {self._directory}")
         else:
-            self._say(f"      files and log are kept in {self._directory}")
+            shutil.rmtree(self._directory)
 
-    # ---- asking
+    # ---- requests
 
     def ask(self, node: int, method: str, path: str, body: Any = None, timeout_s: float = 20.0) -> Any:
-        """The JSON that a node answers, None for an empty answer. Raises: Refused, OSError."""
+        """Send a request to a node. Return the JSON of the response, or None if the response is empty.
+
+        Raises `Refused` for an error status, and `OSError` if the node does not respond.
+        """
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url(node) + path, data, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=timeout_s) as answer:
-                text = answer.read()
+            with urllib.request.urlopen(request, timeout=timeout_s) as response:
+                text = response.read()
         except urllib.error.HTTPError as error:
             text = error.read()
             try:
-                said = json.loads(text or b"{}")
+                error_body = json.loads(text or b"{}")
             except ValueError:
-                said = {"Message": text[:200].decode("utf-8", "replace")}
-            raise Refused(error.code, said) from None
+                error_body = {"Message": text[:200].decode("utf-8", "replace")}
+            raise Refused(error.code, error_body) from None
         return json.loads(text) if text else None
 
-    def command(self, node: int, *words: str | Path, code: int = 0) -> str:
-        """Run `pynori` against a node, and note whether it ends with this code. Returns all that it prints."""
-        done = subprocess.run(
-            [sys.executable, "-m", "pynori", *words], cwd=ROOT, env={**os.environ, "PYNORI_URL": self.url(node)},
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-        )  # fmt: skip
-        self.expect(f"pynori {words[0]} {words[1]} ends [{_short(repr(done.stdout))}]", code, done.returncode)
-        return done.stdout
+    def command(self, node: int, *arguments: str | Path, code: int = 0) -> str:
+        """Run `pynori` against a node, expect the exit code `code`, and return all that the command prints."""
+        result = subprocess.run(
+            [*PYNORI, *arguments],
+            cwd=ROOT,
+            env={**os.environ, "PYNORI_URL": self.url(node)},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        description = f"pynori {arguments[0]} {arguments[1]} ends [{_shorten(repr(result.stdout))}]"
+        self.expect(description, code, result.returncode)
+        return result.stdout
 
     def restore(self, node: int, backup: Path, db: str) -> None:
         self.command(node, "restore", backup, f"{self.url(node)}/{db}", "--disable-tasks")
@@ -177,7 +182,7 @@ class Scenario:
         return self.ask(node, "PUT", f"/databases/{db}/docs?id={quote(id)}", document)
 
     def get(self, node: int, db: str, id: str) -> dict[str, Any] | None:
-        """The document, or None. Raises: Refused for a conflict or a database that is not there."""
+        """Return a document, or None if there is none. A conflict or a missing database raises `Refused`."""
         try:
             results = self.ask(node, "GET", f"/databases/{db}/docs?id={quote(id)}")["Results"]
         except Refused as refused:
@@ -187,7 +192,7 @@ class Scenario:
         return results[0] if results else None
 
     def field(self, node: int, db: str, id: str, name: str) -> Any:
-        """One field of a document; None when there is no such document."""
+        """Return one field of a document, or None if there is no such document."""
         return (self.get(node, db, id) or {}).get(name)
 
     def delete(self, node: int, db: str, id: str) -> Any:
@@ -198,6 +203,7 @@ class Scenario:
         self.ask(node, "PUT", f"/databases/{db}/attachments?id={quote(id)}&name=note", text)
 
     def attached(self, node: int, db: str, id: str) -> Any:
+        """Return the text that `attach` has stored."""
         return self.ask(node, "GET", f"/databases/{db}/attachments?id={quote(id)}&name=note")
 
     def create(self, node: int, db: str, factor: int = 1, members: list[str] | None = None) -> Any:
@@ -208,7 +214,7 @@ class Scenario:
         return self.ask(node, "PUT", f"/admin/databases?name={db}&replicationFactor={factor}", record)
 
     def join(self, node: int, *others: int) -> None:
-        """Let `node`'s cluster take others in, and wait until they vote."""
+        """Add the other nodes to the cluster of `node`, and wait until each is a voting member."""
         for other in others:
             self.ask(node, "PUT", f"/admin/cluster/node?url={quote(self.url(other), safe='')}")
             self.wait(
@@ -217,67 +223,70 @@ class Scenario:
             )
 
     def cluster(self, node: int) -> dict[str, Any]:
-        found: dict[str, Any] = self.ask(node, "GET", "/cluster/topology")
-        return found
+        """Return the topology of the cluster as `node` sees it."""
+        return self.ask(node, "GET", "/cluster/topology")
 
     def group(self, node: int, db: str) -> dict[str, list[str]]:
-        """Tags of a database's nodes by role, as `node` tells clients."""
-        found = self.ask(node, "GET", f"/topology?name={db}")
-        roles: dict[str, list[str]] = {"Member": [], "Rehab": [], "Promotable": []}
-        for each in [*found["Nodes"], *found["Promotables"]]:
-            roles[each["ServerRole"]].append(each["ClusterTag"])
-        return roles
+        """Return the tags of a database's nodes by role, as `node` reports them to clients."""
+        topology = self.ask(node, "GET", f"/topology?name={db}")
+        tags_by_role: dict[str, list[str]] = {"Member": [], "Rehab": [], "Promotable": []}
+        for entry in [*topology["Nodes"], *topology["Promotables"]]:
+            tags_by_role[entry["ServerRole"]].append(entry["ClusterTag"])
+        return tags_by_role
 
-    # ---- seeing
+    # ---- observations
 
     def expect(self, what: str, expected: Any, seen: Any) -> bool:
-        """Note an observation."""
+        """Record an observation, and return whether it is as expected. A difference is added to `failures`."""
         self.observations += 1
-        is_so = bool(expected == seen)
-        wanted = "" if is_so else f", expected {expected}"
-        self._say(f"{'ok  ' if is_so else 'FAIL'}  {what}: {_short(seen)}{wanted}")
-        if not is_so:
-            self.failures.append(f"{what}: expected {expected}, seen {seen}")
-        return is_so
+        if expected == seen:
+            self._print(f"ok    {what}: {_shorten(seen)}")
+            return True
+        self._print(f"FAIL  {what}: {_shorten(seen)}, expected {expected}")
+        self.failures.append(f"{what}: expected {expected}, seen {seen}")
+        return False
 
     def expect_at_most(self, what: str, seen: float, limit: float, unit: str) -> None:
+        """Expect that a measured value does not exceed its limit."""
         self.expect(f"{what} is {seen:.1f} {unit}, at most {limit:g}", True, seen <= limit)
 
     def expect_rejection(self, what: str, call: Callable[[], Any], *words: str) -> None:
-        """Note whether a call is refused within 10 s with a reason that has these words."""
-        begun = time.monotonic()
+        """Expect that `call` fails within 10 seconds, with a message that contains these words."""
+        start_time = time.monotonic()
         try:
-            seen = f"it was done: {call()}"
-        except Refused as refused:
-            seen = str(refused)
+            outcome = f"it was done: {call()}"
+        except Refused as rejection:
+            outcome = str(rejection)
         except OSError as error:
-            seen = f"no answer: {error}"
-        took_s = time.monotonic() - begun
-        missing = [word for word in words if word.lower() not in seen.lower()]
-        self.expect(f"{what} is refused within 10 s and says why [{_short(seen)}]", ([], True), (missing, took_s < 10))
+            outcome = f"no answer: {error}"
+        is_in_time = time.monotonic() - start_time < 10
+        missing_words = [word for word in words if word.lower() not in outcome.lower()]
+        description = f"{what} is refused within 10 s and says why [{_shorten(outcome)}]"
+        self.expect(description, ([], True), (missing_words, is_in_time))
 
     def wait(self, what: str, holds: Callable[[], Any], seconds: float = WAIT_S) -> bool:
-        """Note whether something becomes true in time."""
-        begun = time.monotonic()
-        last: Any = None
-        while time.monotonic() - begun < seconds:
+        """Expect that `holds` returns something true within `seconds`, and return whether it did."""
+        start_time = time.monotonic()
+        last_result: Any = None
+        while time.monotonic() - start_time < seconds:
             try:
-                last = holds()
-                if last:
-                    return self.expect(f"{what} (after {time.monotonic() - begun:.1f} s)", True, True)
+                last_result = holds()
+                if last_result:
+                    return self.expect(f"{what} (after {time.monotonic() - start_time:.1f} s)", True, True)
             except (Refused, OSError, KeyError) as error:
-                last = error
-            time.sleep(LOOK_S)
-        return self.expect(what, True, f"not within {seconds:g} s, last {last!r}")
+                last_result = error
+            time.sleep(POLL_S)
+        return self.expect(what, True, f"not within {seconds:g} s, last {last_result!r}")
 
     def step(self, text: str) -> None:
-        self._say(f"----  {self.name} {text}")
+        """Print a heading for the observations that follow."""
+        self._print(f"----  {self.name}: {text}")
 
-    def _say(self, line: str) -> None:
+    def _print(self, line: str) -> None:
         if not self._quiet:
             print(line, flush=True)
 
 
-def _short(value: Any) -> str:
+def _shorten(value: Any) -> str:
     text = str(value)
     return text if len(text) <= 160 else text[:157] + "..."

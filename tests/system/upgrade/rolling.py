@@ -27,7 +27,11 @@ from pynori.rpc.status import RpcError
 from tests.system.kv_service.nodes import KeyValueScenario
 from tests.system.scenarios.scenario import ROOT, Refused, Scenario
 
-RELEASE, NODES, DB, WAIT_S = "7c15a76f", (1, 2, 3), "Shop", 90
+RELEASE_COMMITS = {"0.2.0": "7c15a76f"}  # by version
+LAST_RELEASE = "0.2.0"
+NODES = (1, 2, 3)
+DB = "Shop"
+WAIT_S = 90
 PATH = f"/databases/{DB}"
 SCRIPT = {"Name": "all", "Collections": ["Orders"], "Script": "loadToOrders(this)"}
 
@@ -223,7 +227,9 @@ def check(scenario: MixedScenario, load: Load) -> None:
     scenario.wait("the subscription has delivered all writes", lambda: not load.read_the_rest(), WAIT_S)
 
 
-def built(commit: str) -> Path:
+def build_release(release: str) -> Path:
+    """Build a version, a tag or a commit below build/, unless it is there already, and return its folder."""
+    commit = RELEASE_COMMITS.get(release, release)
     folder = ROOT / "build" / f"release-{commit}"
     if not (done := folder / "built").exists():
         folder.mkdir(parents=True, exist_ok=True)
@@ -241,10 +247,10 @@ def built(commit: str) -> Path:
 
 def main() -> int:
     arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--commit", default=RELEASE, help="the release to build")
+    arguments.add_argument("--commit", default=LAST_RELEASE, help="the release to build: a version, a tag or a commit")
     arguments.add_argument("--release", type=Path, help="a checkout of the release that is built already")
     given = arguments.parse_args()
-    scenario = MixedScenario((given.release or built(given.commit)).resolve())
+    scenario = MixedScenario((given.release or build_release(given.commit)).resolve())
     try:
         prepare(scenario)
         load = Load(scenario)
