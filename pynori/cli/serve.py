@@ -152,7 +152,7 @@ def _require_addresses(settings: Settings, address: Address | None) -> None:
         with _named("ServerUrl", address):
             require_free(address)
     if settings.rpc_addr is not None:
-        from pynori.http.kv.listener import require_library
+        from pynori.http.grpc.listener import require_library
 
         require_library()
         rpc_address = Address.parse(settings.rpc_addr, "tcp")
@@ -178,7 +178,7 @@ async def _listen_for_rpc(main: Listener, listeners: contextlib.ExitStack) -> Li
     server, settings = main.server, main.server.settings
     if server.kv is None or settings.rpc_addr is None:
         return None
-    from pynori.http.kv.listener import listen_for_rpc
+    from pynori.http.grpc.listener import listen_for_rpc
 
     address = Address.parse(settings.rpc_addr, "tcp")
     with _named("RpcAddress", address, "--rpc-addr"):

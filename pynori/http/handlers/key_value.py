@@ -1,4 +1,4 @@
-"""The HTTP forms of the key-value service, and the rules that they share with its gRPC methods in `http/kv/`."""
+"""The HTTP forms of the key-value service, and the rules that they share with its gRPC methods in `http/grpc/`."""
 
 from __future__ import annotations
 

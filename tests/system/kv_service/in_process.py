@@ -12,7 +12,7 @@ from typing import Any
 
 import uvloop
 
-from pynori.http.kv.listener import listen_for_rpc
+from pynori.http.grpc.listener import listen_for_rpc
 from pynori.runtime.net.address import Address
 from pynori.server.kv.waiting import Outcome
 from pynori.shards.types import ShardStatus

@@ -17,10 +17,10 @@ from pynori import limits
 from pynori.http.connection.listener import Listener
 from pynori.http.connection.protocol import Connection
 from pynori.http.core.router import Router
-from pynori.http.kv.admin import admin_routes
-from pynori.http.kv.callers import CallerConnection
-from pynori.http.kv.keys import KeyMethods
-from pynori.http.kv.watches import Watches
+from pynori.http.grpc.admin import admin_routes
+from pynori.http.grpc.callers import CallerConnection
+from pynori.http.grpc.keys import KeyMethods
+from pynori.http.grpc.watches import Watches
 from pynori.rpc import methods
 from pynori.rpc.health import health_routes
 from pynori.rpc.library import require_library
@@ -71,7 +71,7 @@ class RpcListener(Listener):
         accept_http: Accept = partial(Connection, self)
         if self.server.tls is not None:
             from pynori.http.connection.authentication import Door
-            from pynori.http.kv.secured import RpcArrival, Sessions
+            from pynori.http.grpc.secured import RpcArrival, Sessions
 
             self.door = Door(self.server, partial(Connection, self), self._last_answer)
             self._rpc_door = Door(self.server, connect, lambda _: b"")

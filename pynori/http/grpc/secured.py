@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from pynori.errors import Forbidden
 from pynori.http.connection.authentication import Arrival, Door
-from pynori.http.kv.callers import StrangerConnection
+from pynori.http.grpc.callers import StrangerConnection
 from pynori.runtime.net.tls import Session
 from pynori.security.credentials import Credential
 from pynori.security.node import NodeTls

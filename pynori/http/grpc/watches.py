@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pynori import limits
 from pynori.errors import PynoriError, Unavailable
 from pynori.http.core.access import Permission
-from pynori.http.kv.keys import ENTRY_SIZE_BYTES
+from pynori.http.grpc.keys import ENTRY_SIZE_BYTES
 from pynori.rpc import methods
 from pynori.rpc.connection import Route
 from pynori.rpc.messages import ClusterView, Version, WatchEvent, WatchRequest, WatchResponse
