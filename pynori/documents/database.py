@@ -14,6 +14,7 @@ import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -53,7 +54,6 @@ from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
 from pynori.errors import DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
-from pynori.lazy import frozen
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
@@ -82,7 +82,7 @@ PAGE_SIZE_MAX = 2**31 - 1
 REPLICATION_POSITION = "replication/"  # before the database id of a sender
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DatabaseOptions:
     """How a database is opened."""
 

@@ -19,7 +19,6 @@ from pynori import limits
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
-from pynori.lazy import frozen
 from pynori.runtime.clock import Clock, wire_time
 from pynori.text.filters import lower
 
@@ -30,8 +29,7 @@ SHRINK_ABOVE_S = 60.0  # one that comes back later gets half
 NUMBER_MAX = 2**53  # beyond it JavaScript clients count wrong
 
 
-@frozen
-class HiloRange:
+class HiloRange(msgspec.Struct, frozen=True):
     """The numbers from `low` to `high`, both included, which now belong to one client."""
 
     prefix: str

@@ -9,16 +9,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import msgspec
 from pynori_core.base import EngineError
 from pynori_core.encoding import Document, Items, parse_json
 
 from pynori.errors import InvalidArgument, LimitExceeded, from_engine
-from pynori.lazy import frozen
 from pynori.limits import JSON_PATCH_COPIED_SIZE_BYTES_MAX, JSON_PATCH_OPERATIONS_MAX, STREAM_CHUNK_SIZE_BYTES
 
 
-@frozen
-class PatchOperation:
+class PatchOperation(msgspec.Struct, frozen=True):
     """One operation; pointers are taken apart."""
 
     kind: str

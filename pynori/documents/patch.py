@@ -12,13 +12,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
+import msgspec
 from pynori_core.base import EngineError
 from pynori_core.encoding import FLAGS, Document, JsonCodec
 
 from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program
-from pynori.lazy import frozen
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -35,8 +35,7 @@ CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # among the fl
 EMPTY_DOCUMENT = b"{}"
 
 
-@frozen
-class PatchScript:
+class PatchScript(msgspec.Struct, frozen=True):
     """A script and its arguments, a JSON object.
 
     functions: declarations that it may use. names: of `this`, then of the documents whose ids stand at `paths`: the
@@ -90,8 +89,7 @@ class DocumentPatch(Protocol):
     def apply(self, document: bytes) -> bytes: ...
 
 
-@frozen
-class PatchCommand:
+class PatchCommand(msgspec.Struct, frozen=True):
     """Patch one document.
 
     if_missing: the script that makes the document when there is none. create: the document that is put then.

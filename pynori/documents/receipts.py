@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import msgspec
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument
@@ -21,14 +21,13 @@ from pynori_core.writer import add_receipts
 from pynori.documents.patch import PatchResult
 from pynori.documents.wire import TICKET_FIELD
 from pynori.errors import Corrupt, InvalidArgument, with_our_errors
-from pynori.lazy import frozen, regex
 from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
 
 PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
 _ARRIVED = struct.pack("<I", 0x7FFF_FFFF)  # RECEIPTS_ARRIVED of the writer
-_FORM = regex(r"([A-Za-z0-9]{1,4})\.([\w-]{22})\.([0-9a-f]{48})", re.ASCII)
+_FORM = re.compile(r"([A-Za-z0-9]{1,4})\.([\w-]{22})\.([0-9a-f]{48})", re.ASCII)
 _IN_URL = str.maketrans("+/", "-_")
 _COUNT, _ENTRY = struct.Struct("<I"), struct.Struct("<24sI")
 _HEAD = struct.Struct("<QII")  # digest of the request, number of results, size of the outline
@@ -41,7 +40,7 @@ def ticket(node_tag: str, database_id: str, last_etag: int) -> str:
     return f"{node_tag}.{database_id.translate(_IN_URL)}.{last_etag:016x}"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RequestId:
     """A request id, taken apart."""
 
@@ -79,7 +78,7 @@ class _Patched(msgspec.Struct, array_like=True):
     written: int | None  # position of the result that completes it
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Receipt:
     """The last command of a request. digest: of the request's body. keeps_documents: those that patches have made."""
 

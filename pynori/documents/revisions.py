@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import field
 from enum import IntEnum
 from typing import Any
 
@@ -19,7 +18,6 @@ from pynori import limits
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.series.times import Range
 from pynori.errors import InvalidArgument, LimitExceeded
-from pynori.lazy import frozen
 
 NO_LIMIT = 2**64 - 1
 NAME_SIZE = 24
@@ -37,8 +35,7 @@ class _Action(IntEnum):
     PUBLISH = 5
 
 
-@frozen
-class RevisionRule:
+class RevisionRule(msgspec.Struct, frozen=True):
     """Which revisions of a document stay: the newest `keep_count`, and all that are younger than `keep_ticks`."""
 
     keep_count: int = NO_LIMIT
@@ -48,12 +45,11 @@ class RevisionRule:
     purge_on_delete: bool = False
 
 
-@frozen
-class RevisionRules:
+class RevisionRules(msgspec.Struct, frozen=True):
     """The rules of a database. Without arguments, those of one that was never configured."""
 
     default: RevisionRule | None = None
-    collections: Mapping[bytes, RevisionRule] = field(default_factory=dict)  # by the key of the name
+    collections: Mapping[bytes, RevisionRule] = msgspec.field(default_factory=dict)  # by the key of the name
     conflicts: RevisionRule = RevisionRule(limits.CONFLICT_REVISIONS_KEPT)
 
     def of(self, collection: str) -> RevisionRule | None:

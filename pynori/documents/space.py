@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -10,13 +11,12 @@ from pynori_core.documents import DocumentStore, item_kinds
 from pynori_core.tools import space
 
 from pynori.documents.kinds import Kind
-from pynori.lazy import frozen
 
 if TYPE_CHECKING:
     from pynori_core.tools import CollectionSpace, TreeSpace
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SpaceReport:
     """Sizes in bytes."""
 

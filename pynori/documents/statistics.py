@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
-from pynori.lazy import frozen
 
-
-@frozen
+@dataclass(frozen=True, slots=True)
 class DatabaseStatistics:
     """Counts, sizes, and counters since the database was opened."""
 

@@ -23,7 +23,6 @@ from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
 from pynori.errors import Conflict, with_our_errors
-from pynori.lazy import frozen
 from pynori.runtime import log
 from pynori.runtime.clock import wire_ticks
 
@@ -34,8 +33,7 @@ Applied = Callable[[list[StoredDocument]], Awaitable[None]]
 _properties_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
-@frozen
-class TimeRule:
+class TimeRule(msgspec.Struct, frozen=True):
     """One of the three rules."""
 
     name: str  # in paths

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
+import re
 import zlib
 from typing import Literal, NamedTuple
 
 import msgspec
-
-from pynori.lazy import regex
 
 QUERY_KEY = "requestid"  # of a batch
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
@@ -18,7 +17,7 @@ STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored
 MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance
-_ENTRY = regex(r":(\d+)-([^\s,|]+)")
+_ENTRY = re.compile(r":(\d+)-([^\s,|]+)")
 
 
 def unique_mark(index_name: str) -> str:

@@ -3,7 +3,7 @@
 Programs call `pynori.open`. `docs/embedding.md` has the rules for lifetimes, threads and forks.
 """
 
-from pynori.lazy import many_imports
+from pynori.embed.startup import many_imports
 
 with many_imports():
     from pynori_core.documents import CommandResult, StreamItem

@@ -36,9 +36,9 @@ from pynori.documents.watching import changes_after
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
+from pynori.embed.startup import many_imports
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
-from pynori.lazy import many_imports
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import threads
 

@@ -13,13 +13,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any
 
 from pynori.indexes.definition import AUTO_PREFIX
 from pynori.indexes.fields import DOCUMENT_ID_FIELD, VectorFieldOptions
-from pynori.lazy import frozen, regex
 from pynori.limits import INDEX_GROUP_SUMS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.values import EMBEDDINGS, TEXT
@@ -28,10 +27,10 @@ ALL_DOCUMENTS = "@all_docs"
 COUNT_FIELD = "Count"
 NAME_CHARACTERS_MAX = 256
 AGGREGATIONS = ("None", "Sum", "Count", "Min", "Max", "Average")
-_VECTORS = regex(rf"vector\.search\((?:({'|'.join(map(re.escape, EMBEDDINGS))})\((.*)\)|(.*))\)", re.DOTALL)
+_VECTORS = re.compile(rf"vector\.search\((?:({'|'.join(map(re.escape, EMBEDDINGS))})\((.*)\)|(.*))\)", re.DOTALL)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AutoField:
     """One field. name: its path in documents, a spatial call or a vector search, or the name of an aggregation.
 
@@ -130,7 +129,7 @@ class AutoField:
         )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AutoGroup:
     """One key of a grouping. as_whole: an array is one key, instead of each of its items."""
 
@@ -159,7 +158,7 @@ class AutoGroup:
         return cls(given["Name"], given["GroupByArrayBehavior"] == "ByContent")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AutoIndexDefinition:
     """What an auto index holds. collection: as documents spell it, or `@all_docs`.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pynori import limits
@@ -22,7 +22,6 @@ from pynori.indexes.settings import (
     SEARCH_ANALYZER,
     check_configuration,
 )
-from pynori.lazy import frozen, regex
 from pynori.text.analyzers import is_called
 
 LOCK_MODES = ("Unlock", "LockedIgnore", "LockedError")
@@ -34,13 +33,13 @@ ARCHIVED_RULES = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in th
 REPLACEMENT_PREFIX = "ReplacementOf/"
 AUTO_PREFIX = "Auto/"
 
-_COMMENT = regex(r"\s+|//[^\n]*|/\*.*?\*/", re.DOTALL)
-_SCRIPT_MAP = regex(r"(?:(counters|timeSeries)\s*\.\s*)?map\s*\(")
-_LINQ_START = regex(r"(?:from\s+[\w@]+\s+in\s+)?(docs|timeSeries|counters)\b", re.IGNORECASE)
+_COMMENT = re.compile(r"\s+|//[^\n]*|/\*.*?\*/", re.DOTALL)
+_SCRIPT_MAP = re.compile(r"(?:(counters|timeSeries)\s*\.\s*)?map\s*\(")
+_LINQ_START = re.compile(r"(?:from\s+[\w@]+\s+in\s+)?(docs|timeSeries|counters)\b", re.IGNORECASE)
 _SOURCES = {"docs": "Documents", "timeseries": "TimeSeries", "counters": "Counters"}
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class IndexDefinition:
     """A static index. Made by `from_json`, which checks it."""
 

@@ -11,9 +11,10 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
+import msgspec
+
 from pynori import limits
 from pynori.indexes.attachment_texts import readable_size_bytes
-from pynori.lazy import frozen
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -61,8 +62,7 @@ class FeedResult:
             self.errors.append((document, action, message[: limits.INDEX_ERROR_SIZE_MAX]))
 
 
-@frozen
-class MapItem:
+class MapItem(msgspec.Struct, frozen=True):
     """A counter or a segment. id: under which the index keeps its entries. name: of the counter or the time series."""
 
     id: str

@@ -7,11 +7,10 @@ all fields, and a field's own options win over them one by one.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from typing import Any
 
 from pynori.errors import CompilationError
-from pynori.lazy import frozen
 from pynori.limits import VECTOR_DIMENSIONS_MAX
 from pynori.vectors.values import BITS, SINGLE, TEXT
 
@@ -28,7 +27,7 @@ SPATIAL_STRATEGIES = ("GeohashPrefixTree", "QuadPrefixTree", "BoundingBox")
 SPATIAL_UNITS = ("Kilometers", "Miles")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SpatialFieldOptions:
     """How places are kept."""
 
@@ -71,7 +70,7 @@ class SpatialFieldOptions:
         }
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class VectorFieldOptions:
     """What documents hold, and what the index stores of floats and texts. RavenDB's graph options are only kept."""
 
@@ -105,7 +104,7 @@ class VectorFieldOptions:
         }
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FieldOptions:
     """Options of one field. None: not given, so `__all_fields` or the default holds."""
 

@@ -15,6 +15,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
+import msgspec
 from pynori_core.base import Closed, CorruptError
 from pynori_core.index import IndexSnapshot, IndexStore
 
@@ -32,7 +33,6 @@ from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, w
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
 from pynori.indexes.tables import Definition
-from pynori.lazy import frozen
 from pynori.runtime import log
 from pynori.runtime.weak_set import SharedWeakSet
 from pynori.text.filters import lower
@@ -43,8 +43,7 @@ if TYPE_CHECKING:
     from pynori.vectors.embedder import Embedder
 
 
-@frozen
-class BatchReport:
+class BatchReport(msgspec.Struct, frozen=True):
     """One batch that was committed."""
 
     number: int

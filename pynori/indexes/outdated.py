@@ -11,12 +11,11 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from pynori.indexes.folders import FORMAT, Owner
-from pynori.lazy import regex
 
-_CHANGED_IN_4: Final = regex(
+_CHANGED_IN_4: Final = re.compile(
     r"LoadDocument|\bload\s*\([^;]*,|\bCompare(?:To)?\s*\(|(?i:CreateSpatialField)|SpatialGenerate|\$spatial"
 )
-_MAKES_LISTS: Final = regex(
+_MAKES_LISTS: Final = re.compile(
     r"\[\s*\]|List\b|ToArray|\.(?:Split|Append|Prepend)\b|\b[Ss]elect\b.*\b[Ss]elect", re.DOTALL
 )
 

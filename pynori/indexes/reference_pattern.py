@@ -12,12 +12,11 @@ from datetime import datetime
 from typing import Any, Final
 
 from pynori.errors import CompilationError
-from pynori.lazy import regex
 
 PROPERTY: Final = "PatternForOutputReduceToCollectionReferences"
-_BRACE: Final = regex(r"\{([^{}:]+)(?::([^{}]+))?\}")
-_DATE_PART: Final = regex(r"yyyy|yy|MMMM|MMM|MM|M|dd|d|HH|H|mm|m|ss|s")
-_NUMBER: Final = regex(r"[Dd](\d{1,2})|(0+)")
+_BRACE: Final = re.compile(r"\{([^{}:]+)(?::([^{}]+))?\}")
+_DATE_PART: Final = re.compile(r"yyyy|yy|MMMM|MMM|MM|M|dd|d|HH|H|mm|m|ss|s")
+_NUMBER: Final = re.compile(r"[Dd](\d{1,2})|(0+)")
 _STRFTIME: Final = {
     "yyyy": "%Y", "yy": "%y", "MMMM": "%B", "MMM": "%b", "MM": "%m", "dd": "%d", "HH": "%H", "mm": "%M", "ss": "%S",
 }  # fmt: skip

@@ -11,9 +11,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+import msgspec
+
 from pynori import limits
 from pynori.errors import IndexNotCreated, InvalidArgument
-from pynori.lazy import frozen
 
 _CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
 _SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
@@ -38,8 +39,7 @@ EXACT_ANALYZER: Final = "indexing.analyzers.exact.default"
 _CONTENT: Final = (MISSING_AS_NULL, EMPTY_ENTRIES, ANALYZER, SEARCH_ANALYZER, EXACT_ANALYZER)
 
 
-@frozen
-class WorkSettings:
+class WorkSettings(msgspec.Struct, frozen=True):
     """How an index works. The database alone sets the times of automatic indexes."""
 
     documents_max: int = limits.INDEX_BATCH_DOCUMENTS_MAX  # of one batch

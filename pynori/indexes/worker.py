@@ -18,9 +18,9 @@ import itertools
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import replace
 from weakref import WeakValueDictionary
 
+import msgspec
 from pynori_core.base import CorruptError, EngineError, InvariantError, Poisoned, TooLarge, UnknownOutcome
 from pynori_core.storage import page_budget
 
@@ -337,13 +337,15 @@ def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
     """Smaller batches where memory is short, for a transaction holds all its pages until it is written."""
     settings, budget, parts = index.settings, page_budget(), limits.INDEX_BATCH_BUDGET_PARTS
     if index.definition.is_map_reduce:
-        settings = replace(settings, documents_enough=limits.INDEX_BATCH_DOCUMENTS_MANY)
+        settings = msgspec.structs.replace(settings, documents_enough=limits.INDEX_BATCH_DOCUMENTS_MANY)
         parts *= limits.INDEX_REDUCE_BATCH_PARTS
         changed_bytes_max //= 2  # the pages of its entries come when the batch has ended
     if budget < limits.INDEX_DOCUMENT_BUDGET_BYTES:
-        return replace(settings, changed_bytes_max=changed_bytes_max)
+        return msgspec.structs.replace(settings, changed_bytes_max=changed_bytes_max)
     documents_max = min(settings.documents_max, budget // limits.INDEX_DOCUMENT_BUDGET_BYTES)
-    return replace(settings, documents_max=documents_max, changed_bytes_max=min(changed_bytes_max, budget // parts))
+    return msgspec.structs.replace(
+        settings, documents_max=documents_max, changed_bytes_max=min(changed_bytes_max, budget // parts)
+    )
 
 
 def _too_many(outcome: BatchOutcome) -> str:

@@ -15,14 +15,13 @@ import mmap
 import re
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
 
 from pynori.errors import JavaScriptError, JavaScriptParseError
-from pynori.lazy import frozen
 from pynori.limits import (
     MIB,
     SCRIPT_CONTEXTS_MAX,
@@ -75,7 +74,7 @@ RUN_FETCHING = "run_fetching"  # exact, and gets what it loads at once; only the
 Fetch = Callable[[str, str], bytes]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Program:
     """What is compiled. `kinds` in prelude.js says what the kinds, sources and names mean.
 
@@ -105,7 +104,7 @@ class Program:
             raise JavaScriptError(f"a script is larger than SCRIPT_SIZE_BYTES_MAX ({SCRIPT_SIZE_BYTES_MAX})")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ScriptLimits:
     """What one call may use."""
 

@@ -21,7 +21,6 @@ import re
 from typing import Final
 
 from pynori.js.engine import Program
-from pynori.lazy import regex
 from pynori.limits import SCRIPT_SHORT_SOURCE_SIZE_MAX
 
 # Given by prelude.js; of arrays; of texts; of numbers and objects; of dates.
@@ -50,14 +49,14 @@ HEADS: Final = frozenset(["if", "switch", "catch"])  # their parentheses stand b
 VALUES_FOLLOW: Final = frozenset(["return", "typeof", "in", "of", "case", "throw", "delete", "void", "new", "else"])
 PUNCTUATION: Final = frozenset("{}()[];,<>+-*/%&|^!~?:=.")
 
-_TOKEN = regex(
+_TOKEN = re.compile(
     r"(?P<space>\s+|//[^\n\r\u2028\u2029]*|/\*.*?\*/)"
     r"|(?P<text>'(?:[^'\\\n\r]|\\[^\r\n])*'|\"(?:[^\"\\\n\r]|\\[^\r\n])*\"|`(?:[^`'\"\\/{}$]|\$\{[\w$.]+\})*`)"
     r"|(?P<word>[\w$]+)|=>|.",
     re.DOTALL,
 )
-_PARAMETERS = regex(r"[(,]\s*(?:[\w$]+|\([\w$\s,]*\))\s*\Z")  # of an arrow function that is an argument
-_BIG_INTEGER = regex(r"\d\w*n")
+_PARAMETERS = re.compile(r"[(,]\s*(?:[\w$]+|\([\w$\s,]*\))\s*\Z")  # of an arrow function that is an argument
+_BIG_INTEGER = re.compile(r"\d\w*n")
 
 
 def is_short(program: Program) -> bool:

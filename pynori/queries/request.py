@@ -7,21 +7,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any
 
 import msgspec
 
 from pynori.errors import InvalidArgument, InvalidQuery
-from pynori.lazy import frozen, regex
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
 from pynori.queries.json_text import fields_of, strict
 from pynori.runtime.durations import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
-_PASSES_ON = regex(r"\b(?:declare|select|update)\b", re.IGNORECASE)
-_PARAMETER = regex(r"\$(\w+)")
+_PASSES_ON = re.compile(r"\b(?:declare|select|update)\b", re.IGNORECASE)
+_PARAMETER = re.compile(r"\$(\w+)")
 
 
 class ProjectionBehavior(Enum):
@@ -34,7 +33,7 @@ class ProjectionBehavior(Enum):
     FROM_DOCUMENT_OR_THROW = "FromDocumentOrThrow"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class QueryRequest:
     """One query. Of its page and the `limit` of its text, the later start and the smaller size hold."""
 

@@ -17,7 +17,6 @@ from pynori_core.plans import result_etag
 
 from pynori.errors import IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
-from pynori.lazy import regex
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
 from pynori.queries.match.indexed import IndexedQuery, is_intersection
@@ -48,10 +47,10 @@ if TYPE_CHECKING:
     from pynori.queries.results.highlights import Highlightings
 
 # What makes an answer another one each time, in RQL and in scripts; and what does so each day.
-_EACH_TIME: Final = regex(
+_EACH_TIME: Final = re.compile(
     r"\b(?:now|random|randomUUID|getRandomValues\w*|Date)\s*\(|\bnew\s+Date\b|\b(?:Math|Date)\s*\[", re.IGNORECASE
 )
-_EACH_DAY: Final = regex(r"\btoday\s*\(", re.IGNORECASE)
+_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
 _IN_NO_ETAG: Final = ("time_series_names",)  # Node's client always asks for them, and shares prepared queries
 _options_of = attrgetter(*(each.name for each in fields(QueryRequest) if each.name not in _IN_EACH_ETAG + _IN_NO_ETAG))

@@ -10,25 +10,24 @@ import calendar
 import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 import msgspec
 
 from pynori.errors import InvalidQuery
-from pynori.lazy import frozen, regex
 from pynori.rql.ast import Call, Expression, Literal, Parameter, Path
 from pynori.rql.functions import Role, refused
 
 Scalar = None | bool | int | float | str
 _UNITS: Final = ("y|years?", "mo|months?", "d|days?", "h|hours?", "m|min|minutes?", "s|sec|seconds?")
-_OFFSET: Final = regex(
+_OFFSET: Final = re.compile(
     r"\s*+([+-]?)\s*+" + "".join(rf"(?:(\d{{1,10}})\s*+(?:{unit})\s*+)?" for unit in _UNITS), re.IGNORECASE | re.ASCII
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Values:
     """What the values of one query are resolved with.
 

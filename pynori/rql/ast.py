@@ -12,16 +12,14 @@ and Call without operands are values.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, TypeAlias, TypeGuard
-
-from pynori.lazy import frozen
 
 # ---------------------------------------------------------------- expressions
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Path:
     """A field: `name`, `address.city`, `lines[].product`, `Values[0]`, `'quoted name'`.
 
@@ -58,7 +56,7 @@ class Path:
         return Path(self.parts[1:], self.quoted, self.position, self.written[1:] if alias in self.written[:1] else ())
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Literal:
     """A value written in the text: null, true, false, a number or a string (escapes resolved)."""
 
@@ -74,7 +72,7 @@ class Literal:
         return hash((type(self.value), self.value))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Parameter:
     """`$name`: a value that comes with the query. The name is without the dollar sign."""
 
@@ -82,7 +80,7 @@ class Parameter:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Call:
     """`name(arguments)`. Names with dots (`spatial.within`) are one name. Arguments may be conditions."""
 
@@ -91,7 +89,7 @@ class Call:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Comparison:
     """`left operator right`; operator is one of `= != < <= > >=` (`==` and `<>` are read as `=` and `!=`)."""
 
@@ -101,7 +99,7 @@ class Comparison:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Between:
     """`value between low and high`, both ends included."""
 
@@ -111,7 +109,7 @@ class Between:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class In:
     """`value in (a, b, $list)`: equal to one of them; `all in`: the field's values hold each of them.
 
@@ -124,7 +122,7 @@ class In:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class And:
     """All operands hold. Operands of parentheses stay a tree of their own."""
 
@@ -132,7 +130,7 @@ class And:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Or:
     """At least one operand holds."""
 
@@ -140,7 +138,7 @@ class Or:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Not:
     """The operand does not hold."""
 
@@ -148,7 +146,7 @@ class Not:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Named:
     """An argument that carries a name: `facet(product, sum(total) as turnover)`."""
 
@@ -160,7 +158,7 @@ class Named:
 # ---------------------------------------------------------------- time series
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Duration:
     """`1h`, `7 days`, `'1 month'`. Unit is one of DURATION_UNITS."""
 
@@ -172,7 +170,7 @@ class Duration:
 DURATION_UNITS: Final = ("millisecond", "second", "minute", "hour", "day", "week", "month", "quarter", "year")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TimeSeriesQuery:
     """What stands inside `timeseries( )` and in the body of `declare timeseries`.
 
@@ -206,7 +204,7 @@ Expression: TypeAlias = (
 # ---------------------------------------------------------------- clauses
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Script:
     """JavaScript kept as text, braces included; nothing but its extent was looked at."""
 
@@ -214,7 +212,7 @@ class Script:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class FunctionDeclaration:
     """`declare function name(parameters) { body }`; body is the text with its braces."""
 
@@ -229,7 +227,7 @@ class FunctionDeclaration:
         return f"function {self.name}({', '.join(self.parameters)}) {self.body}"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TimeSeriesDeclaration:
     """`declare timeseries name(parameters) { from ... }`."""
 
@@ -250,7 +248,7 @@ class SourceKind(Enum):
     ALL_DOCUMENTS = "all_docs"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Source:
     """`from`: a collection, an index, or everything. revisions: `(Revisions = true)` of subscriptions."""
 
@@ -261,7 +259,7 @@ class Source:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class GroupKey:
     """One key of `group by`: a path, or a call of `array` with a path (the whole array is the key)."""
 
@@ -280,7 +278,7 @@ class OrderKind(Enum):
     ALPHANUMERIC = "alphaNumeric"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Order:
     """One key of `order by`: a path, or exact, random, score, spatial.distance, custom, count, sum, key or id.
 
@@ -300,7 +298,7 @@ class Order:
         return as_path(call.arguments[0]) if is_call(call, "exact") and len(call.arguments) == 1 else None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Load:
     """`load o.customer as c`; array: `as c[]`, an array of documents. A parameter holds the ids itself."""
 
@@ -316,7 +314,7 @@ class Load:
         return path.text if isinstance(path, Path) and path.quoted and "/" in path.text else None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class SelectField:
     """One expression of `select` with the name that it has in the result, if one was given."""
 
@@ -325,7 +323,7 @@ class SelectField:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Select:
     """`select`: either fields, or a script (an object literal in JavaScript), never both."""
 
@@ -335,7 +333,7 @@ class Select:
     position: int = field(default=0, compare=False)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Query:
     """One whole query. Clauses that were not written are None or empty.
 

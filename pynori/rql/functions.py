@@ -13,8 +13,9 @@ from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Final
 
+import msgspec
+
 from pynori.errors import InvalidQuery
-from pynori.lazy import frozen
 from pynori.rql.ast import Call
 from pynori.vectors.values import EMBEDDINGS
 
@@ -60,8 +61,7 @@ class Argument(Enum):
     OTHER = auto()  # for whoever answers the function
 
 
-@frozen
-class Function:
+class Function(msgspec.Struct, frozen=True):
     """One function. takes: its arguments in words, for errors.
 
     optional: how many of the last arguments may be left out. repeats: the last one may come any number of times.

@@ -6,10 +6,10 @@ conditions in which such queries may stand.
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Any, Final
 
-from pynori.lazy import regex
 from pynori.rql import tokens
 from pynori.rql.ast import Duration, Expression, Literal, Parameter, Path, TimeSeriesQuery
 from pynori.rql.conditions import ConditionParser
@@ -27,7 +27,7 @@ _UNITS: Final = {
     "q": "quarter", "quarter": "quarter",
     "y": "year", "yr": "year", "year": "year",
 }  # fmt: skip
-_DURATION = regex(r"\s*(\d{1,9})\s*([^\W\d_]+)\s*")
+_DURATION = re.compile(r"\s*(\d{1,9})\s*([^\W\d_]+)\s*")
 _INTERPOLATIONS: Final = ("linear", "nearest", "last", "next", "none")
 
 

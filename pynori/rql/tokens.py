@@ -13,7 +13,6 @@ import re
 from typing import Final
 
 from pynori.errors import InvalidQuery, QuerySyntaxError
-from pynori.lazy import regex
 from pynori.limits import RQL_DEPTH_MAX
 
 Token = tuple[str, str, int]
@@ -30,7 +29,7 @@ END: Final = "end"
 _NAME = r"(?:@[\w\-@]++|[^\W\d][\w\-@]*+)(?:\[\d*+\])*"
 _KEY = r"\d[\w\-@]*+(?:\[\d*+\])*"  # after a dot a name may begin with a digit
 _BLANKS = r"(?:\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)*"
-_TOKEN = regex(
+_TOKEN = re.compile(
     rf"{_BLANKS}(?:(?P<{NAME}>{_NAME}(?:\.(?:{_NAME}|{_KEY}))*)"
     rf"|(?P<{PARAMETER}>\$\w++)"
     rf"|(?P<{PUNCTUATION}>[(){{}}\[\],.*]|/(?![/*]))"
@@ -40,12 +39,12 @@ _TOKEN = regex(
     rf"|(?P<{END}>\Z))",
     re.DOTALL,
 )
-_BLANK = regex(_BLANKS)
+_BLANK = re.compile(_BLANKS)
 BARE_NAME: Final = re.compile(_NAME)
 
-_ESCAPE = regex(r"\\(u[0-9a-fA-F]{4}|.)|''|\"\"", re.DOTALL)
+_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)|''|\"\"", re.DOTALL)
 _ESCAPED = {"n": "\n", "r": "\r", "t": "\t", "\\": "\\", "'": "'", '"': '"', "/": "/"}
-_SURROGATES = regex("[\ud800-\udfff]+")
+_SURROGATES = re.compile("[\ud800-\udfff]+")
 
 
 def tokenize(text: str, position: int) -> list[Token]:
@@ -124,7 +123,7 @@ def _unreadable(text: str, position: int) -> InvalidQuery:
 # ---------------------------------------------------------------- JavaScript
 
 # What may stand between two brackets of a script without being looked into.
-_SCRIPT = regex(
+_SCRIPT = re.compile(
     r"(?P<blank>\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)"
     r"|(?P<string>'(?:[^'\\\n]++|\\.)*'|\"(?:[^\"\\\n]++|\\.)*\")"
     r"|(?P<template>`)"
@@ -135,8 +134,8 @@ _SCRIPT = regex(
     r"|(?P<other>[^\s\w'\"`{}()\[\]/$]++|.)",
     re.DOTALL,
 )
-_REGULAR_EXPRESSION = regex(r"/(?:[^/\\\[\n]++|\\[^\n]|\[(?:[^\]\\\n]++|\\[^\n])*\])+/\w*+")
-_TEMPLATE = regex(r"(?:[^`\\$]++|\\.|\$(?!\{))*", re.DOTALL)
+_REGULAR_EXPRESSION = re.compile(r"/(?:[^/\\\[\n]++|\\[^\n]|\[(?:[^\]\\\n]++|\\[^\n])*\])+/\w*+")
+_TEMPLATE = re.compile(r"(?:[^`\\$]++|\\.|\$(?!\{))*", re.DOTALL)
 _CLOSING = {"{": "}", "(": ")", "[": "]"}
 # A slash behind one of these begins a regular expression; behind any other word or a closing bracket it divides.
 _BEFORE_REGULAR_EXPRESSION = frozenset(

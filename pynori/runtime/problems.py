@@ -5,11 +5,9 @@ Nothing is raised or cleared. A part of a database, or a service of the server, 
 
 from __future__ import annotations
 
-from dataclasses import KW_ONLY, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime
 from enum import StrEnum
-
-from pynori.lazy import frozen
 
 ALL_DATABASES = "*"  # as `Problem.database`: every tenant is told
 
@@ -20,7 +18,7 @@ class Severity(StrEnum):
     CRITICAL = "critical"  # the node is unhealthy
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Problem:
     """One thing that does not work, or is worth a look."""
 

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Sequence
 from enum import IntEnum
 from typing import Final, TypeAlias
 
+import msgspec
 from pynori_core import spatial as engine
 
-from pynori.lazy import frozen
 from pynori.limits import COVER_CELLS_MAX, QUERY_CELLS_MAX
 from pynori.spatial.distance import haversine_km
 from pynori.spatial.relations import area_covers, bounds_meet, is_box
@@ -40,8 +40,7 @@ class Touch(IntEnum):
     INSIDE = 2
 
 
-@frozen
-class Cover:
+class Cover(msgspec.Struct, frozen=True):
     """Cells that together cover a shape, none within another. inside: those that lie completely in it."""
 
     inside: tuple[str, ...]

@@ -10,8 +10,9 @@ import math
 from collections.abc import Mapping
 from typing import Any, Final
 
+import msgspec
+
 from pynori.errors import InvalidArgument
-from pynori.lazy import frozen
 from pynori.spatial import wkt
 from pynori.spatial.distance import Units, units_of
 from pynori.spatial.shapes import WORLD, Bounds, Shape, bounding_box, many, point
@@ -24,8 +25,7 @@ _LATITUDE: Final = ("latitude", "lat")
 _LONGITUDE: Final = ("longitude", "lng", "lon", "long")
 
 
-@frozen
-class SpatialOptions:
+class SpatialOptions(msgspec.Struct, frozen=True):
     """Options of a field. bounds: of the cells; shapes outside are found, too, only more slowly."""
 
     geographic: bool = True

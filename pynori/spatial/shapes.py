@@ -15,8 +15,9 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from typing import TypeAlias
 
+import msgspec
+
 from pynori.errors import InvalidArgument
-from pynori.lazy import frozen
 from pynori.limits import SHAPE_POINTS_MAX
 from pynori.spatial.distance import DEGREE_KM
 
@@ -34,8 +35,7 @@ class Kind(Enum):
     AREA = "area"  # what lies within its edges by the even-odd rule, edges included
 
 
-@frozen
-class Figure:
+class Figure(msgspec.Struct, frozen=True):
     """A point, a line or an area with straight edges. vertices: of all its rings."""
 
     kind: Kind
@@ -58,8 +58,7 @@ class Figure:
         )
 
 
-@frozen
-class Circle:
+class Circle(msgspec.Struct, frozen=True):
     """All places no farther than the radius: kilometres on the sphere, units of the plane else."""
 
     x: float
@@ -69,8 +68,7 @@ class Circle:
     geographic: bool = True
 
 
-@frozen
-class Many:
+class Many(msgspec.Struct, frozen=True):
     """A collection; empty is nowhere."""
 
     members: tuple[Figure | Circle, ...]

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from pynori.errors import InvalidArgument
-from pynori.lazy import regex
 from pynori.limits import WKT_DEPTH_MAX, WKT_SIZE_MAX
 from pynori.spatial import shapes
 from pynori.spatial.distance import Units
@@ -20,11 +19,11 @@ from pynori.spatial.shapes import Pair, Shape
 
 Item = TypeVar("Item")
 
-_TOKEN: Final = regex(r"\s*(?:([A-Za-z]+)|([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)|([(),=]))")
+_TOKEN: Final = re.compile(r"\s*(?:([A-Za-z]+)|([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)|([(),=]))")
 _NUMBER: Final = r"([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)"
-_BARE: Final = regex(rf"\s*{_NUMBER}(?:\s*,\s*|\s+){_NUMBER}(?:\s+{_NUMBER}\s+{_NUMBER})?\s*$")
+_BARE: Final = re.compile(rf"\s*{_NUMBER}(?:\s*,\s*|\s+){_NUMBER}(?:\s+{_NUMBER}\s+{_NUMBER})?\s*$")
 # RFC 5870: latitude, longitude, perhaps an altitude, and parameters such as the uncertainty.
-_GEO_URI: Final = regex(
+_GEO_URI: Final = re.compile(
     rf"\s*geo:\s*{_NUMBER}\s*,\s*{_NUMBER}(?:\s*,\s*{_NUMBER})?\s*(?:;crs=wgs84)?(?:;(?!crs=)[^;]*)*", re.IGNORECASE
 )
 _COORDINATES_MAX: Final = 4

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from pynori_core import text as engine
 from pynori_core.index import NativeAnalyzer, TextAnalyzer
 
 from pynori.errors import CompilationError
-from pynori.lazy import frozen
 from pynori.text import filters, tokenizers
 from pynori.text.filters import ENGLISH, Filter
 from pynori.text.stemmer import languages
@@ -26,7 +25,7 @@ GRAMS_LEAST: Final = 2
 GRAMS_MOST: Final = 6
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Analyzer:
     """A tokenizer and its filters. native: the engine's number for the same, None when it has none."""
 

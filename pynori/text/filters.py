@@ -10,10 +10,10 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
+import msgspec
 from pynori_core import text as engine
 
 from pynori.errors import InvalidArgument
-from pynori.lazy import frozen
 from pynori.limits import GRAM_SIZE_MAX
 from pynori.text.stemmer import stemmer
 from pynori.text.tokenizers import Token
@@ -26,8 +26,7 @@ FOLDED: Final[dict[str, str]] = {
 }  # fmt: skip
 
 
-@frozen
-class Filter:
+class Filter(msgspec.Struct, frozen=True):
     """One step. `apply` is called once a text."""
 
     name: str

@@ -11,15 +11,13 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.series.reads import ALL, Series, series_of
 from pynori.documents.series.times import MILLISECONDS, MONTHS, Period, Range
 from pynori.errors import InvalidArgument, LimitExceeded
-from pynori.lazy import frozen
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.text.filters import lower
 
 ALL_SERIES: Final = "@all_timeseries"
 
 
-@frozen
-class Include:
+class Include(msgspec.Struct, frozen=True):
     """part: a range, the period up to the last entry, or the number of last entries."""
 
     name: str

@@ -24,7 +24,6 @@ from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR, is_incremental
 from pynori.documents.series.rows import Header, RowName
 from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, time_text
-from pynori.lazy import frozen
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
@@ -90,8 +89,7 @@ def shown_number(value: float) -> float | str:
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
 
 
-@frozen
-class Series:
+class Series(msgspec.Struct, frozen=True):
     """A series that need not exist. Ranges include both ends. The methods raise the errors of the engine."""
 
     snapshot: DocumentSnapshot

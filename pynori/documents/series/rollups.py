@@ -8,20 +8,21 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass
 from itertools import islice
+
+import msgspec
 
 from pynori.documents.series.aggregation import Fold, frames_of
 from pynori.documents.series.commands import ROLLUP_WIDTH, Entry, SeriesChange
 from pynori.documents.series.configuration import Policy
 from pynori.documents.series.reads import Chunk, Series
 from pynori.documents.series.times import TIME_MAX, Period
-from pynori.lazy import frozen
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_VALUES_MAX
 from pynori.text.filters import lower
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Levels:
     """A raw series and its rollups. A level is a position in the chain of policies; the raw series has 0."""
 
@@ -30,7 +31,7 @@ class Levels:
     now: int
 
     def series(self, level: int) -> Series:
-        return replace(self.raw, name=self.chain[level].series_name(self.raw.name))
+        return msgspec.structs.replace(self.raw, name=self.chain[level].series_name(self.raw.name))
 
     def frame(self, level: int, time: int) -> tuple[int, int]:
         return self.chain[level].aggregation_time.period.frame(time)

@@ -7,10 +7,10 @@ import re
 from datetime import date
 from typing import Final
 
+import msgspec
 from pynori_core.documents import format_ticks, series_time
 
 from pynori.errors import InvalidArgument
-from pynori.lazy import frozen, regex
 
 TICKS_PER_MS: Final = 10_000
 DAY_MS: Final = 86_400_000
@@ -20,8 +20,8 @@ MILLISECONDS: Final = {
     "millisecond": 1, "second": 1_000, "minute": 60_000, "hour": 3_600_000, "day": DAY_MS, "week": 7 * DAY_MS,
 }  # fmt: skip
 MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
-_YEAR_OR_MONTH: Final = regex(r"\d{4}(?:-\d\d)?")
-_BELOW_MS: Final = regex(r"\.\d{3}(\d{1,4})")
+_YEAR_OR_MONTH: Final = re.compile(r"\d{4}(?:-\d\d)?")
+_BELOW_MS: Final = re.compile(r"\.\d{3}(\d{1,4})")
 
 
 def time_of(text: object) -> int:
@@ -55,8 +55,7 @@ def offset_of(text: object) -> int:
     return seconds * (-1_000 if match[1] == "-" else 1_000)
 
 
-@frozen
-class Range:
+class Range(msgspec.Struct, frozen=True):
     """Both ends belong to it. They are kept in ticks, since the caches of clients want them back as they were sent."""
 
     low_ticks: int = 0
@@ -94,8 +93,7 @@ def _ticks_of(text: object, open_end: int) -> int:
     return bound_of(text) * TICKS_PER_MS + (0 if below is None else int(below[1].ljust(4, "0")))
 
 
-@frozen
-class Period:
+class Period(msgspec.Struct, frozen=True):
     """A number of milliseconds or of months. Its *frames* follow each other from the beginning of the calendar."""
 
     milliseconds: int = 0

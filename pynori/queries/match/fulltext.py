@@ -22,7 +22,6 @@ from pynori_core.text import edits
 
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.indexes.entries import BOOST
-from pynori.lazy import regex
 from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEARCH_TERMS_MAX, SEARCH_TERMS_STEP
 from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
 from pynori.queries.match.names import IndexNames
@@ -42,10 +41,10 @@ if TYPE_CHECKING:
     from pynori.text.analyzers import Analyzer
 
 BOOSTS_BY_TERM_MAX: Final = 32  # different ones; more are read entry by entry
-_PIECE: Final = regex(r'"((?:\\.|[^"\\])*)"|((?:\\.|[^\s"\\])+)|(["\\])', re.DOTALL)
-_ESCAPED: Final = regex(r"\\.")
-_WILDCARD: Final = regex(r"\*|\?\w")
-_NUMBER: Final = regex(r"[-+]?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?$")
+_PIECE: Final = re.compile(r'"((?:\\.|[^"\\])*)"|((?:\\.|[^\s"\\])+)|(["\\])', re.DOTALL)
+_ESCAPED: Final = re.compile(r"\\.")
+_WILDCARD: Final = re.compile(r"\*|\?\w")
+_NUMBER: Final = re.compile(r"[-+]?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?$")
 
 
 class FullText:

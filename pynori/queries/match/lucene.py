@@ -12,8 +12,9 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final, TypeAlias
 
+import msgspec
+
 from pynori.errors import InvalidQuery
-from pynori.lazy import frozen
 from pynori.limits import SEARCH_DEPTH_MAX, SEARCH_TERMS_MAX
 from pynori.queries.match.patterns import unescape
 
@@ -28,45 +29,39 @@ class Occur(Enum):
     MUST_NOT = "must not"
 
 
-@frozen
-class Term:
+class Term(msgspec.Struct, frozen=True):
     """One word; the analyzer may make several tokens of it."""
 
     text: str
 
 
-@frozen
-class Phrase:
+class Phrase(msgspec.Struct, frozen=True):
     """Words that follow each other, at most `slop` places off."""
 
     text: str
     slop: int = 0
 
 
-@frozen
-class Pattern:
+class Pattern(msgspec.Struct, frozen=True):
     """A word with `*` for any text and `?` for any one character."""
 
     text: str
 
 
-@frozen
-class Regex:
+class Regex(msgspec.Struct, frozen=True):
     """Terms that a regular expression fits."""
 
     text: str
 
 
-@frozen
-class Fuzzy:
+class Fuzzy(msgspec.Struct, frozen=True):
     """Words that are like this one. similarity: a share from 0 to 1, or from 1 on the number of edits."""
 
     text: str
     similarity: float = FUZZY_DEFAULT
 
 
-@frozen
-class Range:
+class Range(msgspec.Struct, frozen=True):
     """Terms between two; None is open."""
 
     low: str | None
@@ -75,29 +70,25 @@ class Range:
     include_high: bool
 
 
-@frozen
-class Everything:
+class Everything(msgspec.Struct, frozen=True):
     """All entries; within a field, all that have it."""
 
 
-@frozen
-class InField:
+class InField(msgspec.Struct, frozen=True):
     """A condition about another field."""
 
     field: str
     node: Node
 
 
-@frozen
-class Boosted:
+class Boosted(msgspec.Struct, frozen=True):
     """A condition that counts `factor` times in the score."""
 
     node: Node
     factor: float
 
 
-@frozen
-class Clauses:
+class Clauses(msgspec.Struct, frozen=True):
     """Conditions side by side. One of those that SHOULD match has to, when none MUST."""
 
     clauses: tuple[tuple[Occur, Node], ...]

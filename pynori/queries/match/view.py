@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from pynori.lazy import frozen
+import msgspec
+
 from pynori.limits import VECTOR_CANDIDATES_DEFAULT
 
 if TYPE_CHECKING:
@@ -22,8 +23,7 @@ def _default_spatial(field: str) -> SpatialOptions:
     return SpatialOptions()
 
 
-@frozen
-class IndexView:
+class IndexView(msgspec.Struct, frozen=True):
     """One index as of one commit.
 
     auto: it was made for queries, so paths name its fields. reduced: its entries are groups. declared: the fields

@@ -8,13 +8,12 @@ from typing import Final
 
 from pynori.errors import LimitExceeded
 from pynori.indexes.entries import INTEGER_MAX, INTEGER_MIN
-from pynori.lazy import regex
 from pynori.limits import QUERY_TEXT_PART_SIZE_BYTES_MAX
 from pynori.queries.values import Scalar
 from pynori.text.filters import lower
 
 _DOUBLE_DIGITS: Final = 15  # that every double keeps
-_NUMBER: Final = regex(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
+_NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
 _TRUTHS: Final[dict[str, bool]] = {"true": True, "false": False}
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Final
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import AutoField, AutoGroup, count_field, sum_field
-from pynori.lazy import regex
 from pynori.rql.ast import (
     Call,
     Expression,
@@ -27,7 +27,7 @@ AGGREGATIONS: Final = ("sum", "count")
 GROUP_FIELDS: Final = frozenset(("key", *AGGREGATIONS))
 # A comment or a text, which is passed over, or a call of sum() with the path that its function gives. What is not
 # closed counts to its end, so that no character is read twice.
-_SCRIPT_SUM: Final = regex(
+_SCRIPT_SUM: Final = re.compile(
     r"""//.*|/\*[\s\S]*?(?:\*/|\Z)|'(?:[^'\\\n]|\\.)*'?|"(?:[^"\\\n]|\\.)*"?|(?<![\w$.])(?P<call>sum)\s*\("""
     r"(?:[\s(]*(?P<name>\w+)[\s)]*=>\s*(?P=name)\.(?P<path>\w+(?:\.\w+)*)\s*\))?"
 )

@@ -8,12 +8,11 @@ for it. requirements.py says what that one must hold.
 from __future__ import annotations
 
 import sys
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import AutoIndexDefinition
-from pynori.lazy import frozen
 from pynori.limits import RQL_CACHED_QUERIES
 from pynori.queries.plan.grouping import with_group_fields
 from pynori.queries.plan.requirements import reasons_of, requirements_of
@@ -37,7 +36,7 @@ class Access(Enum):
     AUTO_INDEX = "auto index"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Page:
     """Which results the answer gives: from `skip` on, at most `take`. limited: the limit that the text itself sets."""
 
@@ -46,7 +45,7 @@ class Page:
     limited: int | None = None
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Plan:
     """The way to the documents, and what it needs.
 

@@ -11,8 +11,9 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+import msgspec
+
 from pynori.errors import InvalidQuery
-from pynori.lazy import frozen
 from pynori.limits import QUERY_HIGHLIGHT_FRAGMENTS_MAX, QUERY_HIGHLIGHT_SIZE_MAX
 from pynori.queries import memory
 from pynori.queries.options import Options
@@ -48,8 +49,7 @@ FRAGMENT_LENGTH_MIN = 18  # a mark with its margins
 Analyze = Callable[[str], Iterable[Token]]
 
 
-@frozen
-class Highlight:
+class Highlight(msgspec.Struct, frozen=True):
     """One `highlight(field, length, count, $options)`.
 
     group_key: the field whose value names a result; None: its id does.
@@ -120,8 +120,7 @@ class Wanted:
         return number
 
 
-@frozen
-class WordMark:
+class WordMark(msgspec.Struct, frozen=True):
     """A word that the search looks for. start, end: where it stands. number: that of the wanted token."""
 
     start: int

@@ -14,7 +14,6 @@ import msgspec
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import count_field, sum_field
-from pynori.lazy import frozen
 from pynori.queries import values
 from pynori.queries.json_text import (
     METADATA,
@@ -100,8 +99,7 @@ class ScriptRunner(Protocol):
     def run(self, rows: Sequence[Row]) -> list[bytes]: ...
 
 
-@frozen
-class Sources:
+class Sources(msgspec.Struct, frozen=True):
     """What projections read beside the documents.
 
     script: makes a runner of an expression in JavaScript. kept: rows hold the fields that the index stores.

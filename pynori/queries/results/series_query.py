@@ -101,7 +101,7 @@ class SeriesQuery:
 
     def _levels_above(self, rollup: Series, collection: str) -> Levels:
         """The levels of the series of which a query names a rollup."""
-        raw = replace(rollup, name=rollup.name.partition(ROLLUP_SEPARATOR)[0])
+        raw = msgspec.structs.replace(rollup, name=rollup.name.partition(ROLLUP_SEPARATOR)[0])
         return Levels(raw, self._configuration.policies_of(collection).chain, self._now)
 
     def _source(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> Series:
@@ -187,12 +187,12 @@ def _with_whole_rollups(part: Range, levels: Levels, parts: list[tuple[Series, i
     if low > high:
         return part, low, high
     if (frame := levels.rollup_at(parts, low)) is not None and frame[0] < low:
-        part, low = replace(part, low_ticks=frame[0] * TICKS_PER_MS), frame[0]
+        part, low = msgspec.structs.replace(part, low_ticks=frame[0] * TICKS_PER_MS), frame[0]
     if (frame := levels.rollup_at(parts, high)) is not None:
         if low < frame[0] == high:
             high -= 1
         elif high < frame[1] - 1:
-            part = replace(part, high_ticks=frame[1] * TICKS_PER_MS)
+            part = msgspec.structs.replace(part, high_ticks=frame[1] * TICKS_PER_MS)
     return part, low, high
 
 
