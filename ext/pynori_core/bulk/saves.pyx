@@ -1,6 +1,7 @@
-"""The save of a session as one batch for the writer: puts, deletes, simple patches, increments and appends.
+"""The fast path of a session's save: reads its JSON commands straight into one batch for the writer.
 
-Like the reader of `commands.pyx`, this one refuses nothing: it stops before whatever it does not know.
+It handles puts, deletes, simple patches, increments of counters and appends to time series. Like the reader in
+`commands.pyx`, it reports no errors: it stops before a command that it does not handle, and Python reads that one.
 """
 
 from libc.stdint cimport uint16_t
@@ -17,21 +18,24 @@ from pynori_core.documents import pack_sent_entries
 cdef enum:
     CHANGE_BYTES_MAX = 65536           # of the JSON of one command that is neither put nor delete
     CHANGES_MAX = 1024                 # such commands in one save
-    SERIES_NAME_BYTES_MAX = 256        # SERIES_NAME_SIZE_BYTES_MAX
-    SERIES_VALUES_MAX = 32             # as in pynori/limits.py
-    COUNTER_INCREMENT = 1              # as in writer/counters.pyx
+    # Appends beyond these two bounds are left to the general path, which enforces the limits of pynori/limits.py.
+    SERIES_NAME_BYTES_MAX = 256
+    SERIES_VALUES_MAX = 32
 
-cdef packed struct CounterOperation:   # the same
-    uint8_t action
-    uint16_t name_size
-    int64_t number
+cdef extern from "pynori_counters.h":
+    enum:
+        COUNTER_INCREMENT "PYN_COUNTER_INCREMENT"
+    ctypedef struct CounterOperation "pyn_counter_operation":
+        uint8_t action
+        uint16_t name_size
+        int64_t number
 
 cdef bytes APPENDED = b"TimeSeries"
 
 
 @cython.final
 cdef class Save:
-    """steps_of: gives the ScriptSteps of a patch's source, or None."""
+    """The commands of one save. `steps_of` compiles a patch's source to ScriptSteps, or returns None."""
 
     cdef readonly Batch batch
     cdef readonly bint has_patches     # the writer may decline them
@@ -192,7 +196,7 @@ cdef bytes patch_read(Save save, const BlittableValue* command, Span kind, Comma
 cdef tuple counters_read(const BlittableValue* command, CommandParts* parts, Output* body):
     """The id and the names as they were sent; None unless all operations are increments."""
     cdef BlittableValue counters, operations, operation, delta
-    cdef CounterOperation made
+    cdef CounterOperation increment
     cdef ExtensionOrder order
     cdef list names = []
     cdef uint32_t index, found
@@ -213,8 +217,10 @@ cdef tuple counters_read(const BlittableValue* command, CommandParts* parts, Out
         found = type_at(&operation, "Delta", &delta)
         if name.data[0] <= c' ' or found not in (BLITTABLE_NULL, BLITTABLE_INTEGER):
             return None
-        made = CounterOperation(COUNTER_INCREMENT, <uint16_t>name.size, 1 if found == BLITTABLE_NULL else delta.integer)
-        output_append(body, &made, sizeof(CounterOperation))
+        increment.action = COUNTER_INCREMENT
+        increment.name_size = <uint16_t>name.size
+        increment.number = 1 if found == BLITTABLE_NULL else delta.integer
+        output_append(body, &increment, sizeof(CounterOperation))
         output_append(body, name.data, name.size)
         names.append(name.data[:name.size])
     return (id.data[:id.size], names) if id.size else None

@@ -1,4 +1,7 @@
-"""Start and step walks over documents; match patterns."""
+"""Lists the documents of a snapshot, and matches their ids against wildcard patterns.
+
+A walk is an iterator over documents. This file starts one and advances it; listing.pxd declares its state.
+"""
 
 from libc.string cimport memcmp, memcpy
 
@@ -13,34 +16,9 @@ cdef enum:
 
 # ---- patterns
 
-cdef bint wildcard(const uint8_t* pattern, size_t size, const uint8_t* text, size_t text_size) noexcept nogil:
-    """One pattern against the whole text. `*` any bytes, `?` one character. Linear but for the last star's retries."""
-    cdef size_t p = 0
-    cdef size_t t = 0
-    cdef size_t star = size
-    cdef size_t star_text = 0
-    while t < text_size:
-        if p < size and pattern[p] == c'*':
-            star = p
-            star_text = t
-            p += 1
-        elif p < size and pattern[p] == c'?':
-            p += 1
-            t += 1
-            while t < text_size and (text[t] & 0xC0) == 0x80:
-                t += 1
-        elif p < size and pattern[p] == text[t]:
-            p += 1
-            t += 1
-        elif star < size:
-            star_text += 1
-            t = star_text
-            p = star + 1
-        else:
-            return False
-    while p < size and pattern[p] == c'*':
-        p += 1
-    return p == size
+cdef extern from "pynori_wildcard.h":
+    bint wildcard "pyn_wildcard"(const uint8_t* pattern, size_t size, const uint8_t* text,
+                                 size_t text_size) noexcept nogil
 
 
 cdef bint pattern_match(const uint8_t* patterns, size_t size, const uint8_t* text, size_t text_size) noexcept nogil:

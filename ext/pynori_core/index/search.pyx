@@ -1,4 +1,8 @@
-"""Make intervals, walk terms, look at entries."""
+"""Finds the entries of an index whose terms satisfy a condition, such as a range, a prefix or a wildcard.
+
+There are two ways to do that: walk the field's terms in an interval of keys and collect their entries, or test each
+candidate entry by itself. The costs below estimate which of them is cheaper.
+"""
 
 from libc.string cimport memcmp, memcpy, memset
 
@@ -8,17 +12,17 @@ from pynori_core.base cimport (
 from pynori_core.trees cimport Value, cursor_init, cursor_next, cursor_seek, cursor_seek_before, cursor_value
 
 cdef enum:
-    BEHIND_SIZE = 9                # so many FF behind a term lie behind all keys of it
-    BLOCK_COST_NS = 25             # about what it takes to step to a block,
-    ID_COST_NS = 2                 # to take an id from it,
-    ENTRY_COST_NS = 100            # and to look at an entry
-    TEXT_COST_NS = 60              # and at the text of a term
-    COLUMN_COST_NS = 60            # and at its place in a column,
-    ARRAY_COST_NS = 3              # and in a column that is in memory
-    SCAN_COST_NS = 2               # and an entry in passing, when all of a column is looked at
-    LOOKS_AT_ONCE = 256            # that wait for memory together
+    BEHIND_SIZE = 9                # a term followed by this many FF bytes sorts after all keys of that term
+    BLOCK_COST_NS = 25             # the approximate time to step to a block of ids
+    ID_COST_NS = 2                 # to take one id from a block
+    ENTRY_COST_NS = 100            # to read one entry
+    TEXT_COST_NS = 60              # to test the text of one term
+    COLUMN_COST_NS = 60            # to read an entry's value from a stored column
+    ARRAY_COST_NS = 3              # to read it from a column that is in memory
+    SCAN_COST_NS = 2               # to pass one entry in a scan of a whole column
+    LOOKS_AT_ONCE = 256            # entries that are fetched from memory together
     COUNT_STEPS_MAX = 256          # blocks that an estimate steps over
-    TRY_SHARE = 3                  # terms are tried first for this part of what looking at all entries takes
+    TRY_SHARE = 3                  # the terms are tried first, for a third of the time that testing all entries takes
 
 
 cdef void test_begin(TermTest* test, uint32_t field) noexcept nogil:
@@ -149,35 +153,9 @@ cdef int prefix_term(IndexTrees* trees, uint32_t field, uint64_t prefix, const u
 
 # ---- texts
 
-cdef bint wildcard(const uint8_t* pattern, size_t size, const uint8_t* text, size_t text_size) noexcept nogil:
-    """`*` any bytes, `?` one character. Linear but for the last star's retries."""
-    cdef size_t p = 0
-    cdef size_t t = 0
-    cdef size_t star = size
-    cdef size_t star_text = 0
-    while t < text_size:
-        if p < size and pattern[p] == c'*':
-            star = p
-            star_text = t
-            p += 1
-        elif p < size and pattern[p] == c'?':
-            p += 1
-            t += 1
-            while t < text_size and (text[t] & 0xC0) == 0x80:
-                t += 1
-        elif p < size and pattern[p] == text[t]:
-            p += 1
-            t += 1
-        elif star < size:
-            star_text += 1
-            t = star_text
-            p = star + 1
-        else:
-            return False
-    while p < size and pattern[p] == c'*':
-        p += 1
-    return p == size
-
+cdef extern from "pynori_wildcard.h":
+    bint wildcard "pyn_wildcard"(const uint8_t* pattern, size_t size, const uint8_t* text,
+                                 size_t text_size) noexcept nogil
 
 cdef extern from "<string.h>":
     void* memmem(const void* text, size_t size, const void* wanted, size_t wanted_size) noexcept nogil

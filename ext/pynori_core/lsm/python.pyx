@@ -1,4 +1,4 @@
-"""Stores, batches, snapshots, scans, exports and ingests as Python objects."""
+"""The Python interface of the log-structured stores: batches, snapshots, scans, exports and ingests."""
 
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -120,11 +120,9 @@ cdef class Snapshot(StoresHandle):
         lsm_snapshot_close(<LsmSnapshot*>self.take())
 
 
-@cython.final
 @cython.no_gc_clear
-cdef class Scan(StoresHandle):
-    """Yields (key, value, expires), and closes itself at the end. After Busy the next step may be tried again."""
-    cdef int flags
+cdef class CursorHandle(StoresHandle):
+    """The base of iterators that own a cursor."""
     cdef bint ended
 
     def __dealloc__(self):
@@ -135,6 +133,13 @@ cdef class Scan(StoresHandle):
 
     def __iter__(self):
         return self
+
+
+@cython.final
+@cython.no_gc_clear
+cdef class Scan(CursorHandle):
+    """Yields (key, value, expires), and closes itself at the end. After Busy the next step may be tried again."""
+    cdef int flags
 
     def __next__(self):
         cdef ErrorDetail error
@@ -163,19 +168,9 @@ cdef class Scan(StoresHandle):
 
 @cython.final
 @cython.no_gc_clear
-cdef class Export(StoresHandle):
+cdef class Export(CursorHandle):
     """Yields the chunks of one store, and closes itself at the end."""
     cdef size_t chunk_bytes
-    cdef bint ended
-
-    def __dealloc__(self):
-        lsm_cursor_close(<LsmCursor*>self.held)
-
-    def close(self):
-        lsm_cursor_close(<LsmCursor*>self.take())
-
-    def __iter__(self):
-        return self
 
     def __next__(self):
         cdef ErrorDetail error

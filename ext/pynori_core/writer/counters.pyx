@@ -20,19 +20,19 @@ from pynori_core.encoding cimport Builder, builder_integer, builder_name, builde
 cdef extern from *:
     ctypedef long long Int128 "__int128"
 
-cdef enum CounterAction:               # as in pynori/documents/counters.py
-    COUNTER_INCREMENT = 1
-    COUNTER_PUT = 2
-    COUNTER_DELETE = 3
-    COUNTER_GET = 4
-    COUNTER_GET_ALL = 5
-    COUNTER_EXPECT = 6
-    COUNTER_EXPECT_NONE = 7
-
-cdef packed struct CounterOperation:   # then the name
-    uint8_t action
-    uint16_t name_size
-    int64_t number
+cdef extern from "pynori_counters.h":
+    enum:
+        COUNTER_INCREMENT "PYN_COUNTER_INCREMENT"
+        COUNTER_PUT "PYN_COUNTER_PUT"
+        COUNTER_DELETE "PYN_COUNTER_DELETE"
+        COUNTER_GET "PYN_COUNTER_GET"
+        COUNTER_GET_ALL "PYN_COUNTER_GET_ALL"
+        COUNTER_EXPECT "PYN_COUNTER_EXPECT"
+        COUNTER_EXPECT_NONE "PYN_COUNTER_EXPECT_NONE"
+    ctypedef struct CounterOperation "pyn_counter_operation":
+        uint8_t action
+        uint16_t name_size
+        int64_t number
 
 
 cdef Int128 counter_sum(const CounterRow* row) noexcept nogil:
