@@ -28,7 +28,7 @@ from queries import COUNTRIES, Pynori, orders, parameters
 from pynori.config import Settings
 from pynori.http.handlers import compare_exchange
 from pynori.queries.request import from_body
-from pynori.queries.service import prepare
+from pynori.queries.service import plan_query
 from pynori.queries.threads import gather
 from pynori.server.server import Server
 
@@ -73,11 +73,11 @@ class Shop:
     async def ask(self, text: str, given: dict[str, Any]) -> bytes:
         request = from_body({"Query": text, "QueryParameters": given})
         opened, server = self.opened, self.server
-        prepared = await prepare(
+        planned = await plan_query(
             opened.database, opened.indexes, request, server.scripts, server.clock,
             compare_exchange.finder(server.state, "Shop"), server.state.raft_index, opened.running_queries,
         )  # fmt: skip
-        execution = prepared.begin()
+        execution = planned.begin()
         found, _ = gather(execution.pieces())
         execution.close()
         return found

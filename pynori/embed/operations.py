@@ -75,8 +75,9 @@ class HeldOperations:
                     if patches
                     else by_query.deletion(parts.database)
                 )  # fmt: skip
-                prepared, options = await queries.prepare(request), by_query.ByQueryOptions()
-                return int((await by_query.run(prepared, threads, work, options, _Unwatched(), parts.clock))["Total"])
+                planned = await queries.plan(request)
+                options = by_query.ByQueryOptions()
+                return int((await by_query.run(planned, threads, work, options, _Unwatched(), parts.clock))["Total"])
 
         return parts.on_loop(change)
 

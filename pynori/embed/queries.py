@@ -1,7 +1,8 @@
-"""The server's indexes and query service inside this process, without a socket.
+"""Queries and indexes of an embedded database. They use the server's code, without a socket.
 
-They live on the event loop of the database's parts. It plans a query and waits for the index; the caller's thread then
-reads the result.
+A query goes to the first of three places that can run it: a prepared query in the caller's thread, a prepared query on
+the database's event loop, or the general path. On the general path the loop plans the query and waits for its index,
+and the caller's thread then reads the results.
 """
 
 from __future__ import annotations
@@ -14,28 +15,31 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from pynori_core.plans import PreparedResult
 
 from pynori import limits
 from pynori.api.cancellation import CANCELLED, on_cancel
 from pynori.embed.definitions import FolderDefinitions
-from pynori.embed.near_queries import NearQueries
+from pynori.embed.direct_queries import DirectQueries
 from pynori.embed.parts import CLOSED, EmbeddedParts
 from pynori.errors import DatabaseClosed, OperationCanceled
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
-from pynori.queries.ready import ReadyQueries
+from pynori.queries.prepared.cache import PreparedQueries
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.running import RunningQueries
-from pynori.queries.service import Prepared, prepare
+from pynori.queries.service import PlannedQuery, plan_query
 
 
 class EmbeddedQueries(Part):
-    """A part that opens with the first query, and closes with the others. Any thread may call it."""
+    """Opens at the first query, and closes with the database's other parts. Any thread may call it."""
 
     def __init__(self, embedded: EmbeddedParts) -> None:
         self._embedded = embedded
-        self._database, self._clock, self._thread = embedded.database, embedded.clock, embedded.thread
+        self._database = embedded.database
+        self._clock = embedded.clock
+        self._thread = embedded.thread
         self._on_loop = embedded.on_loop
         self._running = RunningQueries()
         embedded.open_on_loop(self._open, self._close_unused)
@@ -50,8 +54,8 @@ class EmbeddedQueries(Part):
         except BaseException:
             await self.indexes.close()
             raise
-        self._ready = ReadyQueries(database, self.indexes, self._clock)
-        self._near = NearQueries(database, self.indexes, self._clock, self._on_loop)
+        self._prepared = PreparedQueries(database, self.indexes, self._clock)
+        self._direct = DirectQueries(database, self.indexes, self._clock, self._on_loop)
         database.note_commit()
         self._embedded.parts.add(self)
 
@@ -60,53 +64,61 @@ class EmbeddedQueries(Part):
         await self.indexes.close()
 
     async def close(self) -> None:
-        for each in self._running.all():
-            each.job.cancel(DatabaseClosed(CLOSED))
+        for query in self._running.all():
+            query.job.cancel(DatabaseClosed(CLOSED))
         async with self.indexes.steady():  # a call that makes an index must not be cut off
             calls = self._embedded.cancel_calls()
         await calls
         await self.indexes.close()
 
     def answer(self, body: bytes) -> bytes:
-        """The answer to the body of `POST /queries`."""
+        """Return the response to a body of `POST /queries`."""
         try:
             return self._answer(body)
         except Exception as error:
-            if self._embedded.is_closed:  # whatever the query has made of an index that closed under it
+            if self._embedded.is_closed:  # the error then comes from an index that was closed during the query
                 raise DatabaseClosed(CLOSED) from error
             raise
 
     def _answer(self, body: bytes) -> bytes:
-        if (answer := self._near.try_answer(body)) is not None:
-            return answer
-        prepared = self._on_loop(partial(self._prepare, body))
-        if isinstance(prepared, bytes):
-            return prepared
-        step = partial(prepared.job.step, partial(_whole, prepared), limits.QUERY_TIME_MS_DEFAULT, _late, of_cpu=True)
+        response = self._direct.run_directly(body)
+        if response is not None:
+            return response
+        response_or_plan = self._on_loop(partial(self._run_prepared_or_plan, body))
+        if isinstance(response_or_plan, bytes):
+            return response_or_plan
+        return self._execute(response_or_plan)
+
+    def _execute(self, planned: PlannedQuery) -> bytes:
+        """Read the whole response of a planned query, within the limit of CPU time."""
+        read = partial(_read_response, planned)
+        step = partial(planned.job.step, read, limits.QUERY_TIME_MS_DEFAULT, _timeout_error, of_cpu=True)
         if asyncio._get_running_loop() is None:
-            with on_cancel(partial(prepared.job.cancel, OperationCanceled(CANCELLED))):
+            with on_cancel(partial(planned.job.cancel, OperationCanceled(CANCELLED))):
                 return step()
         # Scripts refuse to hold up an event loop, and the cells of a notebook run in one.
         try:
             return self._thread.pool.submit(step).result()
         finally:
-            prepared.job.cancel(OperationCanceled("the query was cancelled"))
+            planned.job.cancel(OperationCanceled("the query was cancelled"))
 
-    async def _prepare(self, body: bytes) -> Prepared | bytes:
-        """A small query that has come before gets its answer at once."""
-        if (ready := self._ready.answer(body)) is not None:
-            return ready[0]
-        return await self.prepare(from_body(msgspec.json.decode(body), body))
+    async def _run_prepared_or_plan(self, body: bytes) -> PlannedQuery | bytes:
+        """Return the response of a prepared query, or else plan the query for the general path."""
+        outcome = self._prepared.try_run(body)
+        if isinstance(outcome, PreparedResult):
+            return outcome.body
+        return await self.plan(from_body(msgspec.json.decode(body), body))
 
-    async def prepare(self, request: QueryRequest) -> Prepared:
+    async def plan(self, request: QueryRequest) -> PlannedQuery:
+        """Plan a query and wait for its index. An embedded database has no compare-exchange values."""
         database = self._database
-        return await prepare(
+        return await plan_query(
             database, self.indexes, request, database.scripts, self._clock, lambda key: None, 0, self._running
         )
 
     def definitions(self) -> list[dict[str, Any]]:
         async def read() -> list[dict[str, Any]]:
-            return [each.to_json() for each in self.indexes.all()]
+            return [index.to_json() for index in self.indexes.all()]
 
         return self._on_loop(read)
 
@@ -120,10 +132,10 @@ class EmbeddedQueries(Part):
         self._on_loop(lambda: self.indexes.delete(name))
 
 
-def _whole(prepared: Prepared) -> bytes:
-    with contextlib.closing(prepared.begin()) as execution:
+def _read_response(planned: PlannedQuery) -> bytes:
+    with contextlib.closing(planned.begin()) as execution:
         return b"".join(execution.pieces())
 
 
-def _late() -> Exception:
+def _timeout_error() -> Exception:
     return OperationCanceled(f"the query took longer than {limits.QUERY_TIME_MS_DEFAULT // 1_000} s. Narrow it.")

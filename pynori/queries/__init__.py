@@ -1,4 +1,6 @@
-"""From a query's text to its answer: `service` goes through `plan`, `match` and `results`.
+"""Executes queries.
 
-Each folder uses only those before it. What stands beside them is used by all of them, or uses all of them.
+The general path is in `service.py`. It takes a parsed query through three folders, each of which uses only those before
+it: `plan` decides how the query is executed, `match` finds what it selects, and `results` writes the response.
+`prepared` is the fast path for queries that come again. The other modules are shared by these folders, or drive them.
 """

@@ -28,7 +28,7 @@ from pynori.errors import (
 )
 from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
 from pynori.queries.json_text import decode, encode
-from pynori.queries.service import Prepared
+from pynori.queries.service import PlannedQuery
 from pynori.queries.threads import QueryThreads
 from pynori.rql.ast import FunctionDeclaration, Path, Query
 from pynori.runtime.scheduling import jobs
@@ -64,19 +64,19 @@ Work = Callable[[list[str]], Awaitable[list[dict[str, Any]]]]
 
 
 async def run(
-    prepared: Prepared, threads: QueryThreads, work: Work, options: ByQueryOptions, operation: WatchedOperation,
+    planned: PlannedQuery, threads: QueryThreads, work: Work, options: ByQueryOptions, operation: WatchedOperation,
     clock: Clock,
 ) -> dict[str, Any]:  # fmt: skip
     """Work off everything that the query finds; returns the operation's result.
 
     Raises OperationCanceled, OperationFailed.
     """
-    _require_documents(prepared)
-    execution = await threads.run(prepared.begin, prepared.job)
+    _require_documents(planned)
+    execution = await threads.run(planned.begin, planned.job)
     details: list[dict[str, Any]] = []
     done = 0
     try:
-        _require_documents(prepared)  # its index may have been replaced meanwhile
+        _require_documents(planned)  # its index may have been replaced meanwhile
         if execution.facts.is_stale and not options.allow_stale:
             raise OperationFailed(
                 f"Cannot perform bulk operation. Index '{execution.facts.index_name}' is stale; "
@@ -84,7 +84,7 @@ async def run(
             )
         operation.progress = {"Processed": 0, "Total": execution.facts.total}
         size = min(BY_QUERY_BATCH, options.operations_max or BY_QUERY_BATCH)
-        batches = batches_of(execution, size, threads, prepared.job)
+        batches = batches_of(execution, size, threads, planned.job)
         following: list[str] = await anext(batches, [])
         while batch := following:
             following = await anext(batches, [])
@@ -92,7 +92,7 @@ async def run(
                 work.following = following
             operation.check_killed()
             began_ms = clock.monotonic_ms()
-            results = await prepared.job.step(partial(work, batch))
+            results = await planned.job.step(partial(work, batch))
             done += len(batch)
             if options.details:
                 details += results[: BY_QUERY_DETAILS_MAX - len(details)]
@@ -102,11 +102,11 @@ async def run(
         execution.close()
         if isinstance(work, _Patching) and work.processed > done:  # a large batch has failed after its first part
             operation.progress = {"Processed": work.processed, "Total": execution.facts.total}
-    return {"Total": done, "Query": prepared.request.text, "Details": details if options.details else []}
+    return {"Total": done, "Query": planned.request.text, "Details": details if options.details else []}
 
 
-def _require_documents(prepared: Prepared) -> None:
-    if prepared.finds_groups:
+def _require_documents(planned: PlannedQuery) -> None:
+    if planned.finds_groups:
         raise OperationFailed(
             "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
             "their results are not documents"

@@ -1,7 +1,8 @@
-"""From a request to its answer in the making: parse, plan, wait for the index, then match.
+"""The general path of a query, which handles every request that no prepared query does (`prepared/`).
 
-`prepare` does what is short and waits; it belongs on the event loop. `Prepared.begin` reads, and belongs in a thread
-(threads.py).
+It has two stages. `plan_query` parses and plans the query and waits for its index; it runs on the event loop.
+`PlannedQuery.begin` then opens snapshots and finds the matches; it reads, so it normally runs in a thread (threads.py).
+The `Execution` that it returns writes the response piece by piece.
 """
 
 from __future__ import annotations
@@ -46,38 +47,54 @@ if TYPE_CHECKING:
     from pynori.indexes.indexes import Indexes
     from pynori.queries.results.highlights import Highlightings
 
-# What makes an answer another one each time, in RQL and in scripts; and what does so each day.
-_EACH_TIME: Final = re.compile(
+# Calls in RQL and in scripts that give another result each time, or each day.
+_VARIES_EACH_TIME: Final = re.compile(
     r"\b(?:now|random|randomUUID|getRandomValues\w*|Date)\s*\(|\bnew\s+Date\b|\b(?:Math|Date)\s*\[", re.IGNORECASE
 )
-_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
+_VARIES_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
+# These fields of a request go into its etag by themselves. `etag_seed` covers the others, which are its options.
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
 _IN_NO_ETAG: Final = ("time_series_names",)  # Node's client always asks for them, and shares prepared queries
-_options_of = attrgetter(*(each.name for each in fields(QueryRequest) if each.name not in _IN_EACH_ETAG + _IN_NO_ETAG))
-INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # they would come after all results
+_options_of = attrgetter(
+    *(field.name for field in fields(QueryRequest) if field.name not in _IN_EACH_ETAG + _IN_NO_ETAG)
+)
+INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # includes that follow all results
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
 
 
-class Prepared:
+class PlannedQuery:
     """A query that is parsed and planned, with its index and its result etag; nothing is open yet."""
 
     __slots__ = (
-        "_began_ms", "_clock", "_database", "_index", "_indexes", "_loop", "_running", "_scripts", "_sorters",
-        "_timings", "job", "plan", "request", "result_etag", "values",
-    )  # fmt: skip
+        "_began_ms",
+        "_clock",
+        "_database",
+        "_index",
+        "_indexes",
+        "_loop",
+        "_running",
+        "_scripts",
+        "_sorters",
+        "_timings",
+        "job",
+        "plan",
+        "request",
+        "result_etag",
+        "values",
+    )
 
     def __init__(
         self,
         database: Database,
         indexes: Indexes,
-        planned: Plan,
+        query_plan: Plan,
         request: QueryRequest,
         values: Values,
         index: OpenIndex | None,
         scripts: Scripts,
         clock: Clock,
         timings: Timings | None,
-        moved: int,
+        raft_index_seen: int,
         sorters: Mapping[str, str],
         running: RunningQueries,
         began_ms: float,
@@ -93,14 +110,18 @@ class Prepared:
         self._sorters = sorters
         self._running = running
         self.job = Job(database.id)
-        self.plan = planned
+        self.plan = query_plan
         self.request = request
         self.values = values
-        seed = etag_seed(database, index, request, sorters, moved, _moment_in(request.text, values))
+        seed = etag_seed(database, index, request, sorters, raft_index_seen, _time_read_by(request.text, values))
         self.result_etag = result_etag(
-            seed, 0 if index is None else index.txn_id, request.text, request.start, request.page_size,
+            seed,
+            0 if index is None else index.txn_id,
+            request.text,
+            request.start,
+            request.page_size,
             encode(request.parameters),
-        )  # fmt: skip
+        )
 
     @property
     def is_volatile(self) -> bool:
@@ -113,9 +134,9 @@ class Prepared:
         return self._index is not None and self._index.is_reduced
 
     def begin(self) -> Execution:
-        """Open snapshots and match. Blocks; belongs in a thread."""
-        # The index first: what it has seen, the documents' snapshot has too.
-        view = self._view()
+        """Open the snapshots and find the matches. This blocks. The caller must close the execution."""
+        # The index comes first, so that the snapshot of the documents has all that the index has seen.
+        view = self._open_view()
         try:
             documents = self._database.snapshot()
         except BaseException:
@@ -123,14 +144,14 @@ class Prepared:
                 view.snapshot.close()
             raise
         name = way(self.plan) if view is None else view.name
-        run = self._running.begin(name, self.request, self._clock.now(), self._clock.monotonic_ms(), self.job)
+        running_query = self._running.begin(name, self.request, self._clock.now(), self._clock.monotonic_ms(), self.job)
         account = self.job.memory = self._database.query_memory.open()
 
         def close() -> None:
             if account is not None:
                 account.close()
-            run.job.close = None
-            self._running.end(run)
+            running_query.job.close = None
+            self._running.end(running_query)
             documents.close()
             if view is not None:
                 view.snapshot.close()
@@ -138,12 +159,12 @@ class Prepared:
         self.job.close = close
         try:
             self.job.brake_with(None if view is None else view.snapshot.stop_after)
-            return self._execution(view, documents, run, close)
+            return self._execution(view, documents, running_query, close)
         except BaseException:
             close()
             raise
 
-    def _view(self) -> IndexView | None:
+    def _open_view(self) -> IndexView | None:
         """Open the index. If it was deleted or reset while the query waited for a thread, wait for it again."""
         while self._index is not None:
             try:
@@ -164,52 +185,77 @@ class Prepared:
         return None
 
     def _execution(
-        self, view: IndexView | None, documents: DocumentSnapshot, run: RunningQuery, close: Callable[[], None]
+        self,
+        view: IndexView | None,
+        documents: DocumentSnapshot,
+        running_query: RunningQuery,
+        close: Callable[[], None],
     ) -> Execution:
-        """Match, and choose what makes results of what was found."""
-        query, request = self.plan.query, self.request
-        parameters, value_of = request.exact_parameters, self._database.value_of
+        """Find the matches, and choose the projector that turns them into results."""
+        query = self.plan.query
+        request = self.request
+        parameters = request.exact_parameters
+        value_of = self._database.value_of
         scripts = QueryScripts(query, parameters, documents, self._scripts, self._sorters, value_of, self._database.id)
         distinct = query.select is not None and query.select.distinct
-        kept = view is not None and not view.auto and request.projection not in FROM_DOCUMENTS
-        omits = kept and self._index is not None and omits_missing(query, self._index.stores)
-        sources = Sources(self.values, scripts.runner, kept, request.projection, distinct, omits)
+        reads_stored = view is not None and not view.auto and request.projection not in FROM_DOCUMENTS
+        omits_absent = reads_stored and self._index is not None and omits_missing(query, self._index.stores)
+        sources = Sources(self.values, scripts.runner, reads_stored, request.projection, distinct, omits_absent)
         projector: Projector | None = None
         highlights: Highlightings | None = None
         if view is None:
             found = without_index(self.plan, documents, self.plan.matched_page)
         else:
             is_of_documents = query.select is None or is_intersection(query)
-            once = is_of_documents and not request.skip_duplicate_checking and request.debug != "entries"
-            reading = IndexedQuery(
-                self.plan, view, documents, self.values, scripts.find, once=once, keeps=kept, sort=scripts.sort
+            drops_duplicates = is_of_documents and not request.skip_duplicate_checking and request.debug != "entries"
+            indexed = IndexedQuery(
+                self.plan,
+                view,
+                documents,
+                self.values,
+                scripts.find,
+                once=drops_duplicates,
+                keeps=reads_stored,
+                sort=scripts.sort,
             )
             with span(self._timings, "Match"):
                 if selects_by_terms(query):
-                    found, projector = through_terms(reading)
+                    found, projector = through_terms(indexed)
                 else:
-                    found = reading.found(self.plan.matched_page)
+                    found = indexed.found(self.plan.matched_page)
             if request.debug == "entries":
                 projector = RawEntries(view.snapshot)
-            if included(reading.plan.query, "highlight"):
+            if included(indexed.plan.query, "highlight"):
                 from pynori.queries.results.highlights import highlightings_of
 
-                highlights = highlightings_of(query, self.values, view.analyzer, reading.words.searched)
-        facts = Facts(run.index_name, self._database.options.node_tag, self.result_etag)
+                highlights = highlightings_of(query, self.values, view.analyzer, indexed.words.searched)
+        facts = Facts(running_query.index_name, self._database.options.node_tag, self.result_etag)
         facts.is_stale = view is not None and view.is_stale
         if projector is None and "timeseries" in request.text.lower():
-            projector = self._series(scripts, sources, facts)
+            projector = self._series_projector(scripts, sources, facts)
         filter = None if query.filter is None else Filter(query, self.values, documents, scripts)
         return Execution(
-            self.plan, found, projector or projector_of(query, sources), facts, documents, self.values, self._clock,
-            metadata_only=request.metadata_only, close=close, highlights=highlights, timings=self._timings,
-            running=run, included=scripts.included, filter=filter, unranked_score=unranked_score(query, self._index),
+            self.plan,
+            found,
+            projector or projector_of(query, sources),
+            facts,
+            documents,
+            self.values,
+            self._clock,
+            metadata_only=request.metadata_only,
+            close=close,
+            highlights=highlights,
+            timings=self._timings,
+            running=running_query,
+            included=scripts.included,
+            filter=filter,
+            unranked_score=unranked_score(query, self._index),
             began_ms=self._began_ms,
-        )  # fmt: skip
+        )
 
-    def _series(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
+    def _series_projector(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
         """Let scripts call the declared time series; returns the projector when `select` has some."""
-        from pynori.queries.results.series import SeriesFields, SeriesFunctions  # no other query waits for it
+        from pynori.queries.results.series import SeriesFields, SeriesFunctions  # slow to import, and rare
 
         functions = SeriesFunctions(self.plan.query, self.values, self._database.series_configuration)
         scripts.answers = {**scripts.answers, "seriesQuery": functions.for_script}
@@ -222,41 +268,47 @@ class Prepared:
 
 
 def unranked_score(query: Query, index: OpenIndex | None) -> float | None:
-    """The `@index-score` that RavenDB gives a result that nothing ranks; None: it has none."""
+    """Return the `@index-score` that RavenDB gives a result that nothing ranks, or None if it gives none."""
     if index is None:
         return None if query.select is None else 0
     return 1 if index.always_scores else None
 
 
 def etag_seed(
-    database: Database, index: OpenIndex | None, request: QueryRequest, sorters: Mapping[str, str], moved: int = 0,
-    moment: str = "",
-) -> int:  # fmt: skip
-    """A number over everything that an answer depends on, but for the other arguments of `result_etag`."""
-    seen = 0 if index is None else index.etag
-    return etag_number(database.id, database.last_etag, seen, _options_of(request), moved, sorters, moment)
+    database: Database,
+    index: OpenIndex | None,
+    request: QueryRequest,
+    sorters: Mapping[str, str],
+    raft_index_seen: int = 0,
+    timestamp: str = "",
+) -> int:
+    """Hash everything that a response depends on, except for the other arguments of `result_etag`."""
+    index_etag = 0 if index is None else index.etag
+    return etag_number(
+        database.id, database.last_etag, index_etag, _options_of(request), raft_index_seen, sorters, timestamp
+    )
 
 
 def is_volatile(text: str) -> bool:
-    """As in Prepared."""
-    return bool(_EACH_TIME.search(text) or _EACH_DAY.search(text)) or "cmpxchg" in text.lower()
+    """Return whether a query reads the time, random numbers or compare-exchange values."""
+    return bool(_VARIES_EACH_TIME.search(text) or _VARIES_EACH_DAY.search(text)) or "cmpxchg" in text.lower()
 
 
-def _moment_in(text: str, values: Values) -> str:
-    """The time that an answer depends on; empty when it depends on none."""
-    if _EACH_TIME.search(text):
+def _time_read_by(text: str, values: Values) -> str:
+    """Return the time or date that a query's result depends on, or an empty string if it depends on neither."""
+    if _VARIES_EACH_TIME.search(text):
         return values.now.isoformat()
-    return values.now.date().isoformat() if _EACH_DAY.search(text) else ""
+    return values.now.date().isoformat() if _VARIES_EACH_DAY.search(text) else ""
 
 
 def parsed(request: QueryRequest) -> Query:
-    """The tree of a query. Raises InvalidQuery, also for an `update` that nobody carries out."""
+    """Return the syntax tree of a query. Raise InvalidQuery if it is wrong, or has a clause that this route lacks."""
     query = parse(request.text)
     if query.update is not None and not request.patches:
         raise InvalidQuery(
             "update is allowed only in a patch by query, so nothing was changed. Use PATCH /databases/{db}/queries."
         )
-    if request.streams and any(isinstance(each, Path) or each.name in INCLUDED_APART for each in query.includes):
+    if request.streams and any(isinstance(item, Path) or item.name in INCLUDED_APART for item in query.includes):
         raise InvalidQuery(
             "Includes are not supported by this type of query: a stream has only results. "
             "Use load and select, or run the query without streaming."
@@ -264,7 +316,7 @@ def parsed(request: QueryRequest) -> Query:
     return query
 
 
-async def prepare(
+async def plan_query(
     database: Database,
     indexes: Indexes,
     request: QueryRequest,
@@ -273,10 +325,11 @@ async def prepare(
     compare_exchange: Callable[[str], dict[str, Any] | None],
     raft_index: int,
     running: RunningQueries,
-) -> Prepared:
-    """Parse and plan; make the index that the query needs, and wait for it.
+) -> PlannedQuery:
+    """Parse and plan a query, create the automatic index that it needs, and wait for the index.
 
-    compare_exchange: as in Values. raft_index: up to which entry of the cluster's log its values are known here.
+    `compare_exchange` looks up a compare-exchange value by its key. `raft_index` is the last entry of the cluster's log
+    that this node has applied. It goes into the etag of a query that reads the cluster's state.
     """
     began_ms = clock.monotonic_ms()
     values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)
@@ -284,13 +337,26 @@ async def prepare(
     query = await gil.run(is_long, lambda: parsed(request))
     timings = timings_of(query, clock)
     with span(timings, "Plan"):
-        planned = await gil.run(is_long, lambda: plan(query, request, values))
+        query_plan = await gil.run(is_long, lambda: plan(query, request, values))
     index = None
-    if planned.access in (Access.INDEX, Access.AUTO_INDEX):
+    if query_plan.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):
-            index = await open_index(indexes, planned, request.wait_ms)
-    moved = raft_index if any(word in request.text.lower() for word in ("cmpxchg", "timeseries")) else 0
+            index = await open_index(indexes, query_plan, request.wait_ms)
+    reads_cluster_state = any(word in request.text.lower() for word in ("cmpxchg", "timeseries"))
+    raft_index_seen = raft_index if reads_cluster_state else 0
     sorters = indexes.sorters()
-    return Prepared(
-        database, indexes, planned, request, values, index, scripts, clock, timings, moved, sorters, running, began_ms
+    return PlannedQuery(
+        database,
+        indexes,
+        query_plan,
+        request,
+        values,
+        index,
+        scripts,
+        clock,
+        timings,
+        raft_index_seen,
+        sorters,
+        running,
+        began_ms,
     )

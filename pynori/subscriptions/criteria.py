@@ -1,6 +1,6 @@
-"""Reads the query of a subscription, and says which of its work the engine can do alone.
+"""Parses the query of a subscription, and splits its condition into a part for the engine and a part for Python.
 
-There is no index, so `where` means what `filter` means in a query.
+A subscription scans documents and uses no index, so its `where` means what `filter` means in an ordinary query.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from pynori_core.expressions import Program
 
 from pynori import limits
 from pynori.errors import InvalidQuery
-from pynori.expr.compile import compile
 from pynori.queries.json_text import METADATA
 from pynori.queries.values import FUNCTIONS
 from pynori.rql.ast import (
@@ -30,7 +29,6 @@ from pynori.rql.ast import (
     with_children,
 )
 from pynori.rql.calls import check_calls
-from pynori.rql.lower import Lowering
 from pynori.rql.parser import parse
 
 _INCLUDED = ("counters", "timeseries")
@@ -53,25 +51,36 @@ class Criteria:
 
 @lru_cache(maxsize=limits.RQL_CACHED_QUERIES)
 def criteria_of(text: str) -> Criteria:
-    """Raises: InvalidQuery."""
+    """Parse and check the query of a subscription, and split its condition. Raise InvalidQuery if it is wrong."""
     query = parse(text)
     _refuse_clauses(query)
     query = _with_call_methods(query)
-    conditions = tuple(_without_intersect(each) for each in (query.where, query.filter) if each is not None)
-    operands = [part for each in conditions for part in (each.operands if isinstance(each, And) else (each,))]
+    operands: list[Expression] = []  # all of them must hold
+    for clause in (query.where, query.filter):
+        if clause is not None:
+            clause = _without_intersect(clause)
+            operands += clause.operands if isinstance(clause, And) else [clause]
     query = replace(query, where=None, filter=_all_of(operands))
     check_calls(query)
-    for node in (node for each in operands for node in walk(each)):
+    for node in (node for operand in operands for node in walk(operand)):
         if isinstance(node, Parameter):
             raise InvalidQuery(
                 f"a subscription cannot have parameters, got ${node.name}. Write the value in its place."
             )
-    native = [each for each in operands if _is_native(each, query)]
-    test = _all_of(native)
-    condition = None if test is None else compile(Lowering(query.source.alias, query.loads).condition(test))
-    rest = _all_of([each for each in operands if each not in native])
+    native_operands = [operand for operand in operands if _is_native(operand, query)]
+    native_condition = _all_of(native_operands)
+    condition = None if native_condition is None else _compile(native_condition, query)
+    rest = _all_of([operand for operand in operands if operand not in native_operands])
     collection = "" if query.source.kind is SourceKind.ALL_DOCUMENTS else query.source.name
     return Criteria(collection, condition, replace(query, filter=rest))
+
+
+def _compile(condition: Expression, query: Query) -> Program:
+    """Compile a condition for the engine. The compiler is imported here because it would slow every server's start."""
+    from pynori.expr.compile import compile
+    from pynori.rql.lower import Lowering
+
+    return compile(Lowering(query.source.alias, query.loads).condition(condition))
 
 
 def _refuse_clauses(query: Query) -> None:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.queries.test_ready import TEXTS, ample_time  # noqa: F401
+from tests.queries.test_prepared import TEXTS, ample_time  # noqa: F401
 
 PARTS = 6
 QUERIES = "/databases/db/queries"

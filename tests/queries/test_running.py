@@ -9,7 +9,7 @@ import pytest
 
 from pynori.errors import OperationCanceled
 from pynori.queries.request import QueryRequest
-from pynori.queries.service import prepare
+from pynori.queries.service import plan_query
 from tests.queries.conftest import Desk
 
 Run = Callable[[Callable[[Desk], Awaitable[None]]], None]
@@ -25,11 +25,11 @@ def test_a_query_is_listed_and_ended(desk: Run) -> None:
         server = desk.api.server
         opened = server.databases.find("db")
         request = QueryRequest("from Users", streams=True)
-        prepared = await prepare(
+        planned = await plan_query(
             opened.database, opened.indexes, request, server.scripts, server.clock, lambda key: None, 0,
             opened.running_queries,
         )  # fmt: skip
-        execution = prepared.begin()
+        execution = planned.begin()
         results = execution.results()
         next(results)
         shown = (await desk.api.json("GET", f"{PLACE}/running"))["collection/Users"]

@@ -10,7 +10,7 @@ import pytest
 
 from pynori.errors import PynoriError
 from pynori.queries.request import QueryRequest
-from pynori.queries.service import prepare
+from pynori.queries.service import plan_query
 from pynori.runtime.scheduling.query_threads import Pace
 from tests.queries.conftest import Desk
 from tests.waiting import until
@@ -56,7 +56,7 @@ def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run
         opened = server.databases.find("db")
         await desk.put("users/1", "Users", name="Ada")
         await desk.define("ByName", "from u in docs.Users select new { u.name }")
-        prepared = await prepare(
+        planned = await plan_query(
             opened.database, opened.indexes, QueryRequest("from index ByName", wait_ms=30_000), server.scripts,
             server.clock, lambda key: None, 0, opened.running_queries,
         )  # fmt: skip
@@ -69,10 +69,10 @@ def test_a_query_waits_again_for_an_index_that_is_reset_before_it_runs(desk: Run
 
         def answer() -> tuple[bool, bytes]:
             """In one step of the job, since its snapshot may be read only during a step."""
-            with closing(prepared.begin()) as execution:
+            with closing(planned.begin()) as execution:
                 return execution.facts.is_stale, b"".join(execution.pieces())
 
-        answering = asyncio.ensure_future(server.query_threads.run(answer, prepared.job))
+        answering = asyncio.ensure_future(server.query_threads.run(answer, planned.job))
         if not is_rebuilt:
             await until(lambda: opened.indexes.find("ByName").hurry)
             await desk.api.json("POST", "/databases/db/admin/indexes/start", None, 204)
@@ -94,7 +94,7 @@ def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again
         opened = server.databases.find("db")
         await desk.put("users/1", "Users", name="Ada")
         request = QueryRequest("from Users where name = 'Ada'")
-        prepared = await prepare(
+        planned = await plan_query(
             opened.database,
             opened.indexes,
             request,
@@ -109,10 +109,10 @@ def test_a_query_whose_automatic_index_is_deleted_before_it_runs_builds_it_again
         await until(lambda: not opened.indexes._doomed)
 
         def answer() -> bytes:
-            with closing(prepared.begin()) as execution:
+            with closing(planned.begin()) as execution:
                 return b"".join(execution.pieces())
 
-        assert b"users/1" in await server.query_threads.answer(request.text, server.clock, answer, prepared.job)
+        assert b"users/1" in await server.query_threads.answer(request.text, server.clock, answer, planned.job)
         assert [rebuilt.name for rebuilt in opened.indexes.all()] == [index.name]
 
     desk(test)
@@ -178,7 +178,7 @@ def test_a_query_is_checked_against_the_index_that_has_replaced_its_own(desk: Ru
         await desk.put("users/1", "Users", name="Ada")
         await desk.define("ByName", "from u in docs.Users select new { u.name }")
         request = QueryRequest("from index ByName where true and not name = 'Ada'", wait_ms=30_000)
-        prepared = await prepare(
+        planned = await plan_query(
             opened.database,
             opened.indexes,
             request,
@@ -192,6 +192,6 @@ def test_a_query_is_checked_against_the_index_that_has_replaced_its_own(desk: Ru
         await desk.define("ByName", "from u in docs.Users select new { title = u.name }")
         await until(lambda: replaced.successor is not None)
         with pytest.raises(PynoriError, match="not indexed"):
-            await server.query_threads.run(prepared.begin, prepared.job)
+            await server.query_threads.run(planned.begin, planned.job)
 
     desk(test)

@@ -1,5 +1,6 @@
 import asyncio
 from collections.abc import Callable, Hashable
+from enum import Enum
 from typing import Any, ClassVar, Final, Protocol, final, overload
 
 from pynori_core.documents import DocumentSnapshot, DocumentStore
@@ -51,55 +52,73 @@ class Plan:
         self, snapshot: IndexSnapshot, parameters: dict[str, Any], within: Matches | None = None
     ) -> Matches: ...
 
-# ---- ready
+# ---- prepared
 
-# A field of a result: its name, its names among what is stored, its path in the JSON; each name as `"name":`.
-# Last: whether it is left out where it is missing.
+# A field of `select`: its name in the result, the names under which the index may store it, its path in the document,
+# and whether it is left out where it is missing. Each name is written as `"name":`.
 Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...], bool]
 
 @final
-class Call:
-    text: Final[str]
-    parameters: Final[dict[str, Any]]
-    known: Final[Known]
+class PreparedResult:
+    """The response of a prepared query. Its body is empty if the client's cached copy is current."""
 
-def result_etag(seed: int, txn_id: int, text: str, start: int, page_size: int, values: bytes) -> int:
-    """A positive number of 63 bits. txn_id: of the index, or 0. values: the JSON of the parameters."""
+    body: Final[bytes]
+    etag: Final[int]
 
 @final
-class ReadyQuery:
+class Call:
+    """One request for a prepared query."""
+
+    text: Final[str]
+    parameters: Final[dict[str, Any]]
+    entry: Final[CacheEntry]
+
+def result_etag(seed: int, txn_id: int, text: str, start: int, page_size: int, parameters_json: bytes) -> int:
+    """Return the etag of a response, a number of 63 bits. `txn_id` is the index's last commit, or 0 without one."""
+
+@final
+class PreparedQuery:
+    """One shape of a query on one index: where its results come from, and how they are written."""
+
     def __init__(self, documents: DocumentStore, skip: Slot, take: Slot, score: bytes, size_bytes_max: int) -> None:
-        """score: the JSON of that of results which nothing ranks; empty: they have none."""
+        """`score` is the JSON of the score of results that nothing ranks, or empty if they have none."""
     def read_collection(self, name: str) -> None:
-        """Results are documents of a collection."""
-    def read_ids(self, ids: tuple[Slot, ...]) -> None: ...
-    def read_prefix(self, prefix: Slot) -> None: ...
+        """Take the results from the documents of a collection."""
+    def read_ids(self, ids: tuple[Slot, ...]) -> None:
+        """Take the documents that have these ids."""
+    def read_prefix(self, prefix: Slot) -> None:
+        """Take the documents whose ids begin with a prefix."""
     def read_index(
         self, index: IndexStore, is_reduced: bool, is_once: bool, plan_for: Callable[[IndexSnapshot], Plan]
     ) -> None:
-        """Results are entries of an index. `plan_for` is called once for each commit.
+        """Take the results from an index. `plan_for` is called once for each of its commits.
 
-        is_once: a document counts once, by its first entry.
+        With `is_once`, a document that has several matching entries counts once, by the first of them.
         """
-    def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None: ...
+    def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None:
+        """Write only these fields of each result."""
     def include_at(self, paths: tuple[bytes, ...]) -> None:
-        """The documents that the documents of results name at these paths go along."""
+        """Include the documents whose ids the matching documents have at these paths."""
     def project_by(self, project: Callable[[bytes, list[float] | None, bytes], bytes | None]) -> None:
-        """It gets a line for each document, their scores and the JSON of the parameters, and joins its results.
+        """Let a function project the documents.
 
-        With None it declines a document.
+        It gets one document on each line, their scores, and the JSON of the parameters. It returns the results with
+        commas between them, or None to decline.
         """
     def aggregate_by(
         self, aggregate: Callable[[IndexSnapshot, Matches, dict[str, Any]], list[bytes]], plain_names: tuple[bytes, ...]
     ) -> None:
-        """It makes the results of all matches, unless the engine can. plain_names: as JSON, if all facets are plain."""
+        """Let a function compute facets from all matches, unless the engine can.
+
+        The engine can if all facets only count terms. `plain_names` then has their names, as JSON.
+        """
     def finish_by(
         self, finish: Callable[[bytes, DocumentSnapshot, dict[str, Any], float], tuple[bytes, int]], always: bool
     ) -> None:
-        """It makes results and includes of the page's rows, and tells how many it has skipped.
+        """Let a function make the results and includes: always, or once the engine has declined a result.
 
-        It gets a JSON array of `[id, what is stored, score, distance]`, the documents, the parameters, and the
-        milliseconds so far. Unless `always`, it takes over once the engine has declined a result.
+        It gets a JSON array of `[id, stored fields, score, distance]`, the documents, the parameters, and the
+        milliseconds so far. It returns the JSON, and the number of rows that it has skipped.
         """
 
 # ---- workers
@@ -124,40 +143,53 @@ def lift_literals(text: str, parameters: dict[str, Any]) -> str:
 # ---- requests
 
 def is_metadata_only(query_text: str) -> bool | None:
-    """What the query string of a URL asks for; None: it has options that prepared queries do not know."""
+    """Return whether a URL's query string asks for metadata only, or None if it has an option that is unknown here."""
 
-class Known:
-    native: ReadyQuery
-    seed: int
-    facts: bytes
-    until_ms: float
-    commits: int
-    changes: int | None
+class Fallback(Enum):
+    """Where a request has to go when `PreparedRequests.try_run` has no result for it."""
+
+    GENERAL_PATH = "general path"
+    THREAD = "thread"
+
+class CacheEntry:
+    """What is known about one shape of a query. requests.pyx describes the fields."""
+
+    query: PreparedQuery
+    etag_seed: int
+    response_fields: bytes
+    valid_until_ms: float
+    document_commits: int
+    index_changes: int | None
     stale_index: object
-    progress: object
-    rest: int
-    rested: int
+    stale_progress: object
+    backoff: int
+    skips_left: int
     is_slow: Final[bool]
 
 class _Changing(Protocol):
     changes: int
 
-class ReadyRequests:
-    """Base of those of one database.
+class PreparedRequests:
+    """The part of one database's prepared queries that runs for every request.
 
-    A subclass defines `remember(name)` for a new shape, `renew(known, decoded body, metadata only)` for one whose
-    fields no longer hold, `rest(known)` for a failed run, and `may_share(known)`: whether workers may run it now.
+    A subclass sets the three tuples of errors, and defines these methods:
+
+    - `add_shape(key)` puts an entry for a new shape into the cache.
+    - `refresh(entry, decoded_body, metadata_only)` brings an entry up to date, and returns whether it could.
+    - `back_off(entry)` notes that a run was declined.
+    - `may_use_workers(entry)` returns whether workers may run the shape now.
+    - `declined_error()` returns the error for the future of a run that a worker has declined.
     """
 
-    unreadable: ClassVar[tuple[type[Exception], ...]]  # of the subclass: what `decode` raises for wrong JSON
-    unanswered: ClassVar[tuple[type[Exception], ...]]  # likewise: what a run raises beyond the plain case
-    blocking: ClassVar[tuple[type[Exception], ...]]  # likewise: what a run raises that belongs into a thread
-    known: Final[dict[Hashable, Known]]
-    slow_ms: float  # a shape with more CPU time on average is left to `defer`
-    loop_ms_max: float  # so is a single run that takes longer
-    brief_ms: float  # a shape with a mean between these two may run in workers
+    decoding_errors: ClassVar[tuple[type[Exception], ...]]  # what `decode` raises for a malformed body
+    declining_errors: ClassVar[tuple[type[Exception], ...]]  # what a run raises if it needs the general path
+    blocking_errors: ClassVar[tuple[type[Exception], ...]]  # what a run raises if it needs a thread
+    cache: Final[dict[Hashable, CacheEntry]]
+    brief_ms: float  # a shape whose mean CPU time lies between these two may run in workers
     brief_ms_max: float
-    worker_ms_max: float  # for one run there
+    slow_ms: float  # a shape with a higher mean runs in threads
+    loop_ms_max: float  # the deadline of one run on the event loop
+    worker_ms_max: float  # the deadline of one run in a worker
     def __init__(
         self,
         documents: DocumentStore,
@@ -167,25 +199,25 @@ class ReadyRequests:
         now_ms: Callable[[], float] | None,
         indexes: _Changing,
     ) -> None:
-        """now_ms: None stands for the monotonic clock of the system."""
+        """With None for `now_ms`, the system's monotonic clock is read."""
     @property
-    def commits(self) -> int:
-        """Grows with each commit of the documents. A snapshot that begins later sees at least these."""
+    def document_commits(self) -> int:
+        """A number that grows with each commit of the documents. A later snapshot sees at least these commits."""
     @overload
-    def answer(self, body: bytes, metadata_only: bool = False) -> tuple[bytes, int] | None:
-        """The answer to the body of a request, and its result etag; None: it is for `defer` or the general path."""
+    def try_run(self, body: bytes, metadata_only: bool = False) -> PreparedResult | Fallback:
+        """Run the query in a request's body on the event loop, or return where the request has to go."""
     @overload
-    def answer(
-        self, body: bytes, metadata_only: bool, workers: Workers | None, cached: bytes | None = None
-    ) -> tuple[bytes, int] | asyncio.Future[tuple[bytes, int]] | None:
-        """Or the future of a worker's answer, which may fail with what `declined()` of the subclass gives.
+    def try_run(
+        self, body: bytes, metadata_only: bool, workers: Workers | None, cached_etag: bytes | None = None
+    ) -> PreparedResult | asyncio.Future[PreparedResult] | Fallback:
+        """With workers, the outcome may also be a future, which fails with `declined_error()` if they decline.
 
-        cached: the `If-None-Match` of the request. If that is the etag, the answer is empty.
+        `cached_etag` is the request's `If-None-Match`. If it is current, the result has no body.
         """
-    def defer(self, body: bytes, metadata_only: bool = False, is_cold: bool = False) -> Call | None:
-        """What `run` takes, for a body that `answer` has left because it is slow; else None.
+    def call_for_thread(self, body: bytes, metadata_only: bool = False, is_cold: bool = False) -> Call | None:
+        """Return the call for `run_in_thread`, or None if the request needs the general path.
 
-        is_cold: it may wait for the disk, so `answer` was not asked.
+        Use it after `Fallback.THREAD`, or with `is_cold` instead of `try_run` if the query may wait for the disk.
         """
-    def run(self, call: Call, index: IndexSnapshot | None, documents: DocumentSnapshot) -> tuple[bytes, int]:
-        """As `answer`, from any thread. Raises one of `unanswered`."""
+    def run_in_thread(self, call: Call, index: IndexSnapshot | None, documents: DocumentSnapshot) -> PreparedResult:
+        """Run a call on the given snapshots, in any thread. Raises one of `declining_errors` to decline it."""

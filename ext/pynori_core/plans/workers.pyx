@@ -1,7 +1,8 @@
-"""Threads that do the second step of brief runs (ready.pyx) for a busy event loop, so that they use all cores.
+"""Native threads that take brief prepared queries off a busy event loop, so that those use all cores.
 
-A worker touches no Python object, and takes the GIL only to renew a run of entries (runs.pyx). The loop is woken once
-for all the work that has ended since it has last looked. Work is done in the order of its arrival.
+A worker does the second step of a run (see prepared.pyx): it finds the matches and writes the results. It touches no
+Python object, and takes the GIL only to renew a cached list of entries (runs.pyx). Work is done in the order of its
+arrival. The event loop is woken once for all the work that has ended since it last looked.
 """
 
 cimport cython
@@ -35,12 +36,12 @@ cdef enum:
     PENDING_MAX = 256                  # runs, each of which holds two snapshots
 
 cdef struct WorkQueue:
-    sem_t posted                       # once for each work, and at the end once for each thread
-    int descriptor
+    sem_t posted                       # posted once for each queued work, and at the end once for each thread
+    int descriptor                     # an eventfd that wakes the event loop
     Mutex lock                         # guards the rest
-    Work* first                        # of those that wait
+    Work* first                        # the queue of waiting work
     Work* last
-    Work* done                         # the latest first
+    Work* done                         # finished work, the latest first
 
 
 @cython.final
@@ -53,7 +54,8 @@ cdef class Workers:
     cdef object create_future
 
     def __cinit__(self, int count_max, create_future not None):
-        self.count_max, self.create_future = min(count_max, <int>WORKERS_MAX), create_future
+        self.count_max = min(count_max, <int>WORKERS_MAX)
+        self.create_future = create_future
         mutex_init(&self.queue.lock)
         sem_init(&self.queue.posted, 0, 0)
         self.queue.descriptor = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
@@ -72,13 +74,15 @@ cdef class Workers:
         return self.queue.descriptor
 
     def finish(self):
+        """Resolve the futures of the runs that have ended."""
         cdef uint64_t count
         cdef list runs = []
         cdef Work* work
         cdef Run run
         eventfd_read(self.queue.descriptor, &count)
         mutex_lock(&self.queue.lock)
-        work, self.queue.done = self.queue.done, NULL
+        work = self.queue.done
+        self.queue.done = NULL
         mutex_unlock(&self.queue.lock)
         while work != NULL:
             runs.append(<object>work.run)
@@ -94,6 +98,7 @@ cdef class Workers:
 
 
 cdef void workers_end(Workers workers) noexcept:
+    """Let the threads finish the queued work, and wait until they have ended."""
     cdef int index, _
     cdef int started = workers.started
     workers.started = workers.count_max = 0
@@ -105,13 +110,14 @@ cdef void workers_end(Workers workers) noexcept:
 
 
 cdef bint workers_can_take(Workers workers) noexcept:
-    """Starts a thread while all others may be busy."""
+    """Return whether there is room for another run. Start one more thread if all others may be busy."""
     if workers.started <= workers.pending and workers.started < workers.count_max:
         workers.started += thread_start(&workers.threads[workers.started], worker_main, &workers.queue) == 0
     return workers.started and workers.pending < PENDING_MAX
 
 
 cdef void workers_give(Workers workers, Run run) noexcept:
+    """Queue the second step of a run. The queue keeps a reference to the run until `finish` takes it back."""
     cdef WorkQueue* queue = &workers.queue
     Py_INCREF(run)
     run.work.run = <void*>run
@@ -140,19 +146,23 @@ cdef void* worker_main(void* argument) noexcept nogil:
         mutex_unlock(&queue.lock)
         if work == NULL:
             return NULL
-        began_ms, work.source.deadline_ns = cpu_ms(), monotonic_ns() + work.time_ns
+        began_ms = cpu_ms()
+        work.source.deadline_ns = monotonic_ns() + work.time_ns
         if work.source.access == OF_INDEX:
             atomic_store64(work.answer.finding.trees.deadline_ns, work.source.deadline_ns)
-        work_do(work)
+        work_execute(work)
         work.taken_ms = cpu_ms() - began_ms
         mutex_lock(&queue.lock)
-        is_first, work.next, queue.done = queue.done == NULL, queue.done, work
+        is_first = queue.done == NULL
+        work.next = queue.done
+        queue.done = work
         mutex_unlock(&queue.lock)
         if is_first:
             eventfd_write(queue.descriptor, 1)
 
 
 cdef double cpu_ms() noexcept nogil:
+    """Return the CPU time of the calling thread."""
     cdef timespec now
     clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now)
     return now.tv_sec * 1e3 + now.tv_nsec / 1e6

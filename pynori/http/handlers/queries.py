@@ -1,4 +1,8 @@
-"""Queries in the body or in the URL: short answers come at once, long ones as a stream, unchanged ones as a 304."""
+"""The HTTP routes of queries: run one, stream its results, delete or patch what it finds, list and cancel running ones.
+
+A `POST` first tries the prepared query of its shape (`queries/prepared/`). All other requests take the general path
+(`queries/service.py`). A short response is sent at once, a long one as a stream, and an unchanged one as status 304.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from pynori_core.plans import Call, is_metadata_only
+from pynori_core.plans import Call, Fallback, PreparedResult, is_metadata_only
 
 from pynori.errors import (
     IndexDoesNotExist,
@@ -45,7 +49,7 @@ from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, param
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
-from pynori.queries.service import Prepared, parsed, prepare
+from pynori.queries.service import PlannedQuery, parsed, plan_query
 from pynori.queries.threads import gather, threaded
 from pynori.runtime.clock import wire_time
 from pynori.runtime.durations import timespan_ms
@@ -61,65 +65,73 @@ TRACEPARENT = re.compile(rb"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-")
 def post(request: Request) -> Reply:
     """Run the query in the request body."""
     metadata_only = is_metadata_only(request.query_text)
-    if metadata_only is not None:
-        opened, threads = request.open_database(), request.listener.server.query_threads
-        queries, is_cold = opened.ready_queries, opened.database.cold_reads.are_likely
-        if queries.turns is None:
-            queries.turns = threads.shares.turns
-        cached = request.fields.get(b"if-none-match")
-        ready = None if is_cold else queries.answer(request.body, metadata_only, threads.workers, cached)
-        if type(ready) is tuple:
-            return tagged_response(request, ready[0], str(ready[1]))
-        if isinstance(ready, asyncio.Future):
-            return Deferred(ready, partial(ready_response, request), partial(answer_again, request))
-        if (call := queries.defer(request.body, metadata_only, is_cold)) is not None:
-            return answer_deferred(request, call, metadata_only)
-    return answer(request, of_body(request))
+    if metadata_only is None:  # the URL has an option that prepared queries do not know
+        return run_on_general_path(request, query_in_body(request))
+    opened = request.open_database()
+    threads = request.listener.server.query_threads
+    queries = opened.prepared_queries
+    if queries.turns is None:
+        queries.turns = threads.shares.turns
+    is_cold = opened.database.cold_reads.are_likely  # a read may wait for the disk, which the event loop must not
+    if not is_cold:
+        outcome = queries.try_run(request.body, metadata_only, threads.workers, request.fields.get(b"if-none-match"))
+        if type(outcome) is PreparedResult:
+            return tagged_response(request, outcome.body, str(outcome.etag))
+        if isinstance(outcome, asyncio.Future):
+            return Deferred(outcome, partial(prepared_response, request), partial(retry_declined_query, request))
+        if outcome is Fallback.GENERAL_PATH:
+            return run_on_general_path(request, query_in_body(request))
+    call = queries.call_for_thread(request.body, metadata_only, is_cold)
+    if call is None:
+        return run_on_general_path(request, query_in_body(request))
+    return run_prepared_in_thread(request, call, metadata_only)
 
 
-def of_body(request: Request) -> QueryRequest:
+def query_in_body(request: Request) -> QueryRequest:
     return with_flags(request, from_body(request.json_object(), request.body))
 
 
-async def answer_deferred(request: Request, call: Call, metadata_only: bool) -> Answer:
-    """The answer of a prepared query that is too slow for the event loop."""
+async def run_prepared_in_thread(request: Request, call: Call, metadata_only: bool) -> Answer:
+    """Run a prepared query that is too slow for the event loop. If it is declined, use the general path."""
     opened = request.open_database()
-    ready = await opened.ready_queries.answer_in(
+    result = await opened.prepared_queries.run_in_pool(
         request.server.query_threads, opened.running_queries, call, request.body, metadata_only, trace_id_of(request)
     )
-    return await answer(request, of_body(request)) if ready is None else ready_response(request, ready)
+    if result is None:
+        return await run_on_general_path(request, query_in_body(request))
+    return prepared_response(request, result)
 
 
-async def answer_again(request: Request, error: BaseException) -> Answer:
-    """The answer of a prepared query that a worker has declined."""
+async def retry_declined_query(request: Request, error: BaseException) -> Answer:
+    """Use the general path for a prepared query that a worker has declined. Raise any other error."""
     if not isinstance(error, OperationCanceled):
         raise error
-    return await answer(request, of_body(request))
+    return await run_on_general_path(request, query_in_body(request))
 
 
-def ready_response(request: Request, ready: tuple[bytes, int]) -> Response:
-    return tagged_response(request, ready[0], str(ready[1]))
+def prepared_response(request: Request, result: PreparedResult) -> Response:
+    return tagged_response(request, result.body, str(result.etag))
 
 
 async def get(request: Request) -> Answer:
     """Run the query in the URL."""
-    return await answer(request, from_url(request))
+    return await run_on_general_path(request, query_in_url(request))
 
 
 async def post_stream(request: Request) -> Answer:
     """Run the query in the request body, and stream its results as JSON, JSON Lines or CSV."""
-    return await stream(request, of_body(request))
+    return await stream(request, query_in_body(request))
 
 
 async def get_stream(request: Request) -> Answer:
     """Run the query in the URL, and stream its results as JSON, JSON Lines or CSV."""
-    return await stream(request, from_url(request))
+    return await stream(request, query_in_url(request))
 
 
-def from_url(request: Request) -> QueryRequest:
+def query_in_url(request: Request) -> QueryRequest:
     wait = request.text("waitfornonstaleresultstimeout") or None
     parameters, json = parameters_from_text(request.text("parameters") or request.text("queryparameters"))
-    asked = from_body(
+    query = from_body(
         {
             "Query": request.text("query"),
             "QueryParameters": parameters,
@@ -130,7 +142,7 @@ def from_url(request: Request) -> QueryRequest:
         },
         json,
     )
-    return with_flags(request, asked)
+    return with_flags(request, query)
 
 
 def trace_id_of(request: Request) -> str:
@@ -139,66 +151,66 @@ def trace_id_of(request: Request) -> str:
     return "" if match is None else match[1].decode()
 
 
-def with_flags(request: Request, asked: QueryRequest) -> QueryRequest:
-    """The query with the options that stand in the URL, and with the id of its trace."""
+def with_flags(request: Request, query: QueryRequest) -> QueryRequest:
+    """Return the query with the options of the URL, and with the id of its trace."""
     if trace_id := trace_id_of(request):
-        asked = replace(asked, trace_id=trace_id)
+        query = replace(query, trace_id=trace_id)
     if not request.query:
-        return asked
+        return query
     debug = request.text("debug").lower()
     if debug not in ("", "entries", "explain"):
         raise InvalidArgument(f"the query parameter 'debug' must be entries or explain, got '{debug[:40]}'")
     return replace(
-        asked,
+        query,
         metadata_only=request.flag("metadataonly"),
         debug=debug,
         time_series_names=request.flag("addtimeseriesnames"),
     )
 
 
-async def answer(request: Request, asked: QueryRequest) -> Answer:
-    """The answer of /queries."""
+async def run_on_general_path(request: Request, query: QueryRequest) -> Answer:
+    """Plan and execute a query. Its response is streamed unless it is short."""
     threads = request.server.query_threads
-    prepared = await prepared_for(request, asked)
-    if asked.debug == "explain":
-        return json_response({"Results": explanation(prepared.plan)})
-    fields = etag_field(str(prepared.result_etag)) + (NO_CACHE if prepared.is_volatile else b"")
-    if request.has_cached(str(prepared.result_etag)):
+    planned = await plan_request(request, query)
+    if query.debug == "explain":
+        return json_response({"Results": explanation(planned.plan)})
+    fields = etag_field(str(planned.result_etag)) + (NO_CACHE if planned.is_volatile else b"")
+    if request.has_cached(str(planned.result_etag)):
         return Response(304, fields=fields)
 
     def begin() -> tuple[Execution, Iterator[bytes], bytes, bool]:
-        execution = prepared.begin()
+        execution = planned.begin()
         pieces = execution.pieces()
-        return execution, pieces, *gathered(execution, pieces)
+        return execution, pieces, *gather_or_close(execution, pieces)
 
-    if asked.is_long or request.open_database().database.cold_reads.are_likely:  # however short it was before
-        execution, pieces, first, ended = await threads.run(begin, prepared.job)
+    if query.is_long or request.open_database().database.cold_reads.are_likely:  # however short it was before
+        execution, pieces, first, ended = await threads.run(begin, planned.job)
     else:
-        execution, pieces, first, ended = await threads.answer(asked.text, request.server.clock, begin, prepared.job)
+        execution, pieces, first, ended = await threads.answer(query.text, request.server.clock, begin, planned.job)
     if ended:
         execution.close()
         return Response(200, first, fields)
-    return StreamResponse(threaded(threads, chain(first, pieces), execution.close, prepared.job), JSON, fields)
+    return StreamResponse(threaded(threads, chain(first, pieces), execution.close, planned.job), JSON, fields)
 
 
-async def prepared_for(request: Request, asked: QueryRequest) -> Prepared:
-    """The query in the making. It waits for an index that the cluster knows and this node does not know yet."""
+async def plan_request(request: Request, query: QueryRequest) -> PlannedQuery:
+    """Plan a query. If its index is unknown, catch up with the cluster, which may have it, and try again."""
     try:
-        return await prepared_now(request, asked)
+        return await plan_request_now(request, query)
     except IndexDoesNotExist:
         if not await request.server.databases.catch_up(request.database_name):
             raise
-    return await prepared_now(request, asked)
+    return await plan_request_now(request, query)
 
 
-async def prepared_now(request: Request, asked: QueryRequest) -> Prepared:
+async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuery:
     opened, server = request.open_database(), request.server
     state = server.state
     find = compare_exchange.finder(state, request.database_name)
-    return await prepare(
+    return await plan_query(
         opened.database,
         opened.indexes,
-        asked,
+        query,
         server.scripts,
         server.clock,
         find,
@@ -207,7 +219,8 @@ async def prepared_now(request: Request, asked: QueryRequest) -> Prepared:
     )
 
 
-def gathered(execution: Execution, pieces: Iterator[bytes]) -> tuple[bytes, bool]:
+def gather_or_close(execution: Execution, pieces: Iterator[bytes]) -> tuple[bytes, bool]:
+    """Return the beginning of a response, and whether that is all of it. Close the execution if it fails."""
     try:
         return gather(pieces)
     except BaseException:
@@ -222,10 +235,10 @@ def chain(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
 
 def delete_by_query(request: Request) -> Answer:
     """Start an operation that deletes the documents that a query finds."""
-    asked = from_body(request.json_object(), request.body)
-    parsed(asked)
+    query = from_body(request.json_object(), request.body)
+    parsed(query)
     work = by_query.deletion(request.open_database().database)
-    return start_by_query(request, asked, work, "DeleteByQuery")
+    return start_by_query(request, query, work, "DeleteByQuery")
 
 
 def patch_by_query(request: Request) -> Answer:
@@ -235,13 +248,14 @@ def patch_by_query(request: Request) -> Answer:
         body = {"Query": body}
     if not isinstance(body, dict):
         raise InvalidArgument("the request body must have 'Query', a query object or a string")
-    asked = replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
-    database, threads = request.open_database().database, request.server.query_threads
-    work = by_query.patching(database, parsed(asked), asked.exact_parameters, threads, request.flag("details"))
-    return start_by_query(request, asked, work, "UpdateByQuery")
+    query = replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
+    database = request.open_database().database
+    threads = request.server.query_threads
+    work = by_query.patching(database, parsed(query), query.exact_parameters, threads, request.flag("details"))
+    return start_by_query(request, query, work, "UpdateByQuery")
 
 
-def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, kind: str) -> Response:
+def start_by_query(request: Request, query: QueryRequest, work: by_query.Work, kind: str) -> Response:
     """Start the operation. An error in the query's text is answered at once; the operation reports every other one."""
     opened = request.open_database()
     server = request.server
@@ -251,21 +265,21 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
         operations_max=request.number("maxopspersec", 0),
     )
     if "staletimeout" in request.query and request.text("staletimeout"):
-        asked = replace(asked, wait_ms=timespan_ms(request.text("staletimeout")))
+        query = replace(query, wait_ms=timespan_ms(request.text("staletimeout")))
     waits = replace(
         Waits.of(request),
         index_names=request.texts("waitforspecificindexes"),
         needs_indexes=request.flag("throwontimeoutinwaitforindexes", True),
     )
-    operation = request.start_operation(opened.operations, kind, asked.text[:200], request.number("operationid", 0))
+    operation = request.start_operation(opened.operations, kind, query.text[:200], request.number("operationid", 0))
 
     async def run() -> None:
         killed = asyncio.ensure_future(operation.killed.wait())
         try:
-            prepared = await prepared_for(request, asked)
+            planned = await plan_request(request, query)
             reason = OperationCanceled(f"operation {operation.id} was cancelled on request")
-            killed.add_done_callback(lambda _: prepared.job.cancel(reason))
-            result = await by_query.run(prepared, server.query_threads, work, options, operation, server.clock)
+            killed.add_done_callback(lambda _: planned.job.cancel(reason))
+            result = await by_query.run(planned, server.query_threads, work, options, operation, server.clock)
             await waits.for_indexes(opened.database.last_etag, None)
             operation.complete(result)
         except asyncio.CancelledError as error:
@@ -280,27 +294,27 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
     return json_response({"OperationId": operation.id, "OperationNodeTag": server.node_tag})
 
 
-async def stream(request: Request, asked: QueryRequest) -> Answer:
-    """The answer of /streams/queries."""
+async def stream(request: Request, query: QueryRequest) -> Answer:
+    """Run a query, and stream its results in the format that the URL asks for."""
     form = request.text("format", "json").lower()
     if form not in ("json", "jsonl", "csv"):
         raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
     if form == "csv":
-        return await stream_table(request, replace(asked, streams=True, time_series_names=True))
+        return await stream_table(request, replace(query, streams=True, time_series_names=True))
     threads = request.server.query_threads
-    prepared = await prepared_for(request, replace(asked, streams=True))
-    execution = await threads.run(prepared.begin, prepared.job)
+    planned = await plan_request(request, replace(query, streams=True))
+    execution = await threads.run(planned.begin, planned.job)
     pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
     if form == "jsonl" and request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici")):
         pieces = with_failure_for_node(pieces, request.url)
     elif execution.query.select or execution.query.filter:  # the scans of Pynori 0.1.0 overlook an error at the end
         pieces = with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
-    chunks = threaded(threads, pieces, execution.close, prepared.job)
+    chunks = threaded(threads, pieces, execution.close, planned.job)
     return StreamResponse(chunks, JSON_LINES if form == "jsonl" else JSON)
 
 
 def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Iterator[bytes]:
-    """The pieces of a stream, and after them the error of a result that could not be made."""
+    """Yield the pieces of a stream. If a result fails, end the stream with its error, formatted by `ending`."""
     try:
         yield from pieces
     except (InvalidQuery, JavaScriptError, LimitExceeded) as error:
@@ -309,7 +323,7 @@ def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Itera
 
 
 def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
-    """The same for Node's client, which overlooks both `Error` and a cut connection.
+    """Yield the pieces of a stream for Node's client, which overlooks both `Error` and a cut connection.
 
     A last line that is not JSON makes it raise an error, which quotes up to 20 characters. After a line break, the
     program could not catch that error.
@@ -321,33 +335,35 @@ def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
         yield b"Failed, see the log"
 
 
-async def stream_table(request: Request, asked: QueryRequest) -> Answer:
-    """The results as CSV. Unless the URL names the columns, the query runs once before, to find them all."""
-    threads, named = request.server.query_threads, request.texts("field")
-    prepared = await prepared_for(request, asked)
+async def stream_table(request: Request, query: QueryRequest) -> Answer:
+    """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all."""
+    threads = request.server.query_threads
+    named = request.texts("field")
+    planned = await plan_request(request, query)
 
     def all_columns() -> list[str]:
-        with closing(prepared.begin()) as first:
+        with closing(planned.begin()) as first:
             return tables.columns_of(tables.rows_of(first.results(), first.series_names), not first.series_names)
 
-    columns = named or await threads.run(all_columns, prepared.job)
-    execution = await threads.run(prepared.begin, prepared.job)
+    columns = named or await threads.run(all_columns, planned.job)
+    execution = await threads.run(planned.begin, planned.job)
     rows = tables.rows_of(execution.results(), execution.series_names)
-    lines = tables.lines_of((tables.chosen(each, named) for each in rows), columns)
+    lines = tables.lines_of((tables.chosen(row, named) for row in rows), columns)
     fields = b'Content-Disposition: attachment; filename="results.csv"\r\n'
-    return StreamResponse(threaded(threads, lines, execution.close, prepared.job), CSV, fields)
+    return StreamResponse(threaded(threads, lines, execution.close, planned.job), CSV, fields)
 
 
 def running(request: Request) -> Response:
     """Return the running queries of the database, by index."""
     now_ms = request.server.clock.monotonic_ms()
-    found: dict[str, list[dict[str, Any]]] = {}
-    for each in request.open_database().running_queries.all():
-        found.setdefault(each.index_name, []).append(as_json(each, now_ms, wire_time(each.started)))
-    return json_response(found)
+    by_index: dict[str, list[dict[str, Any]]] = {}
+    for query in request.open_database().running_queries.all():
+        by_index.setdefault(query.index_name, []).append(as_json(query, now_ms, wire_time(query.started)))
+    return json_response(by_index)
 
 
 def kill(request: Request) -> Response:
     """Cancel a running query."""
-    found = request.open_database().running_queries.kill(request.required("indexname"), request.number("id", 0))
-    return Response(204 if found else 404)
+    queries = request.open_database().running_queries
+    was_running = queries.kill(request.required("indexname"), request.number("id", 0))
+    return Response(204 if was_running else 404)

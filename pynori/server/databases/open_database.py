@@ -20,7 +20,7 @@ from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
-from pynori.queries.ready import ReadyQueries
+from pynori.queries.prepared.cache import PreparedQueries
 from pynori.queries.running import RunningQueries
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
@@ -79,7 +79,7 @@ class OpenDatabase:
         self.tasks, self.revisions = parts.tasks, parts.revisions
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
-        self.ready_queries = ReadyQueries(database, self.indexes, clock)
+        self.prepared_queries = PreparedQueries(database, self.indexes, clock)
         self.transactions = parts.add(ClusterTransactions(database, record, state))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         parts.add(ReplicationHealth(database, self.replication, clock))

@@ -113,13 +113,20 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
         "pynori_patches_long", "Patch scripts that ran in a child process because they were slow.",
         labels=["database"],
     )  # fmt: skip
-    for each in opened:
-        operations.add_metric([each.name], each.operations.running())
-        repeated.add_metric([each.name], each.database.patches.repeated)
-        long.add_metric([each.name], each.database.patches.long)
+    fallbacks = CounterMetricFamily(
+        "pynori_prepared_query_fallbacks",
+        "Attempts to run a prepared query that were declined, so that the query took the general path.",
+        labels=["database"],
+    )
+    for instance in opened:
+        operations.add_metric([instance.name], instance.operations.running())
+        repeated.add_metric([instance.name], instance.database.patches.repeated)
+        long.add_metric([instance.name], instance.database.patches.long)
+        fallbacks.add_metric([instance.name], instance.prepared_queries.fallback_count)
     yield operations
     yield repeated
     yield long
+    yield fallbacks
 
 
 LINK_LABELS = ("database", "destination", "task")  # two tasks may have one name; other instances have no task

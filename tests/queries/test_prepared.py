@@ -1,4 +1,4 @@
-"""A query that comes again is answered by a ready plan, and nobody can tell."""
+"""A query that comes again runs as a prepared query, and gives the same response as the general path."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import json
 import random
 
 import pytest
-from pynori_core.plans import NotNative
+from pynori_core.plans import Fallback, NotNative, PreparedResult
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from tests.http.test_time_rules import NOON
@@ -95,27 +95,25 @@ BY_AGE = "from Users where Age = $age"
 
 @pytest.fixture(autouse=True)
 def ample_time(monkeypatch):
-    for name in ("QUERY_LOOP_MS_MAX", "QUERY_READY_SLOW_MS", "QUERY_SHORT_MS"):
-        monkeypatch.setattr(f"pynori.queries.ready.{name}", 60_000)
-    monkeypatch.setattr("pynori.queries.ready_results.QUERY_LOOP_MS_MAX", 60_000)
-    monkeypatch.setattr("pynori.queries.ready.QUERY_READY_MS", 60_000)
-    monkeypatch.setattr("pynori.queries.ready.QUERY_READY_REST_MAX", 0)
-    monkeypatch.setattr("pynori.queries.ready_rows.QUERY_LOOP_MS_MAX", 60_000)
-    monkeypatch.setattr("pynori.queries.ready.QUERY_BRIEF_MS_MAX", 0)
+    for name in ("QUERY_LOOP_MS_MAX", "SLOW_MS", "QUERY_SHORT_MS", "ENTRY_VALID_MS"):
+        monkeypatch.setattr(f"pynori.queries.prepared.cache.{name}", 60_000)
+    monkeypatch.setattr("pynori.queries.prepared.results.QUERY_LOOP_MS_MAX", 60_000)
+    monkeypatch.setattr("pynori.queries.prepared.cache.BACKOFF_MAX", 0)
+    monkeypatch.setattr("pynori.queries.prepared.cache.QUERY_BRIEF_MS_MAX", 0)
     monkeypatch.setattr("pynori.queries.threads.processors", lambda: 2)
 
 
-def ready(desk, text, **parameters):
-    """The answer by a ready plan, or None."""
+def run_prepared(desk, text, **parameters):
+    """Return the response of the prepared query, or None if it does not run on the event loop."""
     body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
-    queries = desk.api.server.databases.find("db").ready_queries
-    found = [queries.answer(body) for _ in range(3)][-1]  # noted, planned, known
-    return found and json.loads(found[0])
+    queries = desk.api.server.databases.find("db").prepared_queries
+    outcome = [queries.try_run(body) for _ in range(3)][-1]  # the shape is noted, then planned, then reused
+    return json.loads(outcome.body) if isinstance(outcome, PreparedResult) else None
 
 
 def share_all(desk):
     """Lets workers have every run that they can do, as if the event loop were busy."""
-    queries, threads = desk.api.server.databases.find("db").ready_queries, desk.api.server.query_threads
+    queries, threads = desk.api.server.databases.find("db").prepared_queries, desk.api.server.query_threads
     queries.brief_ms, queries.slow_ms, queries.brief_ms_max, queries.worker_ms_max = 0, 0, 60_000, 60_000
     return queries, threads.workers
 
@@ -125,12 +123,12 @@ async def in_a_worker(desk, text, **parameters):
     body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
     queries, workers = share_all(desk)
     try:
-        found = [queries.answer(body, False, workers) for _ in range(9)]  # one of them is measured, and then slow
+        found = [queries.try_run(body, False, workers) for _ in range(9)]  # one of them is measured, and then slow
         results = await asyncio.gather(*filter(asyncio.isfuture, found))
     finally:
         queries.slow_ms = 60_000
-        queries.answer(body)
-    return results and json.loads(results[-1][0])
+        queries.try_run(body)
+    return results and json.loads(results[-1].body)
 
 
 async def settled(desk):
@@ -185,7 +183,7 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
                 skip, take = dice.choices([0, 1, 3, 3, 100, 2**31 - 1, None, -1, True], k=2)
                 parameters = {"a": a, "b": dice.choice([a, 8, "b"]), "skip": skip, "take": take}
                 asked = dice.choice([text, with_literals(text, parameters)])
-                if found := ready(desk, asked, **parameters):
+                if found := run_prepared(desk, asked, **parameters):
                     with monkeypatch.context() as patched:
                         patched.setattr("pynori.js.simple.steps_of", lambda program: None)
                         general = await desk.ask(asked, flags="metadataOnly=false", p=parameters)
@@ -227,7 +225,9 @@ def test_plans_follow_what_documents_carry(desk):
             assert await Sweeper(database, ARCHIVAL).sweep(NOON, 1) == (method == "PATCH")
             await settled(desk)
             for text in texts if number else ():  # an index without entries has no plan
-                assert ready(desk, text) | TIMES == await desk.ask(text, flags="metadataOnly=false") | TIMES, text
+                assert run_prepared(desk, text) | TIMES == await desk.ask(text, flags="metadataOnly=false") | TIMES, (
+                    text
+                )
 
     desk(test)
 
@@ -236,17 +236,17 @@ def test_a_plan_follows_writes_and_its_index(desk):
     async def test(desk):
         indexes = desk.api.server.databases.find("db").indexes
         await desk.put("users/1", "Users", Age=1, Name="ada")
-        assert ready(desk, BY_AGE, age=1) is None
+        assert run_prepared(desk, BY_AGE, age=1) is None
         await desk.ask(BY_AGE, p={"age": 1})
-        first = ready(desk, BY_AGE, age=1)
+        first = run_prepared(desk, BY_AGE, age=1)
         assert (first["TotalResults"], first["IsStale"]) == (1, False)
-        assert ready(desk, BY_AGE, age=2)["ResultEtag"] != first["ResultEtag"]
+        assert run_prepared(desk, BY_AGE, age=2)["ResultEtag"] != first["ResultEtag"]
 
         indexes.pause(indexes.find(first["IndexName"]))
-        assert ready(desk, BY_AGE, age=1)["ResultEtag"] == first["ResultEtag"]
+        assert run_prepared(desk, BY_AGE, age=1)["ResultEtag"] == first["ResultEtag"]
         await desk.delete("users/1")
         await desk.put("users/2", "Users", Age=1, Name="bob")
-        stale = ready(desk, BY_AGE, age=1)
+        stale = run_prepared(desk, BY_AGE, age=1)
         assert (stale["Results"], stale["SkippedResults"], stale["IsStale"]) == ([], 1, True)
         assert stale["ResultEtag"] != first["ResultEtag"]
         waiting = asyncio.gather(*(desk.ids(BY_AGE, p={"age": 1}, WaitForNonStaleResults=True) for _ in range(3)))
@@ -257,11 +257,11 @@ def test_a_plan_follows_writes_and_its_index(desk):
 
         wider = (await desk.ask("from Users where Age = 1 and Name = 'bob'"))["IndexName"]
         await settled(desk)
-        assert ready(desk, BY_AGE, age=1)["IndexName"] == wider
+        assert run_prepared(desk, BY_AGE, age=1)["IndexName"] == wider
         await indexes.delete(wider)
-        assert ready(desk, BY_AGE, age=1)["IndexName"] == first["IndexName"]
+        assert run_prepared(desk, BY_AGE, age=1)["IndexName"] == first["IndexName"]
         await indexes.delete(first["IndexName"])
-        assert ready(desk, BY_AGE, age=1) is None
+        assert run_prepared(desk, BY_AGE, age=1) is None
 
     desk(test)
 
@@ -271,14 +271,17 @@ def test_queries_that_differ_in_literals_and_pages_share_a_plan(desk):
         for number in range(6):
             await desk.put(f"users/{number}", "Users", Age=number // 3, Took=f"00:00:0{number}")
         await desk.ask("from Users where Age = 1 and Took = 1", flags="metadataOnly=false")
-        queries = desk.api.server.databases.find("db").ready_queries
+        queries = desk.api.server.databases.find("db").prepared_queries
         for number in range(6):
             text = f"from Users where Age = {number % 2} or Took = {number * 10**7} limit {number + 1}"
             body = json.dumps({"Query": text, "Start": number % 3, "PageSize": 3 - number % 2}).encode()
-            found = queries.answer(body)
+            found = queries.try_run(body)
             general = await desk.api.json("POST", "/databases/db/queries?metadataOnly=false", body)
-            assert found is None if number == 0 else json.loads(found[0]) | TIMES == general | TIMES
-        assert len(queries.known) == 1
+            if number == 0:
+                assert found is Fallback.GENERAL_PATH
+            else:
+                assert json.loads(found.body) | TIMES == general | TIMES
+        assert len(queries.cache) == 1
 
     desk(test)
 
@@ -290,17 +293,18 @@ def test_slow_shapes_and_late_runs_go_to_threads(desk, limit, monkeypatch):
     async def test(desk):
         for number in range(6):
             await desk.put(f"users/{number}", "Users", Age=number // 2)
-        queries = desk.api.server.databases.find("db").ready_queries
+        queries = desk.api.server.databases.find("db").prepared_queries
         general = [await desk.ask(text, p={"age": 1}) for text in texts]
         setattr(queries, limit, 0)
-        monkeypatch.setattr("pynori.http.handlers.queries.answer", None)
+        monkeypatch.setattr("pynori.http.handlers.queries.run_on_general_path", None)
         for text, expected in zip(texts, general, strict=True):
             for _ in range(5):
                 assert await desk.ask(text, p={"age": 1}) | TIMES == expected | TIMES
-        assert ready(desk, BY_AGE, age=1) is None
+        body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
+        assert queries.try_run(body) is Fallback.THREAD
         queries.slow_ms = queries.loop_ms_max = 60_000
         await desk.ask(BY_AGE, p={"age": 1})
-        assert ready(desk, BY_AGE, age=1)
+        assert run_prepared(desk, BY_AGE, age=1)
 
     desk(test)
 
@@ -310,19 +314,22 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
         await desk.put("users/1", "Users", Age=1)
         await desk.ask(BY_AGE, p={"age": 1})
         opened = desk.api.server.databases.find("db")
-        queries = opened.ready_queries
+        queries = opened.prepared_queries
         body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
-        assert ready(desk, BY_AGE, age=1)
-        assert queries.answer(body.replace(b"1}", b"1,}")) is None
+        assert run_prepared(desk, BY_AGE, age=1)
+        assert queries.try_run(body.replace(b"1}", b"1,}")) is Fallback.GENERAL_PATH
         with monkeypatch.context() as patched, pytest.raises(NotNative, match="no single value"):
-            patched.setattr(type(queries), "unanswered", ())
-            queries.answer(body.replace(b"1}", b"[1]}"))
-        assert queries.answer(body.replace(b"1}", b"[1]}")) is None
-        assert ready(desk, BY_AGE, age=1)
+            patched.setattr(type(queries), "declining_errors", ())
+            queries.try_run(body.replace(b"1}", b"[1]}"))
+        assert queries.fallback_count == 0
+        assert queries.try_run(body.replace(b"1}", b"[1]}")) is Fallback.GENERAL_PATH
+        metrics = await desk.api.call("GET", "/metrics")
+        assert b'pynori_prepared_query_fallbacks_total{database="db"} 1.0' in metrics.body
+        assert run_prepared(desk, BY_AGE, age=1)
         changes = opened.indexes.changes
         await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
         opened.indexes.changes = changes
-        assert queries.answer(body) is None
+        assert queries.try_run(body) is Fallback.GENERAL_PATH
 
     desk(test)
 
@@ -334,8 +341,8 @@ def test_long_answers_take_the_general_way(desk):
         await desk.put("users/3", "Users", Age=3, Friend="users/1")
         await desk.ask(BY_AGE, p={"age": 1})
         for text in (BY_AGE, f"{BY_AGE} include Friend, counters()"):
-            assert ready(desk, text, age=1) is None and ready(desk, text, age=2)
-        assert ready(desk, text, age=3) is None
+            assert run_prepared(desk, text, age=1) is None and run_prepared(desk, text, age=2)
+        assert run_prepared(desk, text, age=3) is None
         share_all(desk)
         for age in [2] * 10 + [1]:
             assert [each["Age"] for each in (await desk.ask(BY_AGE, p={"age": age}))["Results"]] == [age]
@@ -358,7 +365,7 @@ def test_options_of_clients_are_prepared_too(desk, monkeypatch):
         await settled(desk)
         general = [await desk.ask(text, flags=flags, p={"age": 1}, **more) for text, flags, more in asked]
         await desk.ask(f"{BY_AGE} include timings()", p={"age": 1})
-        monkeypatch.setattr("pynori.http.handlers.queries.answer", None)
+        monkeypatch.setattr("pynori.http.handlers.queries.run_on_general_path", None)
         for (text, flags, more), expected in zip(asked, general, strict=True):
             assert await desk.ask(text, flags=flags, p={"age": 1}, **more) | TIMES == expected | TIMES
         timings = (await desk.ask(f"{BY_AGE} include timings()", p={"age": 1}))["Timings"]
@@ -386,10 +393,10 @@ def test_workers_serve_while_documents_change_and_the_database_goes(desk):
         bodies = [json.dumps({"Query": text, "QueryParameters": {"age": age}}).encode() for age in range(40)]
         for round in range(20):
             writing = asyncio.ensure_future(desk.put(f"users/{100 + round}", "Users", Team=1, Age=500))
-            futures = [queries.answer(body, False, workers) for body in bodies]
+            futures = [queries.try_run(body, False, workers) for body in bodies]
             assert all(map(asyncio.isfuture, futures[1:]))
             for age, future in enumerate(futures[1:], 1):
-                assert [each["Age"] for each in json.loads((await future)[0])["Results"]] == [age, age + 1, age + 2]
+                assert [each["Age"] for each in json.loads((await future).body)["Results"]] == [age, age + 1, age + 2]
             await writing
         queries.worker_ms_max = 0
         assert await desk.ids(text, p={"age": 7}) == ["users/7", "users/8", "users/9"]
@@ -397,7 +404,7 @@ def test_workers_serve_while_documents_change_and_the_database_goes(desk):
         (result,) = (await desk.api.json("POST", "/databases/db/multi_get", {"Requests": [lazy]}))["Results"]
         assert [each["Age"] for each in result["Result"]["Results"]] == [7, 8, 9]
         queries.worker_ms_max = 60_000
-        futures = [queries.answer(body, False, workers) for body in bodies]
+        futures = [queries.try_run(body, False, workers) for body in bodies]
         futures[0].cancel()
         await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
         assert len(await asyncio.gather(*futures[1:])) == 39 and not workers.pending
@@ -431,10 +438,10 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
         for _ in range(4):
             assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 304
         queries, body = (
-            desk.api.server.databases.find("db").ready_queries,
+            desk.api.server.databases.find("db").prepared_queries,
             {"Query": BY_AGE, "QueryParameters": {"age": age}},
         )
-        assert queries.answer(json.dumps(body).encode(), False, None, answer.fields["etag"].encode())[0] == b""
+        assert queries.try_run(json.dumps(body).encode(), False, None, answer.fields["etag"].encode()).body == b""
         await desk.put("users/new", "Users", Age=ages[-1])
         assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 200
         writer.close()

@@ -1,4 +1,8 @@
-"""Keeps the native plan of a prepared query in step with the commits of its index."""
+"""Keeps the engine's plan of a prepared query in step with its index.
+
+A plan names fields by their numbers in the index, and an index gains fields as it meets new documents. So the engine
+asks for the plan again after each commit of the index, and the query is compiled again if there are new fields.
+"""
 
 from __future__ import annotations
 
@@ -12,35 +16,40 @@ if TYPE_CHECKING:
     from pynori_core.plans import Plan
 
     from pynori.queries.match.index_source import OpenIndex
-    from pynori.queries.ready_results import FacetResults
+    from pynori.queries.prepared.results import FacetResults
     from pynori.rql.ast import Query
 
 
 class IndexPlans:
-    """Gives the plan of a query for each commit of an index."""
+    """A callable that returns the plan of one query for a snapshot of one index. Any thread may call it."""
 
     def __init__(self, query: Query, index: OpenIndex) -> None:
         self._query = query
         self.index = index
-        self.facets: FacetResults | None = None
-        self._compiled: tuple[int, Compiler] | None = None  # with the number of fields, which only grows
+        self.facets: FacetResults | None = None  # set for a query that selects facets
+        # The number of the index's fields, and the compiler for them. One tuple, so that threads replace both at once.
+        self._compiled: tuple[int, Compiler] | None = None
 
     @property
     def compiler(self) -> Compiler:
-        """That of the last plan."""
+        """The compiler that has made the last plan."""
         assert self._compiled is not None
         return self._compiled[1]
 
     def __call__(self, snapshot: IndexSnapshot) -> Plan:
         compiler = self.compiler_for(snapshot)
         plan = compiler.plan(snapshot)
-        return plan if self.facets is None else plan.with_facets(self.facets.plain_fields(compiler.names))
+        if self.facets is None:
+            return plan
+        return plan.with_facets(self.facets.plain_field_numbers(compiler.names))
 
     def compiler_for(self, snapshot: IndexSnapshot) -> Compiler:
         """Return a compiler that knows the fields of this snapshot. Other threads may read other snapshots."""
-        compiled, field_count = self._compiled, len(snapshot.fields())
+        compiled = self._compiled
+        field_count = len(snapshot.fields())  # fields are only added, so their number identifies the set
         if compiled is None or compiled[0] != field_count:
             view = self.index.view(snapshot)
             names = IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared)
-            compiled = self._compiled = field_count, Compiler(self._query, names, view)
+            compiled = (field_count, Compiler(self._query, names, view))
+            self._compiled = compiled
         return compiled[1]

@@ -1,0 +1,482 @@
+"""Runs a prepared query: from the values of its parameters to the JSON of its response, in one call.
+
+A `PreparedQuery` holds what all requests of one shape share, a `Call` holds the values of one request, and a `Run` is
+one attempt to execute a call. A run has three steps:
+
+1. `run_begin` binds the parameters to the plan. It needs the GIL.
+2. `work_execute` finds the matches and writes the results. It touches no Python object.
+3. `run_end` completes the response. It needs the GIL.
+
+Only common cases are handled here. Anything else raises `NotNative`, and the caller then uses the general path
+(`pynori/queries/service.py`), which gives the same response or words the error.
+
+On the event loop, a run opens its own snapshots and has a short deadline. It keeps the GIL, because it might not get
+it back in time, but it may hand step 2 to a worker (workers.pyx). In a thread, a run reads the caller's snapshots.
+"""
+
+cimport cython
+from libc.stdint cimport INT32_MAX, uint32_t, uint64_t
+from libc.stdlib cimport free
+
+from pynori_core.base cimport (
+    E_INVALID, OK, Output, hash64, output_byte, output_decimal, output_init, output_release,
+)
+from pynori_core.documents cimport (
+    DocumentSnapshot, DocumentStore, Text, include_set_init, include_set_release, monotonic_ns, snapshot_begin,
+    snapshot_end, snapshot_view, store_enter_or_raise, store_keep_output, store_leave, store_take_output, text_of,
+)
+from pynori_core.index cimport IndexSnapshot, IndexStore, View, lowered, snapshot_open
+from pynori_core.storage cimport Env, env_begin_read, env_confirm_or_raise, env_end_read, env_last_txn
+
+cdef enum:
+    SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a query keeps for reuse
+    PLAIN_FACETS_MAX = 32              # with more facets, Python computes them
+    THREAD_SCAN_NS_MAX = 1000000000    # a read without an index cannot be cancelled, so it ends after this time
+
+cdef bytes NO_INCLUDES = b'],"Includes":{}'
+
+
+@cython.final
+@cython.no_gc
+@cython.freelist(4)
+cdef class PreparedResult:
+    """The response of a prepared query."""
+    cdef readonly bytes body           # JSON; empty if the client's cached copy is current
+    cdef readonly uint64_t etag
+
+
+cdef PreparedResult result_new(bytes body, uint64_t etag):
+    cdef PreparedResult result = PreparedResult.__new__(PreparedResult)
+    result.body = body
+    result.etag = etag
+    return result
+
+
+@cython.final
+@cython.freelist(4)
+cdef class Call:
+    """One request for a prepared query. requests.pyx fills it in."""
+    cdef readonly str text             # the query as it was sent
+    cdef str shape                     # the text with parameters in the place of its literals
+    cdef readonly dict parameters      # those that were sent, and the literals that were taken out of the text
+    cdef bytes parameters_json         # only those that were sent
+    cdef uint64_t start, page_size
+    cdef bint metadata_only
+    cdef object decoded_body
+    cdef readonly object entry         # the CacheEntry of the shape
+    cdef PreparedResult result         # set by a successful run on the event loop
+    # Copied from the entry, which may be refreshed while a thread runs this call.
+    cdef PreparedQuery query
+    cdef uint64_t etag_seed
+    cdef bytes response_fields
+
+
+def result_etag(uint64_t seed, uint64_t txn_id, str text not None, uint64_t start, uint64_t page_size,
+                bytes parameters_json not None):
+    return etag_of(seed, txn_id, text, start, page_size, parameters_json)
+
+
+cdef uint64_t etag_of(uint64_t seed, uint64_t txn_id, str text, uint64_t start, uint64_t page_size,
+                      bytes parameters_json) except? 0:
+    """Hash everything that a response depends on into 63 bits, since clients read the etag as a signed number."""
+    cdef uint64_t[3] numbers = [txn_id, start, page_size]
+    cdef Text query = text_of(text)
+    cdef uint64_t etag = hash64(numbers, sizeof(numbers), seed)
+    etag = hash64(query.data, query.size, etag)
+    etag = hash64(<const char*>parameters_json, len(parameters_json), etag)
+    return etag >> 1
+
+
+@cython.final
+cdef class PreparedQuery:
+    """One shape of a query on one index: where its results come from, and how they are written.
+
+    `pynori/queries/prepared/plan.py` configures it through the methods below, which __init__.pyi describes. A slot
+    stands for a value: it is the name of a parameter, or a constant.
+    """
+    cdef DocumentStore documents
+    cdef object skip, take             # slots
+    cdef size_t size_bytes_max         # of a response
+    # How results are written.
+    cdef Form form
+    cdef tuple fields                  # of `select`; None for whole documents
+    cdef tuple includes                # paths of `include`, or None
+    cdef bytes score                   # the JSON of the score of results that nothing ranks
+    cdef bint is_distinct
+    cdef tuple facet_names
+    cdef object project, aggregate, finish     # Python callables that make what the engine cannot, or None
+    # Where results come from.
+    cdef Access access
+    cdef bytes collection              # in lower case; empty for any collection
+    cdef tuple ids                     # slots of the ids, or of their prefix
+    cdef IndexStore index              # None if the query reads documents directly
+    cdef bint is_reduced               # the index holds groups, not documents
+    cdef bint is_once                  # a document with several matching entries is returned once
+    cdef object plan_for               # returns the Plan for a snapshot of the index
+    cdef Plan plan                     # its last result,
+    cdef uint64_t plan_txn_id          # which is valid for this commit of the index
+    cdef list spare_snapshots          # of finished runs; the trees that they have opened can be used again
+
+    def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max):
+        self.documents = documents
+        self.skip = skip
+        self.take = take
+        self.score = score
+        self.size_bytes_max = size_bytes_max
+        self.access = OF_COLLECTION
+        self.collection = b""
+        self.spare_snapshots = []
+
+    def read_collection(self, str name not None):
+        self.collection = lowered(name)
+
+    def read_ids(self, tuple ids not None):
+        self.access = OF_IDS
+        self.ids = ids
+
+    def read_prefix(self, prefix):
+        self.access = OF_PREFIX
+        self.ids = (prefix,)
+
+    def read_index(self, IndexStore index not None, bint is_reduced, bint is_once, plan_for not None):
+        self.access = OF_INDEX
+        self.index = index
+        self.plan_for = plan_for
+        self.is_reduced = is_reduced
+        self.is_once = is_once
+
+    def select(self, tuple fields not None, bint is_distinct):
+        self.fields = selection_checked(fields)
+        self.is_distinct = is_distinct
+
+    def include_at(self, tuple paths not None):
+        self.includes = tuple([<bytes?>path for path in paths])
+
+    def project_by(self, project not None):
+        self.form = AS_LINES
+        self.project = project
+
+    def aggregate_by(self, aggregate not None, tuple plain_names not None):
+        self.aggregate = aggregate
+        self.facet_names = tuple([<bytes?>name for name in plain_names])
+        self.form = AS_FACETS if 0 < len(plain_names) <= PLAIN_FACETS_MAX else AS_MATCHES
+
+    def finish_by(self, finish not None, bint always):
+        self.finish = finish
+        if always:
+            self.form = AS_ROWS
+
+
+cdef struct Work:                      # all that step 2 of a run needs
+    Answering answer                   # the page that is found, and the output that it is written to
+    Source source
+    int code                           # OK, or why the step has failed
+    # Used only when a worker does the step.
+    Work* next                         # in the workers' queue
+    void* run                          # an owned reference to the Run
+    uint64_t time_ns                   # how long it may take
+    double taken_ms                    # the CPU time that it has taken
+
+
+@cython.final
+@cython.no_gc
+@cython.freelist(2)
+cdef class Run:
+    """One attempt to execute a call. Whoever creates one must call `run_close`."""
+    cdef Call call
+    cdef Work work
+    cdef IndexSnapshot index
+    cdef View view                     # of `index`
+    cdef DocumentSnapshot documents    # None if the run has begun a bare snapshot in `work.answer.documents`
+    cdef tuple keys                    # keeps the bytes alive that `work.source.keys` points to
+    cdef uint32_t facet_fields[PLAIN_FACETS_MAX]
+    cdef uint64_t limit                # of the query's `limit` clause, whatever the page size of the request is
+    cdef uint64_t etag
+    cdef uint64_t began_ns
+    cdef bint in_store, in_documents, in_index     # what was entered, and must be left by `run_close`
+    cdef bint owns_snapshots
+    cdef object future, owner          # while a worker has the run: the result's future, and the PreparedRequests
+
+
+cdef PreparedResult execute_on_loop(Call call, uint64_t deadline_ns):
+    """Do all three steps while holding the GIL."""
+    cdef Run run = run_open_on_loop(call, deadline_ns)
+    try:
+        if run.work.answer.form == AS_MATCHES:
+            run_aggregate(run, True)
+        else:
+            work_execute(&run.work)
+        return run_end(run)
+    finally:
+        run_close(run)
+
+
+cdef PreparedResult execute_in_thread(Call call, IndexSnapshot index, DocumentSnapshot documents):
+    """Do all three steps on the caller's snapshots, the second one without the GIL."""
+    cdef Run run = Run.__new__(Run)
+    if (index is None) != (call.query.index is None) or documents.store is not call.query.documents:
+        raise NotNative("the snapshots of another query")
+    if index is not None and index.columns is not call.query.index.columns:
+        raise NotNative("the index was replaced")
+    run.call = call
+    run.index = index
+    run.documents = documents
+    run.work.source.deadline_ns = monotonic_ns() + THREAD_SCAN_NS_MAX
+    try:
+        run_begin(run, call.query.form)
+        if run.work.answer.form == AS_MATCHES:
+            run_aggregate(run, False)
+        else:
+            with nogil:
+                work_execute(&run.work)
+        return run_end(run)
+    finally:
+        run_close(run)
+
+
+cdef Run run_open_on_loop(Call call, uint64_t deadline_ns):
+    """Open snapshots for a call and do step 1."""
+    cdef PreparedQuery query = call.query
+    cdef Form form = query.form        # read once, because a thread may change it
+    cdef Run run = Run.__new__(Run)
+    run.call = call
+    run.owns_snapshots = True
+    run.work.source.deadline_ns = deadline_ns
+    try:
+        store_enter_or_raise(query.documents)
+        run.in_store = True
+        # The index comes first, so that the snapshot of the documents has all that the index has seen.
+        if query.index is not None:
+            run.index = query_open_snapshot(query)
+            run.index.deadline_ns = deadline_ns
+        if form == AS_ROWS:            # Python will read documents, and needs an object for that
+            run.documents = DocumentSnapshot(query.documents)
+        elif snapshot_begin(query.documents, &run.work.answer.documents) != OK:
+            raise NotNative("the documents cannot be read")
+        run_begin(run, form)
+    except BaseException:
+        run_close(run)
+        raise
+    return run
+
+
+cdef IndexSnapshot query_open_snapshot(PreparedQuery query):
+    """Return a snapshot of the index. A spare one is reused if the index has not committed since it was opened."""
+    cdef IndexSnapshot spare = query.spare_snapshots.pop() if query.spare_snapshots else None
+    cdef uint64_t earlier_txn_id
+    cdef int code
+    if spare is not None:
+        earlier_txn_id = spare.txn.memory.id
+        code = env_begin_read(query.index.env.enter(), &spare.txn.memory)
+        query.index.env.leave()
+        if code == OK and spare.txn.memory.id == earlier_txn_id:
+            return spare
+        spare.close()
+    return snapshot_open(query.index.env.read(), query.index.columns)
+
+
+cdef Plan query_plan(PreparedQuery query, IndexSnapshot index):
+    """Return the plan for a snapshot. Python is asked for it once for each commit of the index."""
+    cdef Plan plan = query.plan
+    if plan is None or query.plan_txn_id != index.txn.memory.id:
+        plan = <Plan?>query.plan_for(index)
+        query.plan = plan
+        query.plan_txn_id = index.txn.memory.id
+    return plan
+
+
+cdef uint64_t call_current_etag(Call call) except? 0:
+    """Return the etag that the response would have if the call ran now."""
+    cdef uint64_t txn_id = 0
+    if call.query.index is not None:
+        txn_id = env_last_txn(call.query.index.env.enter())
+        call.query.index.env.leave()
+    return etag_of(call.etag_seed, txn_id, call.text, call.start, call.page_size, call.parameters_json)
+
+
+cdef int run_begin(Run run, Form form) except -1:
+    """Step 1: work out the page and the etag, start the output, and bind the parameters."""
+    cdef Call call = run.call
+    cdef PreparedQuery query = call.query
+    cdef Answering* answer = &run.work.answer
+    cdef uint64_t txn_id = 0 if run.index is None else run.index.txn.memory.id
+    if run.documents is not None:
+        run.documents.enter()
+        run.in_documents = True
+        snapshot_view(&run.documents.snapshot, &answer.documents)
+    run.limit = count_in(query.take, call.parameters, INT32_MAX)
+    run.etag = etag_of(call.etag_seed, txn_id, call.text, call.start, call.page_size, call.parameters_json)
+    answer.skip = max(count_in(query.skip, call.parameters, 0), call.start)
+    answer.take = min(run.limit, call.page_size)
+    answer.form = form
+    answer.is_reduced = query.is_reduced
+    answer.is_distinct = query.is_distinct
+    answer.score = Text(query.score, len(query.score))
+    answer.size_bytes_max = query.size_bytes_max
+    if form == AS_ROWS:
+        run.began_ns = monotonic_ns()
+    else:
+        answer.fields = NULL if query.fields is None else <void*>query.fields
+        answer.includes = NULL if query.includes is None else <void*>query.includes
+    # Duplicates exist only if some document has several entries. They are not removed for `limit 0`, by which
+    # RavenDB's clients count, because those expect the number of entries.
+    answer.is_once = query.is_once and run.limit and run.index.trees.state.entries != run.index.trees.state.documents
+    answer.output = store_take_output(query.documents)
+    if answer.is_once or answer.is_distinct:   # the page is known only after duplicates are dropped
+        finding_init(&answer.finding, 0, INT32_MAX)
+    else:
+        finding_init(&answer.finding, answer.skip, answer.take)
+    output_init(&answer.whole, 0)
+    include_set_init(&answer.included)
+    append(answer.output, b'{"Results":[')
+    answer.start = answer.output.size
+    if form != AS_MATCHES:
+        run_bind(run)
+    return 0
+
+
+cdef int run_bind(Run run) except -1:
+    """Put the call's parameters into the slots of the plan, or into those of the ids."""
+    cdef PreparedQuery query = run.call.query
+    cdef dict parameters = run.call.parameters
+    cdef Source* source = &run.work.source
+    cdef bint is_facets = run.work.answer.form == AS_FACETS
+    cdef Plan plan
+    source.access = query.access
+    source.collection = Text(query.collection, len(query.collection))
+    if query.access == OF_INDEX:
+        plan = query_plan(query, run.index)
+        run.index.enter(&run.view)
+        run.in_index = True
+        plan_bind(plan, run.index, &run.view.trees, parameters, &run.work.answer.finding, is_facets)
+        if is_facets and len(plan.facet_fields or ()) != len(query.facet_names):
+            run.work.code = E_INVALID          # the index lacks the field of a facet
+        elif is_facets:
+            for position, field in enumerate(plan.facet_fields):
+                run.index.field_flags(field)   # raises unless the snapshot has this field
+                run.facet_fields[position] = field
+            source.facet_names = <void*>query.facet_names
+            source.facet_fields = run.facet_fields
+        if plan.keys:
+            run.work.code = page_prepare(&run.work.answer.finding)
+    elif query.access == OF_IDS:
+        run.keys = keys_in(query.ids, parameters)
+        source.keys = <void*>run.keys
+    elif query.access == OF_PREFIX:
+        run.keys = (key_in(query.ids[0], parameters),)
+        source.keys = <void*>run.keys
+    return 0
+
+
+cdef void work_execute(Work* work) noexcept nogil:
+    """Step 2: find the page, and write its results and included documents."""
+    if work.code == OK:
+        work.code = source_write(&work.answer, &work.source)
+    if work.code == OK and work.answer.form in (AS_RESULTS, AS_FACETS):
+        work.code = includes_write(&work.answer)
+
+
+cdef int run_aggregate(Run run, bint keeps_gil) except -1:
+    """Replace step 2 for facets that Python computes from all matches."""
+    cdef Call call = run.call
+    cdef Answering* answer = &run.work.answer
+    matches = plan_matches(query_plan(call.query, run.index), run.index, call.parameters, None, keeps_gil)
+    cdef list results = call.query.aggregate(run.index, matches, call.parameters)
+    if answer.skip or answer.take < <uint64_t>len(results):
+        raise NotNative("a page of facets")
+    answer.finding.total = len(results)
+    return results_replace(answer, b",".join(results) + NO_INCLUDES)
+
+
+cdef PreparedResult run_end(Run run):
+    """Step 3: let Python finish the results if their form needs that, and append the totals."""
+    cdef Call call = run.call
+    cdef Answering* answer = &run.work.answer
+    cdef const Finding* finding = &answer.finding
+    cdef Output* output = answer.output
+    env_confirm_or_raise(call.query.documents.env)
+    if run.index is not None:
+        env_confirm_or_raise(<Env*>run.index.txn.memory.env)
+    if run.work.code != OK or output.failure != OK:
+        run_decline(run, run.work.code)
+    if answer.form == AS_LINES:
+        lines = output.data[answer.start:output.size]
+        scores = None if finding.scores == NULL else [finding.scores[index] for index in range(finding.page.count)]
+        results = call.query.project(lines, scores, call.parameters_json)
+        if results is None:
+            run_decline(run, E_INVALID)
+        results_replace(answer, results + NO_INCLUDES)
+    elif answer.form == AS_ROWS:
+        rows = b"[" + output.data[answer.start:output.size] + b"]"
+        matched_ms = (monotonic_ns() - run.began_ns) / 1e6
+        results, answer.skipped = call.query.finish(rows, run.documents, call.parameters, matched_ms)
+        results_replace(answer, results)
+    if response_end_write(answer, run.limit, run.etag, call.response_fields) != OK:
+        raise NotNative("the general path has to answer")
+    return result_new(output.data[:output.size], run.etag)
+
+
+cdef int run_decline(Run run, int code) except -1:
+    """Raise NotNative. E_INVALID means that the engine cannot write such results, so later runs leave it to Python."""
+    if code == E_INVALID and run.call.query.finish is not None:
+        run.call.query.form = AS_ROWS
+    if code == E_INVALID and run.call.query.aggregate is not None:
+        run.call.query.form = AS_MATCHES
+    raise NotNative("the general path has to answer, or to word the error")
+
+
+cdef void run_close(Run run) noexcept:
+    """Release whatever the run has acquired, however far it has got."""
+    cdef PreparedQuery query = run.call.query
+    cdef Answering* answer = &run.work.answer
+    if answer.output != NULL:
+        finding_release(&answer.finding)
+        output_release(&answer.whole)
+        include_set_release(&answer.included)
+        free(answer.seen.slots)
+        store_keep_output(query.documents, answer.output)
+    if run.in_index:
+        run.index.exit()
+    if run.in_documents:
+        run.documents.exit()
+    if not run.owns_snapshots:
+        return
+    if run.documents is None:
+        snapshot_end(&answer.documents)
+    else:
+        run.documents.close()
+    if run.in_store:
+        store_leave(query.documents)
+    if run.index is not None:
+        env_end_read(&run.index.txn.memory)
+        if len(query.spare_snapshots) < SPARE_SNAPSHOTS_MAX:
+            query.spare_snapshots.append(run.index)
+
+
+cdef int results_replace(Answering* answer, bytes results) except -1:
+    """Overwrite what step 2 has written with the results that Python has made of it."""
+    answer.output.size = answer.start
+    append_text(answer.output, Text(results, len(results)))
+    return 0
+
+
+cdef int response_end_write(const Answering* answer, uint64_t limit, uint64_t etag, bytes response_fields) noexcept:
+    """Write the part of the response that follows the includes: totals, etag and the fields of the shape."""
+    cdef uint64_t match_count = answer.finding.total
+    cdef uint64_t total = answer.seen.count if answer.is_distinct and answer.take == 0 else match_count
+    cdef uint64_t count_after_skip = match_count - min(answer.skip, match_count)
+    append_number(answer.output, b',"TotalResults":', total)
+    append_number(answer.output, b',"LongTotalResults":', total)
+    append_number(answer.output, b',"SkippedResults":', answer.skipped)
+    append_number(answer.output, b',"ResultEtag":', etag)
+    if limit < <uint64_t>INT32_MAX:
+        append_number(answer.output, b',"CappedMaxResults":', min(limit, count_after_skip))
+    output_byte(answer.output, c',')
+    append_text(answer.output, Text(response_fields, len(response_fields)))
+    output_byte(answer.output, c'}')
+    return answer.output.failure
+
+
+cdef void append_number(Output* output, const char* prefix, uint64_t number) noexcept:
+    append(output, prefix)
+    output_decimal(output, number)

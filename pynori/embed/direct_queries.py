@@ -1,0 +1,66 @@
+"""Runs prepared queries of an embedded database directly in the calling thread.
+
+Other queries are planned on the database's event loop. Staying in the caller's thread saves the switch to that loop
+and back, which costs more than a small query.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Hashable
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
+
+from pynori_core.plans import PreparedResult
+
+from pynori.queries.prepared.cache import PreparedQueries, QueryBody, Shape
+
+if TYPE_CHECKING:
+    from pynori.documents.database import Database
+    from pynori.indexes.indexes import Indexes
+    from pynori.runtime.clock import Clock
+    from pynori.runtime.scheduling.loop_thread import OnLoop
+
+T = TypeVar("T")
+
+
+class DirectQueries(PreparedQueries):
+    """Prepared queries for any thread, one at a time. It must be created on the event loop.
+
+    The methods that change a shape use state that belongs to the loop, so they are forwarded to it.
+    """
+
+    def __init__(self, database: Database, indexes: Indexes, clock: Clock, on_loop: OnLoop) -> None:
+        super().__init__(database, indexes, clock)
+        self._on_loop = on_loop
+        self._loop = asyncio.get_running_loop()
+        self._lock = threading.Lock()
+
+    def run_directly(self, body: bytes) -> bytes | None:
+        """Return the response to a query's body, or None if the query has to go to the event loop."""
+        may_run_script = body.lower().find(b"select") >= 0  # only the loop limits the time of a script
+        if may_run_script or self._lock.locked():
+            return None
+        with self._lock:
+            outcome = self.try_run(body)
+        return outcome.body if isinstance(outcome, PreparedResult) else None
+
+    def add_shape(self, key: Hashable) -> None:
+        self._run_on_loop(partial(super().add_shape, key))
+
+    def refresh(self, shape: Shape, body: QueryBody, metadata_only: bool) -> bool:
+        return self._run_on_loop(partial(super().refresh, shape, body, metadata_only))
+
+    def back_off(self, shape: Shape) -> None:
+        self._run_on_loop(partial(super().back_off, shape))
+
+    def _run_on_loop(self, function: Callable[[], T]) -> T:
+        """Call a function on the event loop, and wait for its result."""
+        if asyncio._get_running_loop() is self._loop:
+            return function()
+
+        async def run() -> T:
+            return function()
+
+        return self._on_loop(run)

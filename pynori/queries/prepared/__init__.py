@@ -1,0 +1,13 @@
+"""Prepared queries: the fast path for a query whose shape has been seen before.
+
+The shape of a query is its text without literals. A shape is parsed and planned once, and the engine then executes its
+requests from parameters to JSON (`pynori_core.plans`). The response is the same as that of the general path
+(`queries/service.py`), which takes over whenever a request is unusual, large or wrong. The fast path declines such a
+request by raising `NotNative`, most often through `require(condition)`.
+
+cache        the shapes of one database, and how they are kept up to date
+plan         translates a shape into a `PreparedQuery` of the engine
+index_plans  compiles its conditions for the fields that the index has at present
+results      facets and simple scripts, which Python computes for the engine
+rows         all other results that the engine cannot write, such as those with `load`
+"""

@@ -1,0 +1,224 @@
+"""Translates the shape of a query into a `PreparedQuery` of the engine, with slots where the request's values go.
+
+Two things are decided here. The source of the results is a collection, a list or prefix of ids, or an index. The
+results are written by the engine if they are whole documents, groups or plain fields. Python computes facets and simple
+scripts (results.py), and everything else (rows.py); those modules are imported only when a query needs them.
+
+`require(condition)` raises `NotNative` if the condition is false, which sends the query to the general path.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from typing import TYPE_CHECKING
+
+from pynori_core.plans import NotNative, PreparedQuery
+
+from pynori.limits import QUERY_PIECES_SIZE_BYTES
+from pynori.queries.json_text import METADATA, encode, quoted
+from pynori.queries.match.native import require, slot_of
+from pynori.queries.plan.grouping import grouped_path
+from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
+from pynori.queries.prepared.index_plans import IndexPlans
+from pynori.queries.request import ProjectionBehavior, QueryRequest
+from pynori.queries.results.names import names_of, omits_missing, stored_names
+from pynori.queries.service import is_volatile, parsed, unranked_score
+from pynori.queries.values import Values
+from pynori.rql.ast import Comparison, In, Path, Query, included, is_id
+from pynori.rql.members import computed_name
+
+if TYPE_CHECKING:
+    from pynori_core.plans import Selected
+
+    from pynori.documents.database import Database
+    from pynori.indexes.index import Index
+    from pynori.indexes.indexes import Indexes
+    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.prepared.rows import RowResults
+    from pynori.runtime.clock import Clock
+
+PLAIN_NAME = re.compile(r"\w+(\[\])?")  # a part of an `include` path that the engine can follow
+NEEDS_WHOLE_REQUEST = re.compile(r"timeseries|\bargs\b", re.IGNORECASE)  # these need more than a shape knows
+
+
+class PreparedPlan:
+    """The part of a request's plan that does not depend on its parameters.
+
+    The constructor and all methods raise one of `DECLINED` if the query cannot be prepared.
+    """
+
+    def __init__(self, request: QueryRequest, clock: Clock) -> None:
+        self.request = request
+        self._clock = clock
+        self._plan = plan(parsed(request), request, Values(request.parameters, clock.now()))
+        query = self._plan.query
+        self._query = query
+        self._is_distinct = query.select is not None and query.select.distinct
+        self._has_facets = selects_by_terms(query)
+        self._include_paths = [include for include in query.includes if isinstance(include, Path)]
+        self._prepared: PreparedQuery | None = None
+        self._prepared_for: object = None  # the index's store and the default score that `_prepared` was built with
+        self.name_without_index = way(self._plan)  # the `IndexName` of a response that has used no index
+        self.included_paths = [path.without(query.source.alias).text for path in self._include_paths]
+        self.may_need_much_memory = self._has_facets or self._is_distinct
+        require(not (query.filter or query.filter_limit))
+        require(not included(query, "explanations"))
+
+    def find_index(self, indexes: Indexes) -> Index | None:
+        """Return the index that serves the query at present, or None if it needs none."""
+        if self._plan.access is Access.INDEX:
+            return indexes.find(self._plan.index_name)
+        if self._plan.requirements is None:
+            return None
+        index = indexes.covering(self._plan.requirements)
+        require(index is not None)  # only the general path creates automatic indexes
+        return index
+
+    def query_for(self, database: Database, index: OpenIndex | None) -> PreparedQuery:
+        """Return the engine's query for an index. It is built again only if the index has been replaced."""
+        score = unranked_score(self._query, index)
+        wanted = None if index is None else (index.store, score)
+        if self._prepared is None or self._prepared_for != wanted:
+            self._prepared = self._build_query(database, index, score)
+            self._prepared_for = wanted
+        return self._prepared
+
+    def _build_query(self, database: Database, index: OpenIndex | None, score: float | None) -> PreparedQuery:
+        query = self._query
+        score_json = b"" if score is None else encode(score)
+        prepared = PreparedQuery(
+            database.store, slot_of(query.skip), slot_of(query.take), score_json, QUERY_PIECES_SIZE_BYTES
+        )
+        if index is None:
+            self._configure_results(prepared, database, None)
+            self._configure_document_source(prepared)
+            return prepared
+        plans = IndexPlans(query, index)
+        self._configure_results(prepared, database, plans)
+        if index.store is None:
+            raise NotNative
+        drops_duplicates = query.select is None and not self.request.skip_duplicate_checking and not index.is_reduced
+        prepared.read_index(index.store, index.is_reduced, drops_duplicates, plans)
+        return prepared
+
+    def _configure_document_source(self, prepared: PreparedQuery) -> None:
+        """Tell a query without an index which documents to read: by ids, by a prefix of ids, or a whole collection."""
+        where = self._query.where
+        collection = self._plan.collection
+        if collection is not None:
+            require(collection)
+            prepared.read_collection(collection)
+        if isinstance(where, In):
+            prepared.read_ids(tuple(slot_of(option) for option in where.options))
+        elif isinstance(where, Comparison):
+            prepared.read_ids((slot_of(where.right),))
+        elif where is not None and (prefix := prefix_of_ids(where)) is not None:
+            prepared.read_prefix(slot_of(prefix))
+        else:
+            require(collection is not None)
+
+    def _configure_results(self, prepared: PreparedQuery, database: Database, plans: IndexPlans | None) -> None:
+        """Choose who writes the results: the engine if it can, and otherwise Python."""
+        if self._has_facets and plans is not None:
+            self._configure_facets(prepared, plans)
+            return
+        try:
+            self._configure_engine_results(prepared, None if plans is None else plans.index)
+        except NotNative:
+            prepared.finish_by(self._row_results(database, plans), always=True)
+            return
+        if self._query.select is not None:
+            # The engine may still meet a document that it cannot project. Python then takes over, if it can.
+            with contextlib.suppress(NotNative):
+                prepared.finish_by(self._row_results(database, plans), always=False)
+
+    def _configure_facets(self, prepared: PreparedQuery, plans: IndexPlans) -> None:
+        from pynori.queries.prepared.results import FacetResults
+
+        query = self._query
+        require(not (query.order_by or query.includes or query.loads or self._is_distinct))
+        require(not self.request.metadata_only)
+        facets = FacetResults(query, plans.compiler_for)
+        plans.facets = facets
+        prepared.aggregate_by(facets, tuple(encode(facet.name) for facet in facets.plain_facets))
+
+    def _configure_engine_results(self, prepared: PreparedQuery, index: OpenIndex | None) -> None:
+        """Let the engine write the results and includes. If that raises NotNative, `prepared` is unchanged."""
+        query = self._query
+        select = query.select
+        paths = self.included_paths
+        is_reduced = index is not None and index.is_reduced
+        behavior = self.request.projection
+        require(not (query.declarations or query.loads or self.request.metadata_only))
+        require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
+        require(len(paths) == len(query.includes))  # no counters, highlights or other calls are included
+        require(not (paths and (is_reduced or self._is_distinct)))
+        require(all(PLAIN_NAME.fullmatch(name) for path in self._include_paths for name in path.names))
+        if select is not None and select.script is not None:
+            from pynori.queries.prepared.results import ScriptProjection
+
+            require(not (is_reduced or paths or self._is_distinct))
+            prepared.project_by(ScriptProjection(query, select.script.text, unranked_score(query, index)))
+        elif select is not None:
+            fields = _selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)
+            require(all(_adds_no_included_id(field, path, index) for field in fields for path in paths))
+            prepared.select(fields, self._is_distinct)
+        if paths:
+            prepared.include_at(tuple(path.encode() for path in paths))
+
+    def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
+        from pynori.queries.prepared.rows import RowResults
+
+        text = self.request.text
+        require(not (self._is_distinct or is_volatile(text) or NEEDS_WHOLE_REQUEST.search(text)))
+        return RowResults(self._query, self.request, database, plans, self._clock)
+
+
+def _adds_no_included_id(field: Selected, include_path: str, index: OpenIndex | None) -> bool:
+    """Return whether a selected field leaves the included documents unchanged.
+
+    Where a document has nothing at an `include` path, the general path looks into the projected result. The engine
+    does not, so a field with the path's first name must be the document's own property of that name.
+    """
+    result_name, _, document_path, _ = field
+    first_name = re.split(r"[.\[]", include_path)[0]
+    if (result_name,) != _json_keys(first_name):
+        return True
+    is_stored = index is not None and index.stores(first_name)
+    return document_path == (result_name,) and not is_stored
+
+
+def _selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -> tuple[Selected, ...]:
+    """Describe the fields of `select` for the engine. With `reads_stored`, values that the index stores come first."""
+    select = query.select
+    assert select is not None
+    is_reduced = index is not None and index.is_reduced
+    may_be_stored = reads_stored and index is not None and not index.is_auto
+    omits_all_missing = index is not None and may_be_stored and omits_missing(query, index.stores)
+    selected: list[Selected] = []
+    for name, field in zip(names_of(select.fields, query), select.fields, strict=True):
+        (result_name,) = _json_keys(name)
+        group_path = grouped_path(field.expression, query) if query.group_by else None
+        expression = group_path or field.expression
+        if is_id(expression) and not is_reduced:
+            selected.append((result_name, (), _json_keys(METADATA, "@id"), False))
+            continue
+        if not isinstance(expression, Path) or expression.parts == (query.source.alias,):
+            raise NotNative
+        path = expression.without(query.source.alias)
+        if query.group_by:
+            selected.append((result_name, _json_keys(path.text), (), False))
+            continue
+        require("[" not in path.text and not any(map(computed_name, path.parts[1:])))
+        require(path.names == path.parts)
+        stored_keys = _json_keys(*stored_names(path)) if may_be_stored and not is_reduced else ()
+        has_alias = path is not expression
+        selected.append((result_name, stored_keys, _json_keys(*path.parts), omits_all_missing or has_alias))
+    return tuple(selected)
+
+
+def _json_keys(*names: str) -> tuple[bytes, ...]:
+    """Return each name as `"name":`. The engine compares bytes, so names that JSON would escape are declined."""
+    require(all(name.isprintable() and b"\\" not in quoted(name) for name in names))
+    return tuple(quoted(name) + b":" for name in names)

@@ -1,0 +1,134 @@
+"""Two kinds of results that Python computes for a prepared query: projections by simple scripts, and facets.
+
+The engine finds the matches and then calls one of these objects. Each gives the same JSON as the general path, or
+declines by raising `NotNative`.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+
+from pynori_core.plans import NotNative
+
+from pynori.js.engine import Program
+from pynori.js.simple import steps_of
+from pynori.limits import QUERY_LOOP_MS_MAX
+from pynori.queries.json_text import decode, encode
+from pynori.queries.match.native import Compiler, require
+from pynori.queries.results.facets import Facet, Facets, facets_of
+from pynori.queries.results.projection import metadata_end
+from pynori.queries.scripts import UNNAMED
+from pynori.queries.values import Values
+from pynori.rql.ast import Call, Parameter, Query, walk
+from pynori.runtime.scheduling import jobs
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from pynori_core.index import IndexSnapshot, Matches
+
+    from pynori.queries.match.names import IndexNames
+
+T = TypeVar("T")
+
+METADATA_KEY: Final = b'"@metadata":'
+UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # given as the present time to queries that never read it
+VOLATILE_FUNCTIONS: Final = ("now", "today", "cmpxchg")
+
+
+def run_within_deadline(compute: Callable[[], T]) -> T:
+    """Call a function. In a thread, the query's job limits its time; on the event loop it is declined if it is slow."""
+    if jobs.current():
+        return compute()
+    return jobs.Job().step(compute, QUERY_LOOP_MS_MAX, NotNative)
+
+
+class ScriptProjection:
+    """Projects documents by a `select { ... }` script that is simple enough to run without a JavaScript engine."""
+
+    def __init__(self, query: Query, script: str, default_score: float | None) -> None:
+        steps = steps_of(Program("project", (script,), (query.source.alias or UNNAMED,)))
+        if steps is None or re.search(r"\bargs\b", script):
+            raise NotNative
+        self._run_script = steps.run
+        self._default_score = default_score
+        self._parameter_names = re.findall(r"\$(\w+)", script)
+
+    def __call__(self, lines: bytes, scores: list[float] | None, parameters_json: bytes) -> bytes | None:
+        """Return the results with commas between them, or None if a document needs the general projection.
+
+        `lines` has one document on each line. A line is empty if its document was deleted after it was indexed.
+        """
+        if self._parameter_names:
+            self._require_exact_parameters(decode(parameters_json))
+        else:
+            parameters_json = b"{}"
+        documents = lines.split(b"\n")
+        projections = self._run_script(lines, parameters_json).split(b"\n")
+        ending = metadata_end(self._default_score)
+        results = []
+        for position, (document, projection) in enumerate(zip(documents, projections, strict=True)):
+            if not document:
+                continue
+            properties, key, metadata = document.rpartition(METADATA_KEY)
+            if projection[:2] != b'{"' or key in properties or key in projection:
+                return None
+            if scores is not None:
+                ending = metadata_end(scores[position])
+            # The projection gets the document's metadata. Both lose their closing braces, so that more can follow.
+            results.append(b"%b,%b%b%b}" % (projection[:-1], key, metadata[:-2], ending))
+        return b",".join(results)
+
+    def _require_exact_parameters(self, parameters: dict[str, Any]) -> None:
+        """Decline if a parameter is missing or may hold a float, which may have lost digits when it was decoded."""
+        for name in self._parameter_names:
+            require(name in parameters)
+            require(not isinstance(parameters[name], float | list | dict))
+
+
+class FacetResults:
+    """Computes the facets that a query selects. Any thread may call it.
+
+    A plain facet only counts the terms of a field. If all facets are plain, the engine computes them by itself.
+    """
+
+    def __init__(self, query: Query, compiler_for: Callable[[IndexSnapshot], Compiler]) -> None:
+        assert query.select is not None
+        nodes = [node for field in query.select.fields for node in walk(field.expression)]
+        require(not any(isinstance(node, Call) and node.name in VOLATILE_FUNCTIONS for node in nodes))
+        self._query = query
+        self._compiler_for = compiler_for
+        has_parameters = any(isinstance(node, Parameter) for node in nodes)
+        self._constant_facets = [] if has_parameters else self._facets_for({})
+        are_all_plain = all(facet.path and facet == Facet(facet.name, facet.path) for facet in self._constant_facets)
+        self.plain_facets = self._constant_facets if are_all_plain else []
+
+    def plain_field_numbers(self, names: IndexNames) -> tuple[int, ...]:
+        """Return the numbers of the plain facets' fields, leaving out those that the index does not have."""
+        fields = [names.find(facet.path) for facet in self.plain_facets if facet.path is not None]
+        return tuple(field.number for field in fields if field is not None)
+
+    def __call__(self, snapshot: IndexSnapshot, matches: Matches, parameters: dict[str, Any]) -> list[bytes]:
+        """Return the JSON of each facet over the matches."""
+        compiler = self._compiler_for(snapshot)
+        calculator = Facets(
+            snapshot,
+            compiler.names.find,
+            lambda condition, within: compiler.unordered(condition).matches(snapshot, parameters, within),
+        )
+
+        def compute() -> list[bytes]:
+            facets = self._constant_facets or self._facets_for(parameters)
+            return [encode(calculator.answer(facet, matches)) for facet in facets]
+
+        return run_within_deadline(compute)
+
+    def _facets_for(self, parameters: dict[str, Any]) -> list[Facet]:
+        return facets_of(self._query, Values(parameters, UNUSED_TIME), _decline_setup_document)
+
+
+def _decline_setup_document(id: str) -> NoReturn:
+    """Decline facets that are defined in a document, since that may change between two requests."""
+    raise NotNative

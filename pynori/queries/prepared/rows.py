@@ -1,0 +1,188 @@
+"""Makes the results of a prepared query in Python, with the projectors of the general path.
+
+This serves what the engine cannot copy out of documents: `load`, scripts, counters, highlights and other includes. The
+engine has already matched, ordered and counted, and hands over the rows of one page.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+
+import msgspec
+from pynori_core.plans import NotNative
+
+from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
+from pynori.queries.json_text import encode
+from pynori.queries.match.native import Compiler, require
+from pynori.queries.match.rows import Row, load_documents
+from pynori.queries.prepared.results import UNUSED_TIME, run_within_deadline
+from pynori.queries.request import QueryRequest, names_passed_on
+from pynori.queries.results.includes import Includes
+from pynori.queries.results.names import omits_missing
+from pynori.queries.results.projection import MetadataOnly, Projector, Sources, WholeDocuments, projector_of
+from pynori.queries.scripts import QueryScripts
+from pynori.queries.service import FROM_DOCUMENTS, unranked_score
+from pynori.queries.timings import Timings, span
+from pynori.queries.values import Values
+from pynori.rql.ast import Query, included
+from pynori.runtime.scheduling import jobs
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from pynori_core.documents import DocumentSnapshot
+
+    from pynori.documents.database import Database
+    from pynori.queries.prepared.index_plans import IndexPlans
+    from pynori.queries.results.projection import ScriptRunner
+    from pynori.runtime.clock import Clock
+
+JSON_NULL: Final = msgspec.Raw(b"null")
+
+
+class Match(msgspec.Struct, array_like=True, gc=False):
+    """One row of the page, as the engine writes it."""
+
+    id: str
+    stored: msgspec.Raw  # the fields that the index stores, or the group of a map-reduce index; null without any
+    score: float | None
+    distance: float | None
+
+
+_decode_matches = msgspec.json.Decoder(list[Match]).decode
+
+
+class RowResults:
+    """Makes the results and includes of one shape on one index. Any thread may call it.
+
+    A call raises one of `DECLINED` if the request needs the general path, and `ScriptWouldBlock` if it needs a thread.
+    """
+
+    def __init__(
+        self, query: Query, request: QueryRequest, database: Database, plans: IndexPlans | None, clock: Clock
+    ) -> None:
+        self._query = query
+        self._request = request
+        self._database = database
+        self._clock = clock
+        index = None if plans is None else plans.index
+        self._highlight_plans = plans if included(query, "highlight") else None
+        self._are_groups = index is not None and index.is_reduced
+        self._reads_stored = index is not None and not index.is_auto and request.projection not in FROM_DOCUMENTS
+        self._omits_missing = index is not None and self._reads_stored and omits_missing(query, index.stores)
+        self._default_score = unranked_score(query, index)
+        self._projected_parameters = names_passed_on(request.text)  # those whose values may appear in results
+        self._is_timed = bool(included(query, "timings"))
+        self._has_scripts = bool(query.declarations or (query.select and query.select.script))
+        other_include_count = len(query.includes) - (1 if self._is_timed else 0)
+        self._may_include = self._has_scripts or other_include_count > 0
+        self._constant_projector: Projector | None = None  # kept if it depends on nothing in the request
+
+    def __call__(
+        self, matches_json: bytes, documents: DocumentSnapshot, parameters: dict[str, Any], matched_ms: float
+    ) -> tuple[bytes, int]:
+        """Return the response from after `{"Results":[` up to its totals, and the number of rows without a result."""
+        for name in self._projected_parameters:
+            require(not isinstance(parameters.get(name), float | list | dict))  # a float may have lost digits
+        timings = Timings(self._clock) if self._is_timed else None
+        if timings is not None:
+            timings.add_earlier("Match", matched_ms)
+        values = Values(parameters, UNUSED_TIME)
+        return run_within_deadline(partial(self._write, _decode_matches(matches_json), documents, values, timings))
+
+    def _write(
+        self, matches: list[Match], documents: DocumentSnapshot, values: Values, timings: Timings | None
+    ) -> tuple[bytes, int]:
+        require(len(matches) <= QUERY_ROWS_BATCH)
+        scripts = self._scripts_for(documents, values) if self._has_scripts else None
+        projector = self._constant_projector or self._projector_for(values, scripts)
+        with span(timings, "Retrieve"):
+            rows = [self._row_for(match, documents, values) for match in matches]
+        with span(timings, "Project"):
+            rendered = list(projector.render(rows))  # for each row its JSON, None, or several results
+        results = [result for result in rendered if isinstance(result, bytes)]
+        require(len(results) + rendered.count(None) == len(rows))  # several results of a row would shift the page
+
+        pieces = [b",".join(results), b'],"Includes":{']
+        further_members: dict[str, Any] = {}
+        if self._may_include:
+            included_by_scripts = {} if scripts is None else scripts.included
+            are_whole = isinstance(projector, WholeDocuments)
+            includes = Includes(self._query, values, included_by_scripts, are_whole=are_whole)
+            for row, result in zip(rows, rendered, strict=True):
+                if isinstance(result, bytes):
+                    includes.add(row, result)
+            pieces += _included_documents(includes, documents)
+            further_members = includes.extension_members(documents)
+        pieces.append(b"}")
+
+        if self._highlight_plans is not None:
+            shown_rows = [row for row, result in zip(rows, rendered, strict=True) if result is not None]
+            further_members["Highlightings"] = self._highlights(self._highlight_plans.compiler, values, shown_rows)
+        if timings is not None:
+            further_members["Timings"] = timings.as_json()
+        if further_members:
+            pieces.append(b"," + encode(further_members)[1:-1])
+        response_part = b"".join(pieces)
+        require(len(response_part) <= QUERY_PIECES_SIZE_BYTES)
+        return response_part, len(rows) - len(results)
+
+    def _scripts_for(self, documents: DocumentSnapshot, values: Values) -> QueryScripts:
+        database = self._database
+        return QueryScripts(
+            self._query, values.parameters, documents, database.scripts, {}, database.value_of, database.id
+        )
+
+    def _projector_for(self, values: Values, scripts: QueryScripts | None) -> Projector:
+        """Build the projector, and keep it for later requests if it uses neither scripts nor parameters."""
+        runner: Callable[[str], ScriptRunner] = _decline_script
+        if scripts is not None:
+            runner = scripts.runner
+        is_distinct = False
+        sources = Sources(
+            values, runner, self._reads_stored, self._request.projection, is_distinct, self._omits_missing
+        )
+        projector = projector_of(self._query, sources)
+        if self._request.metadata_only:
+            projector = MetadataOnly()
+        if scripts is None and not self._projected_parameters:
+            self._constant_projector = projector
+        return projector
+
+    def _row_for(self, match: Match, documents: DocumentSnapshot, values: Values) -> Row:
+        """Turn a match into the row that projectors read, with the documents of its `load` clauses."""
+        stored = None if match.stored == JSON_NULL else bytes(match.stored)
+        row = Row(documents, match.id, json=stored or b"{}") if self._are_groups else Row(documents, match.id)
+        row.kept = stored if self._reads_stored and not self._are_groups else None
+        row.score = self._default_score if match.score is None else match.score
+        row.distance = match.distance
+        if self._query.loads and row.json is not None:
+            jobs.check()
+            load_documents(row, self._query, values)
+        return row
+
+    def _highlights(self, compiler: Compiler, values: Values, rows: list[Row]) -> dict[str, dict[str, list[str]]]:
+        """Return the highlighted fragments of the rows, by field and id."""
+        from pynori.queries.results.highlights import highlightings_of
+
+        highlights = highlightings_of(self._query, values, compiler.analyzer, compiler.searched(values))
+        for row in rows:
+            jobs.check()
+            highlights.add(row.id, row.values_at)
+        return highlights.found
+
+
+def _included_documents(includes: Includes, documents: DocumentSnapshot) -> list[bytes]:
+    """Return the JSON of the included documents in pieces. Decline as soon as it is too large for one response."""
+    pieces = []
+    size_bytes = 0
+    for piece in includes.write(documents):
+        size_bytes += len(piece)
+        require(size_bytes <= QUERY_PIECES_SIZE_BYTES)
+        pieces.append(piece)
+    return pieces
+
+
+def _decline_script(text: str) -> NoReturn:
+    raise NotNative
