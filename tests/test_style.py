@@ -77,11 +77,14 @@ def test_no_word_of_the_workshop(pattern: re.Pattern[str]) -> None:
 
 
 def test_no_module_reads_the_clock_or_dice_on_its_own() -> None:
-    """Time and randomness come in through pynori.runtime only, so that a test can replace them."""
+    """Time and randomness come in through pynori.runtime only, so that a test can replace them.
+
+    A drill is exempt: it drives other processes in real time.
+    """
     wrong = []
     for path in tracked(".py"):
         relative = path.relative_to(ROOT)
-        if relative.parts[0] != "pynori" or relative.parts[:2] == ("pynori", "runtime"):
+        if relative.parts[0] != "pynori" or relative.parts[1] in ("runtime", "drill"):
             continue
         for number, line in enumerate(path.read_text().splitlines(), 1):
             if re.match(r"\s*(import|from)\s+(time|random|secrets)\b", line):

@@ -425,9 +425,11 @@ class Database(Closing):
         """
         from pynori.api.extensions import IndexState
 
-        told = self.backend.operations.index_state(name)
-        errors = [(each["Document"] or "", each["Error"]) for each in told["Errors"]]
-        return IndexState(told["Name"], told["State"], told["IsStale"], told["EntriesCount"], errors)
+        statistics = self.backend.operations.index_state(name)
+        errors = [(each["Document"] or "", each["Error"]) for each in statistics["Errors"]]
+        return IndexState(
+            statistics["Name"], statistics["State"], statistics["IsStale"], statistics["EntriesCount"], errors
+        )
 
     def reset_index(self, name: str) -> None:
         """Rebuild an index from the documents, which also clears its errors."""

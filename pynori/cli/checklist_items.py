@@ -53,8 +53,8 @@ class Evidence:
         """The worst status of all nodes. Nodes with the same sentence share it."""
         results = {e["Tag"]: (UNKNOWN, "no report") if e["Error"] else check(e) for e in self.facts["Nodes"]}
         texts = dict.fromkeys(text for _, text in results.values())
-        told = (f"{', '.join(tag for tag, each in results.items() if each[1] == text)}: {text}" for text in texts)
-        return _worst(*(status for status, _ in results.values())), "; ".join(told)
+        sentences = (f"{', '.join(tag for tag, each in results.items() if each[1] == text)}: {text}" for text in texts)
+        return _worst(*(status for status, _ in results.values())), "; ".join(sentences)
 
 
 def _worst(*statuses: str) -> str:

@@ -232,8 +232,8 @@ def _reached(status: Any) -> str:
     if status and status.get("Connected"):
         return "reached"
     since = status.get("SilentForMs") if status else None
-    told = "not reached" if since is None else f"not reached for {since / 1_000:.0f} s"
-    return told + _others(status.get("Gossip") if status else None)
+    description = "not reached" if since is None else f"not reached for {since / 1_000:.0f} s"
+    return description + _others(status.get("Gossip") if status else None)
 
 
 def _others(gossip: Any) -> str:

@@ -182,8 +182,8 @@ def report(done: str, result: Mapping[str, Any]) -> NoReturn:
     say(done)
     for kind, each in counts.items():
         words = (("read", "ReadCount"), ("skipped", "SkippedCount"), ("left out", "ErroredCount"))
-        if told := [f"{each[field]:,} {word}" for word, field in words if each.get(field)]:
-            say(f"  {kind}: {', '.join(told)}")
+        if amounts := [f"{each[field]:,} {word}" for word, field in words if each.get(field)]:
+            say(f"  {kind}: {', '.join(amounts)}")
     problems = [each.partition("] ")[2] for each in result.get("Messages") or () if " INFO] " not in each[:20]]
     for problem in problems:
         say(one_line(problem))

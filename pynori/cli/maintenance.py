@@ -328,7 +328,7 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
     """Until no database has an instance that is new or leaving. Returns those that have stalled, with the reason."""
     if client.get_json("/admin/cluster/observer/decisions")["Suspended"]:
         say("the supervisor is suspended, so this waits until you run: pynori cluster resume")
-    told: set[str] = set()
+    already_shown: set[str] = set()
     clock = SystemClock()
     moved_ms = clock.monotonic_ms()
     while True:
@@ -339,10 +339,10 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
             if is_awaited(name)
             and (status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"]))
         ]
-        news = {f"{name} on {text}" for name, text, _ in waiting} - told
+        news = {f"{name} on {text}" for name, text, _ in waiting} - already_shown
         for line in sorted(news):
             say(line)
-        told |= news
+        already_shown |= news
         if news or not all(is_stalled for _, _, is_stalled in waiting):
             moved_ms = clock.monotonic_ms()
         elif not waiting or clock.monotonic_ms() - moved_ms > STALL_MS:

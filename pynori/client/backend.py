@@ -308,10 +308,14 @@ class ServerBackend(Backend):
             is_free = unique.isdisjoint(name for name, _, _ in amounts)
             return self.operations.write(patch, marks) if is_free else {"PatchStatus": "Skipped"}
 
-        told = self._with_unique_fields(attempt)
-        if told["PatchStatus"] == "Patched":
-            return ReceivedDocument.of(msgspec.json.encode(told["ModifiedDocument"]))
-        return None if told["PatchStatus"] == "DocumentDoesNotExist" else super().increment(id, collection, amounts)
+        patch_result = self._with_unique_fields(attempt)
+        if patch_result["PatchStatus"] == "Patched":
+            return ReceivedDocument.of(msgspec.json.encode(patch_result["ModifiedDocument"]))
+        return (
+            None
+            if patch_result["PatchStatus"] == "DocumentDoesNotExist"
+            else super().increment(id, collection, amounts)
+        )
 
     def new_id(self, prefix: str, waiting_in: object = None) -> str:
         return self._ids.take(prefix, 1)[0] if waiting_in is None else self._ids.take_free(prefix, waiting_in)

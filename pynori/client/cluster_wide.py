@@ -43,11 +43,11 @@ def write(
         unchanged = [_unchanged(id, versions) for id in checks if folded(id) not in written]
         last = {folded(command.id): command for command in (*unchanged, *commands)}
         try:
-            told = _send(router, database, [_shape(command, versions) for command in last.values()], unique)
+            results_json = _send(router, database, [_shape(command, versions) for command in last.values()], unique)
         except ClusterTransactionConcurrency:  # the next read shows the other write, once this node has applied it
             sleep(pause_ms(attempt))
             continue
-        results = dict(zip(last, told, strict=True))
+        results = dict(zip(last, results_json, strict=True))
         return [_result(command, results[folded(command.id)], versions) for command in commands]
     raise ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
 
@@ -92,15 +92,19 @@ def _send(router: Router, database: str, shapes: list[dict[str, Any]], unique: s
     query = {"raft-request-id": SystemRand().random_bytes(16).hex(), UNIQUE_KEY: unique}
     body = msgspec.json.encode({"Commands": shapes, "TransactionMode": "ClusterWide"})
     reply, node = router.send(Call("POST", database_path(database, "/bulk_docs", query), body))
-    told: list[dict[str, Any]] = reply.json()["Results"]
-    router.note_written(node, (result.get("@change-vector") or result.get("ChangeVector") or "" for result in told))
-    return told
+    results_json: list[dict[str, Any]] = reply.json()["Results"]
+    router.note_written(
+        node, (result.get("@change-vector") or result.get("ChangeVector") or "" for result in results_json)
+    )
+    return results_json
 
 
-def _result(command: Command, told: dict[str, Any], versions: Versions) -> ReceivedResult:
-    change_vector = told.get("@change-vector") or told.get("ChangeVector") or ""
+def _result(command: Command, result_json: dict[str, Any], versions: Versions) -> ReceivedResult:
+    change_vector = result_json.get("@change-vector") or result_json.get("ChangeVector") or ""
     if command.body is None:
         return ReceivedResult("DELETE", command.id, change_vector, deleted=folded(command.id) in versions)
     collection = metadata_of(command.body).collection or "@empty"
-    id = told.get("@id", command.id)
-    return ReceivedResult("PUT", id, change_vector, collection, told.get("@last-modified", ""), told.get("@flags", ""))
+    id = result_json.get("@id", command.id)
+    return ReceivedResult(
+        "PUT", id, change_vector, collection, result_json.get("@last-modified", ""), result_json.get("@flags", "")
+    )

@@ -56,18 +56,18 @@ class Reply:
     def error(self) -> PynoriError:
         """The error that the server has raised, as far as it tells."""
         try:
-            told = msgspec.json.decode(self.body, type=dict[str, Any])
+            error_json = msgspec.json.decode(self.body, type=dict[str, Any])
         except (msgspec.DecodeError, UnicodeDecodeError):
-            told = {}
+            error_json = {}
         message = str(
-            told.get("Message") or f"the response is {self.status} {self.body[:200].decode(errors='replace')}"
+            error_json.get("Message") or f"the response is {self.status} {self.body[:200].decode(errors='replace')}"
         )
-        attributes = {name: told[key] for key, name in ATTRIBUTES.items() if told.get(key) is not None}
+        attributes = {name: error_json[key] for key, name in ATTRIBUTES.items() if error_json.get(key) is not None}
         if place := re.match(r"line (\d+), column (\d+)", message):
             attributes |= {"line": int(place[1]), "column": int(place[2])}
         if "database-missing" in self.fields:
             attributes["name"] = self.fields["database-missing"]
-        code = self.fields.get(CODE_FIELD.lower()) or code_of_wire_name(str(told.get("Type")), self.status)
+        code = self.fields.get(CODE_FIELD.lower()) or code_of_wire_name(str(error_json.get("Type")), self.status)
         return error_of_code(code, message, attributes)
 
 

@@ -61,7 +61,7 @@ class ServerOperations:
         finally:
             self._changed()
         assert isinstance(result, writes.OtherResult)
-        return dict(result.told)
+        return dict(result.result_json)
 
     def _operate(self, call: Call) -> dict[str, Any]:
         """Start an operation, and wait for its result."""
@@ -81,8 +81,8 @@ class ServerOperations:
         """Balanced reads must go to nodes that have them."""
         if len(self._router.nodes) > 1:
             with contextlib.suppress(NoAnswer, KeyError):
-                told = self._router.exchange(node, self._call("GET", "/stats"), {}).json()
-                self._router.note_written(node, [told["DatabaseChangeVector"] or ""])
+                statistics = self._router.exchange(node, self._call("GET", "/stats"), {}).json()
+                self._router.note_written(node, [statistics["DatabaseChangeVector"] or ""])
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         call = (
@@ -122,8 +122,8 @@ class ServerOperations:
         return self.write({"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": [operation]}})
 
     def add_to_counter(self, id: str, name: str, delta: int) -> int:
-        told = self._count(id, Type="Increment", CounterName=name, Delta=delta)
-        return int(told["CountersDetail"]["Counters"][0]["TotalValue"])
+        result_json = self._count(id, Type="Increment", CounterName=name, Delta=delta)
+        return int(result_json["CountersDetail"]["Counters"][0]["TotalValue"])
 
     def delete_counter(self, id: str, name: str) -> None:
         self._count(id, Type="Delete", CounterName=name)

@@ -128,12 +128,12 @@ class Router:
     def _configure(self, node: Node) -> None:
         reply = node.send(Call("GET", database_path(self._name, "/configuration/client")), self.options.timeout_ms)
         if reply.status == 200:
-            told = reply.json()
-            configuration = told["Configuration"] or {}
+            response_json = reply.json()
+            configuration = response_json["Configuration"] or {}
             wanted = "" if configuration.get("Disabled") else str(configuration.get("ReadBalanceBehavior"))
             with self._lock:
                 self._balance = BALANCES.get(wanted, self.options.read_balance)
-                self._configuration_etag = told["Etag"]
+                self._configuration_etag = response_json["Etag"]
 
     # ---- the order of nodes
 

@@ -75,7 +75,7 @@ class _Lost(Exception):
 class OtherResult(ReceivedResult, frozen=True):
     """Of a command that is neither a put nor a delete."""
 
-    told: Any = None
+    result_json: Any = None
 
 
 def write(
@@ -259,13 +259,25 @@ def _shape(command: Command) -> dict[str, Any]:
     return shape if command.body is None else shape | {"Type": "PUT", "Document": msgspec.Raw(command.body)}
 
 
-def _result(told: dict[str, Any]) -> ReceivedResult:
-    if told["Type"] not in ("PUT", "DELETE"):
-        return OtherResult(told["Type"], told.get("Id", ""), told.get("ChangeVector") or "", told=told)
-    if told["Type"] == "DELETE":
-        return ReceivedResult("DELETE", told["Id"], told.get("ChangeVector") or "", deleted=told["Deleted"])
+def _result(result_json: dict[str, Any]) -> ReceivedResult:
+    if result_json["Type"] not in ("PUT", "DELETE"):
+        return OtherResult(
+            result_json["Type"],
+            result_json.get("Id", ""),
+            result_json.get("ChangeVector") or "",
+            result_json=result_json,
+        )
+    if result_json["Type"] == "DELETE":
+        return ReceivedResult(
+            "DELETE", result_json["Id"], result_json.get("ChangeVector") or "", deleted=result_json["Deleted"]
+        )
     return ReceivedResult(
-        "PUT", told["@id"], told["@change-vector"], told["@collection"], told["@last-modified"], told.get("@flags", "")
+        "PUT",
+        result_json["@id"],
+        result_json["@change-vector"],
+        result_json["@collection"],
+        result_json["@last-modified"],
+        result_json.get("@flags", ""),
     )
 
 

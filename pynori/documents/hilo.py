@@ -139,7 +139,7 @@ def range_size(last_size: int, last_range_at: str | None, now: datetime) -> int:
 def _seconds_since(moment: str | None, now: datetime) -> float | None:
     """Seconds since a time. Clients write times in several ways; None for what cannot be read."""
     try:
-        told = datetime.fromisoformat(moment or "")
+        parsed_time = datetime.fromisoformat(moment or "")
     except ValueError:
         return None
-    return (now - (told if told.tzinfo else told.replace(tzinfo=UTC))).total_seconds()
+    return (now - (parsed_time if parsed_time.tzinfo else parsed_time.replace(tzinfo=UTC))).total_seconds()

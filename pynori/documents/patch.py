@@ -1,4 +1,4 @@
-"""A patch: a script over one document, and its result.
+"""Patches: runs a JavaScript script on one document, and returns what it has changed.
 
 The script sees the document as `this`, with its metadata, and changes it. What it writes by `put` and `del` belongs to
 the same transaction. This module writes nothing: requests.py turns results into commands.

@@ -1,4 +1,4 @@
-"""Receipts: how a write with a request id is applied once, and how its results are found again.
+"""Receipts make a write with a request id apply exactly once, and let a repeated request get its results.
 
 A request id names the one instance that may apply it, and that instance's last etag when the id was made. The writer
 stores the results under the id in the same commit, and refuses an id that it has. Links between instances carry the

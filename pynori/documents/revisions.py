@@ -155,17 +155,6 @@ def is_in_bin(snapshot: DocumentSnapshot, head: StreamItem) -> bool:
     return is_deletion(head) and next(history(snapshot, head.id)).name == head.name and snapshot.head(head.id) is None
 
 
-def pairs_since(snapshot: DocumentSnapshot, etag: int, count: int) -> list[tuple[StreamItem | None, StreamItem]]:
-    """Up to `count` revisions with a higher etag, in etag order, each behind the one that it follows, if any."""
-    pairs: list[tuple[StreamItem | None, StreamItem]] = []
-    while rows := snapshot.extensions_since(Kind.REVISION, etag, count - len(pairs)):
-        for new in (row for row in rows if not row.deleted):
-            old = snapshot.extensions(Kind.REVISION, new.id, first=new.name, descending=True, start=1, count=1)
-            pairs.append((old[0] if old else None, new))
-        etag = rows[-1].etag
-    return pairs
-
-
 def included_revisions(
     snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None,
     size_bytes_max: int | None = None,

@@ -1,4 +1,4 @@
-"""Where the bytes of a database are: trees, collections, free space, journals. The parts add up to the files."""
+"""Reports how a database's disk space is used: by trees, collections, free pages and journals."""
 
 from __future__ import annotations
 

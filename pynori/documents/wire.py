@@ -1,4 +1,4 @@
-"""What servers and the Python client both know of changes, change vectors and request ids. It needs no engine."""
+"""The formats of changes, change vectors and request ids, for both server and Python client. It imports no engine."""
 
 from __future__ import annotations
 

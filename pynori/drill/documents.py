@@ -1,8 +1,9 @@
-"""Clients that write documents and compare-exchange values at random nodes."""
+"""A drill's clients that write documents and compare-exchange values at random nodes, and check that none is lost."""
 
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -13,8 +14,7 @@ from pynori.client.http import RequestFailed
 from pynori.drill.exchange_history import NEVER, Operation, violations
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.stories import DATABASE, Stories
-from pynori.drill.workload import TIMEOUT_S, Check, Round, Told, Workload
-from pynori.runtime.chance import now_s
+from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round, Workload
 
 CLIENTS, KEYS, IDS = 4, 4, 12
 PATH = f"/databases/{DATABASE}"
@@ -78,27 +78,27 @@ class _Client:
 
     def __init__(self, number: int, nodes: Nodes, round: Round) -> None:
         self.history: list[Operation] = []
-        self.writes: list[Told] = []  # that were acknowledged, with their change vectors
+        self.writes: list[Observation] = []  # that were acknowledged, with their change vectors
         self._number = number
         self._round = round
-        self._chance = round.chance(f"documents/{number}")
+        self._random = round.random_for(f"documents/{number}")
         self._holders = nodes.holders
         self._ask = partial(nodes.ask, timeout_s=TIMEOUT_S)
         self._known: dict[str, int] = {}  # index by key, as this client saw it last
         self._written = 0
 
     def run(self) -> None:
-        while not self._round.stop.wait(self._chance.random() * 0.03):
+        while not self._round.stop.wait(self._random.random() * 0.03):
             self._written += 1
-            act = self._chance.choice((self._read, self._write, self._write, self._document))
+            act = self._random.choice((self._read, self._write, self._write, self._document))
             with contextlib.suppress(*FAILURES):
-                act(self._chance.choice(self._holders), f"{self._number}/{self._written}")
+                act(self._random.choice(self._holders), f"{self._number}/{self._written}")
 
     def _key(self) -> str:
-        return f"k{self._round.number}/{self._chance.randrange(KEYS)}"
+        return f"k{self._round.number}/{self._random.randrange(KEYS)}"
 
     def _read(self, node: int, unused: str) -> None:
-        key, begin = self._key(), now_s()
+        key, begin = self._key(), time.monotonic()
         try:
             found = self._ask(node, "GET", f"{PATH}/cmpxchg?key={key}")["Results"]
         except RequestFailed as failure:
@@ -107,10 +107,10 @@ class _Client:
             found = []
         index = self._known[key] = found[0]["Index"] if found and found[0] else 0
         value = found[0]["Value"]["Object"] if index else None
-        self.history.append(Operation(self._number, "read", key, begin, now_s(), value, index=index))
+        self.history.append(Operation(self._number, "read", key, begin, time.monotonic(), value, index=index))
 
     def _write(self, node: int, value: str) -> None:
-        key, begin = self._key(), now_s()
+        key, begin = self._key(), time.monotonic()
         expected = self._known.pop(key, 0)
         try:
             done = self._ask(node, "PUT", f"{PATH}/cmpxchg?key={key}&index={expected}", {"Object": value})
@@ -122,13 +122,13 @@ class _Client:
             return
         self._known[key] = index = done["Index"]
         self.history.append(
-            Operation(self._number, "write", key, begin, now_s(), value, expected, index, done["Successful"])
+            Operation(self._number, "write", key, begin, time.monotonic(), value, expected, index, done["Successful"])
         )
 
     def _document(self, node: int, value: str) -> None:
-        id, begin = f"docs/{self._round.number}/{self._chance.randrange(IDS)}", now_s()
-        if self._chance.random() < 0.1:
+        id, begin = f"docs/{self._round.number}/{self._random.randrange(IDS)}", time.monotonic()
+        if self._random.random() < 0.1:
             self._ask(node, "DELETE", f"{PATH}/docs?id={id}")
         else:
             vector = self._ask(node, "PUT", f"{PATH}/docs?id={id}", {"n": value})["ChangeVector"]
-            self.writes.append(Told(id, node, begin, now_s(), vector))
+            self.writes.append(Observation(id, node, begin, time.monotonic(), vector))

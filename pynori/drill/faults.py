@@ -12,15 +12,16 @@ import math
 import shutil
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from random import Random
 from typing import NamedTuple
 
 from pynori.drill.mishaps import COMPILER, Mishaps
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.workload import Round
 from pynori.errors import OperationFailed
-from pynori.runtime.chance import Chance, now_s, sleep_s
 
 UNSHARE = ("unshare", "--user", "--map-root-user", "--mount")
 SMALL_DISK_NODE, FORGETFUL_NODE, UNTIMELY_NODE = 1, 2, 3
@@ -37,7 +38,7 @@ class Fault(NamedTuple):
     variant: int
 
 
-def plan(kinds: Sequence[str], members: Sequence[int], chance: Chance) -> list[Fault]:
+def plan(kinds: Sequence[str], members: Sequence[int], random: Random) -> list[Fault]:
     """Each kind once. It depends on the seed alone."""
     fixed = {
         "full-disk": SMALL_DISK_NODE,
@@ -49,11 +50,11 @@ def plan(kinds: Sequence[str], members: Sequence[int], chance: Chance) -> list[F
         "rebalance": len(members) + 1,
     }
     faults = []
-    for kind in chance.sample(sorted(kinds), len(kinds)):
-        count = 1 if kind in ("reboot", "slips") else min(len(members), chance.choice((1, 1, 2)))
-        victims = (fixed[kind],) if kind in fixed else tuple(sorted(chance.sample(members, count)))
-        seconds = chance.uniform(0.5, 3) + (3 if kind in ("clock", "full-disk") else 0)  # they are noticed late
-        faults.append(Fault(kind, victims, seconds, chance.randrange(4)))
+    for kind in random.sample(sorted(kinds), len(kinds)):
+        count = 1 if kind in ("reboot", "slips") else min(len(members), random.choice((1, 1, 2)))
+        victims = (fixed[kind],) if kind in fixed else tuple(sorted(random.sample(members, count)))
+        seconds = random.uniform(0.5, 3) + (3 if kind in ("clock", "full-disk") else 0)  # they are noticed late
+        faults.append(Fault(kind, victims, seconds, random.randrange(4)))
     return faults
 
 
@@ -120,11 +121,11 @@ class Faults:
             "lost-disk": lambda fault: self._mishaps.lost_disk(*fault.victims),
             "slips": lambda fault: self._mishaps.slips(*fault.victims),
         }  # fmt: skip
-        began = now_s()
+        began = time.monotonic()
         with kinds[fault.kind](fault):
-            sleep_s(fault.seconds)
+            time.sleep(fault.seconds)
         if fault.kind in ("old-copy", "lost-disk"):
-            round.forgotten.append((FORGETFUL_NODE, began if fault.kind == "old-copy" else -math.inf, now_s()))
+            round.forgotten.append((FORGETFUL_NODE, began if fault.kind == "old-copy" else -math.inf, time.monotonic()))
 
     @contextlib.contextmanager
     def _kill(self, fault: Fault) -> Iterator[None]:
@@ -185,14 +186,14 @@ class Faults:
                 except OSError as error:
                     if error.errno != errno.ENOSPC:
                         raise
-                sleep_s(0.3)
+                time.sleep(0.3)
         yield
         ballast.unlink()
 
     def _copy_files(self, fault: Fault, target: Path) -> Path:
         """Make a snapshot of the directory of the fault's node."""
         with self._freeze(fault):
-            sleep_s(0.1)  # until its threads have stopped
+            time.sleep(0.1)  # until its threads have stopped
             folder = self._nodes.directory(fault.victims[0])
             return shutil.copytree(folder, target, ignore=shutil.ignore_patterns("reserve"))
 
@@ -236,7 +237,7 @@ class Faults:
         shutil.rmtree(copy)
         with self._partition(fault) if fault.variant >= 2 else contextlib.nullcontext():
             nodes.start(FORGETFUL_NODE)
-            sleep_s(fault.seconds)
+            time.sleep(fault.seconds)
 
     @contextlib.contextmanager
     def _rebalance(self, fault: Fault) -> Iterator[None]:

@@ -1,4 +1,4 @@
-"""Clients that put, delete and get a few keys at random, and write down what they are told.
+"""Clients that put, delete and get a few keys at random, and record every response for the check of linearizability.
 
 A write is repeated under one idempotency key, at other nodes, until it has a response. The same clients work in the
 simulation and against real processes; only `send` differs.
@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from random import Random
 from typing import NamedTuple
 
 from pynori.drill.exchange_history import NEVER
 from pynori.drill.key_history import ABSENT, Call
-from pynori.runtime.chance import Chance
 
 TRIES_MAX = 12
 
@@ -40,36 +40,36 @@ Send = Callable[[Request], Awaitable[Reply | None]]  # one try at some node; Non
 class Clients:
     """All clients of one run."""
 
-    def __init__(self, send: Send, now: Callable[[], float], chance: Chance, key_count: int) -> None:
+    def __init__(self, send: Send, now: Callable[[], float], random: Random, key_count: int) -> None:
         self.history: list[Call] = []
         self.counts: Counter[str] = Counter()
-        first = chance.randrange(10**9)  # the keys of an earlier run would not be absent
+        first = random.randrange(10**9)  # the keys of an earlier run would not be absent
         self.keys = [b"%s/%d" % (b"mixed" if each % 3 else b"exchanged", first + each) for each in range(key_count)]
         self.is_stopping = False
         self.now = now
         self._send = send
-        self._chance = chance
+        self._random = random
         self._written = 0
 
     async def work(self, pause_s: float) -> None:
         """One client, until `is_stopping`."""
         known: dict[bytes, Version] = {}
         while not self.is_stopping:
-            key = self._chance.choice(self.keys)
+            key = self._random.choice(self.keys)
             reply = await self.perform(self._request(key, known.get(key, (0, ABSENT))))
             if reply is not None and reply.outcome == "done":
                 known[key] = reply.version if self.history[-1].value is not None else (0, ABSENT)
-            await asyncio.sleep(self._chance.expovariate(1 / pause_s))
+            await asyncio.sleep(self._random.expovariate(1 / pause_s))
 
     def _request(self, key: bytes, known: Version) -> Request:
         kinds = ("get", "get", "put if") if key.startswith(b"exchanged") else ("get", "get", "put if", "put", "delete")
-        kind = self._chance.choice(kinds)
+        kind = self._random.choice(kinds)
         if kind == "get":
             return Request("get", key)
         self._written += 1
         token = str(self._written)
         if kind == "delete":
-            return Request("delete", key, None, known if known[1] and self._chance.random() < 0.5 else None, token)
+            return Request("delete", key, None, known if known[1] and self._random.random() < 0.5 else None, token)
         return Request("put", key, token.encode(), known if kind == "put if" else None, token)
 
     async def perform(self, request: Request, send: Send | None = None) -> Reply | None:

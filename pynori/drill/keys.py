@@ -1,9 +1,10 @@
-"""The clients of the key-value service, over gRPC, and snapshots that are taken beside them."""
+"""A drill's workload for the key-value service: clients over gRPC, and snapshots that are taken while they run."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -18,7 +19,6 @@ from pynori.rpc import methods
 from pynori.rpc.channel import Channel
 from pynori.rpc.messages import DeleteRequest, GetRequest, PutRequest, Version
 from pynori.rpc.status import RpcError, Status
-from pynori.runtime.chance import now_s
 from pynori.server.kv.snapshot_files import Reader
 from pynori.shards.exports import items_of
 
@@ -33,14 +33,16 @@ class Keys(Workload):
         self._channels = {node: Channel(nodes.address(node, 1)) for node in nodes.members}
 
     def clients(self, round: Round) -> list[Callable[[], None]]:
-        chance, channels = round.chance("keys"), list(self._channels.values())
-        clients = self._clients = Clients(lambda request: send(chance.choice(channels), request), now_s, chance, KEYS)
+        random, channels = round.random_for("keys"), list(self._channels.values())
+        clients = self._clients = Clients(
+            lambda request: send(random.choice(channels), request), time.monotonic, random, KEYS
+        )
 
         async def work() -> None:
             await asyncio.gather(*(clients.work(0.02) for _ in range(CLIENTS)))
 
         def take_snapshots() -> None:
-            pauses = round.chance("snapshots")
+            pauses = round.random_for("snapshots")
             try:
                 while not round.stop.wait(pauses.uniform(2, 15)):
                     with contextlib.suppress(*FAILURES):
@@ -51,7 +53,7 @@ class Keys(Workload):
         return [lambda: self.nodes.thread.run(work()), take_snapshots]
 
     def _snapshot(self, node: int, round: Round) -> None:
-        begin, body = now_s(), {"LocalSettings": {"FolderPath": str(self.nodes.folder / "snapshots")}}
+        begin, body = time.monotonic(), {"LocalSettings": {"FolderPath": str(self.nodes.folder / "snapshots")}}
         ask = partial(self.nodes.ask, node, timeout_s=TIMEOUT_S)
         path = f"/operations/state?id={ask('POST', '/admin/shards/snapshot', body)['OperationId']}"
         while (state := ask("GET", path))["Status"] == "InProgress" and not round.stop.wait(0.1):

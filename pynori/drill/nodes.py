@@ -6,15 +6,16 @@ import asyncio
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
+from random import Random
 from typing import Any
 
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.drill.launcher import LaunchedServer, find_damage
 from pynori.drill.relays import Relays
 from pynori.errors import OperationFailed
-from pynori.runtime.chance import Chance, now_s, sleep_s
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.net.sockets import require_free
 from pynori.runtime.scheduling.loop_thread import LoopThread
@@ -52,7 +53,7 @@ class Nodes:
 
     def _free_ports(self) -> int:
         """Below those that the kernel gives to callers, so that none is taken while its node is down."""
-        for port in Chance().sample(range(10_000, 32_000), 100):
+        for port in Random().sample(range(10_000, 32_000), 100):
             self._port = port
             try:
                 for node in (*self.members, self.spare, self.clone):
@@ -189,7 +190,7 @@ class Nodes:
 
     def settle(self, problems: Callable[[], list[str]]) -> list[str]:
         """Wait until there are no problems. Returns those that are left after WAIT_S, or at once if a node has died."""
-        until = now_s() + WAIT_S
+        until = time.monotonic() + WAIT_S
         while True:
             if ended := [(node, each.returncode) for node, each in self.processes.items() if each.poll() is not None]:
                 return [f"node {node} has ended by itself with exit code {code}" for node, code in ended]
@@ -197,6 +198,6 @@ class Nodes:
                 found = problems()
             except FAILURES as error:
                 found = [f"a request fails: {error}"]
-            if not found or now_s() > until:
+            if not found or time.monotonic() > until:
                 return found
-            sleep_s(0.2)
+            time.sleep(0.2)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.workload import Check, Round, Workload
-from pynori.runtime.chance import now_s
 
 DATABASE = "peaks"
 PATH = f"/databases/{DATABASE}"
@@ -26,14 +26,14 @@ class Peaks(Workload):
         return [partial(self._work, round, number) for number in range(CLIENTS)]
 
     def _work(self, round: Round, number: int) -> None:
-        chance = round.chance(f"peaks/{number}")
+        random = round.random_for(f"peaks/{number}")
         while not round.stop.is_set():
-            until = now_s() + PEAK_S
-            while now_s() < until and not round.stop.wait(0.001):
-                first, node = chance.randrange(BATCHES) * BATCH_DOCUMENTS, chance.choice(self.nodes.holders)
+            until = time.monotonic() + PEAK_S
+            while time.monotonic() < until and not round.stop.wait(0.001):
+                first, node = random.randrange(BATCHES) * BATCH_DOCUMENTS, random.choice(self.nodes.holders)
                 document = {
-                    "n": chance.randrange(100),
-                    "text": chance.randbytes(200).hex(),
+                    "n": random.randrange(100),
+                    "text": random.randbytes(200).hex(),
                     "@metadata": {"@collection": "Loads"},
                 }
                 puts = [

@@ -1,9 +1,10 @@
-"""One drill: a cluster that lives through rounds of faults, with the checks after each."""
+"""Runs one drill: starts a cluster, injects rounds of faults under load, and checks the data after each round."""
 
 from __future__ import annotations
 
 import contextlib
 import statistics
+import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +20,6 @@ from pynori.drill.subscriptions import Subscriptions
 from pynori.drill.workload import Check, Round, Workload
 from pynori.errors import PynoriError
 from pynori.limits import MIB
-from pynori.runtime.chance import now_s, sleep_s
 
 WORKLOADS: dict[str, Callable[[Nodes], Workload]] = {
     "documents": Documents, "subscriptions": Subscriptions, "keys": Keys, "peaks": Peaks,
@@ -68,8 +68,8 @@ class Drill:
                         name: working.enter_context(contextlib.closing(WORKLOADS[name](nodes)))
                         for name in self.workloads
                     }
-                    until = now_s() + self.seconds
-                    while not outcome.problems and (not outcome.rounds or now_s() < until):
+                    until = time.monotonic() + self.seconds
+                    while not outcome.problems and (not outcome.rounds or time.monotonic() < until):
                         outcome.rounds += 1
                         self._round(Round(self.seed, outcome.rounds), nodes, faults, workloads, outcome)
             except (*FAILURES, PynoriError) as error:
@@ -84,21 +84,21 @@ class Drill:
     def _round(
         self, round: Round, nodes: Nodes, faults: Faults, workloads: dict[str, Workload], outcome: Outcome
     ) -> None:
-        clients, chance = (
+        clients, random = (
             [each for workload in workloads.values() for each in workload.clients(round)],
-            round.chance("faults"),
+            round.random_for("faults"),
         )
         with ThreadPoolExecutor(len(clients)) as pool:
             running = [pool.submit(each) for each in clients]
             try:
-                sleep_s(QUIET_S)
-                for fault in plan(self.faults, nodes.members, chance):
+                time.sleep(QUIET_S)
+                for fault in plan(self.faults, nodes.members, random):
                     victims = " and ".join(map(str, fault.victims))
                     self.say(f"round {round.number}: {fault.kind}, node {victims}, {fault.seconds:.1f} s")
                     faults.strike(fault, round)
                     outcome.faults[fault.kind] += 1
-                    sleep_s(chance.uniform(0, 2))
-                sleep_s(QUIET_S)
+                    time.sleep(random.uniform(0, 2))
+                time.sleep(QUIET_S)
             finally:
                 round.stop.set()
         for each in running:

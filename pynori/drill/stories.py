@@ -1,4 +1,4 @@
-"""What a client does to documents of its own, and what must have come of it in the end.
+"""A drill's client that acts out short scenarios on its own documents, and checks how each of them has ended.
 
 race     one member edits or deletes a document while another gives it its first counter or attachment
 lease    a document that expires in a month, which no wrong clock may delete
@@ -11,6 +11,7 @@ import contextlib
 import socket
 import struct
 import threading
+import time
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
@@ -19,8 +20,7 @@ import msgspec
 
 from pynori.client.http import RequestFailed
 from pynori.drill.nodes import FAILURES, Nodes
-from pynori.drill.workload import TIMEOUT_S, Check, Round, Told
-from pynori.runtime.chance import now_s, sleep_s
+from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round
 from pynori.runtime.clock import SystemClock, wire_time
 from pynori.runtime.net.http_connection import Connection
 from pynori.runtime.net.sockets import dial_blocking
@@ -30,25 +30,25 @@ DATABASE = "drill"
 
 class Stories:
     def __init__(self, nodes: Nodes, round: Round) -> None:
-        self._edits: list[Told] = []  # the value of `n`; None: deleted
-        self._leases: list[Told] = []
-        self._payments: list[Told] = []  # whether the client has learnt that it is stored
-        self._chance = round.chance("stories")
+        self._edits: list[Observation] = []  # the value of `n`; None: deleted
+        self._leases: list[Observation] = []
+        self._payments: list[Observation] = []  # whether the client has learnt that it is stored
+        self._random = round.random_for("stories")
         self._nodes = nodes
         self._round = round
 
     def run(self) -> None:
         while not self._round.stop.wait(0.05):
-            story = self._chance.choice((self._race, self._lease, self._pay))
-            node, *others = self._chance.sample(self._nodes.holders, len(self._nodes.holders))
+            story = self._random.choice((self._race, self._lease, self._pay))
+            node, *others = self._random.sample(self._nodes.holders, len(self._nodes.holders))
             with contextlib.suppress(*FAILURES, OSError):
-                story(f"{story.__name__[1:]}/{self._chance.getrandbits(64):x}", node, (*others, node)[0])
+                story(f"{story.__name__[1:]}/{self._random.getrandbits(64):x}", node, (*others, node)[0])
 
     def _ask(self, node: int, method: str, path: str, body: object = None, timeout_s: float = TIMEOUT_S) -> Any:
         return self._nodes.ask(node, method, f"/databases/{DATABASE}{path}", body, timeout_s)
 
     def _race(self, id: str, node: int, other: int) -> None:
-        begin, value = now_s(), self._chance.choice(("edited", "edited", None))
+        begin, value = time.monotonic(), self._random.choice(("edited", "edited", None))
         everywhere = f"waitForReplicasTimeout=00:00:01&numberOfReplicasToWaitFor={len(self._nodes.holders) - 1}"
         self._ask(
             node, "POST", f"/bulk_docs?{everywhere if node != other else ''}", {"Commands": [_put(id, {"n": "first"})]}
@@ -57,7 +57,7 @@ class Stories:
             ("POST", "/bulk_docs", {"Commands": [_increment(id)]}),
             ("PUT", f"/attachments?id={id}&name=n", "n"),
         )
-        request = self._chance.choice(requests)
+        request = self._random.choice(requests)
 
         def extend() -> None:
             with contextlib.suppress(*FAILURES):
@@ -68,49 +68,50 @@ class Stories:
             self._ask(node, "PUT" if value else "DELETE", f"/docs?id={id}", value and {"n": value})
         finally:
             racer.join()
-        self._edits.append(Told(id, node, begin, now_s(), value))
+        self._edits.append(Observation(id, node, begin, time.monotonic(), value))
 
     def _lease(self, id: str, node: int, other: int) -> None:
-        begin, expires = now_s(), wire_time(SystemClock().now() + timedelta(days=30))
+        begin, expires = time.monotonic(), wire_time(SystemClock().now() + timedelta(days=30))
         self._ask(node, "PUT", f"/docs?id={id}", {"n": "leased", "@metadata": {"@expires": expires}})
-        self._leases.append(Told(id, node, begin, now_s(), "leased"))
+        self._leases.append(Observation(id, node, begin, time.monotonic(), "leased"))
 
     def _pay(self, id: str, node: int, other: int) -> None:
-        address, begin = self._nodes.address(node), now_s()
+        address, begin = self._nodes.address(node), time.monotonic()
         batch = {"Commands": [_put(id, {}), _increment(id)]}
         with dial_blocking(address, int(TIMEOUT_S * 1_000)) as connected:
             connection = Connection(connected, address)
             status, fields = connection.ask("GET", f"/databases/{DATABASE}/stats", None, {})
             if status != 200 or not b"".join(connection.pieces()):
                 return
-            path = f"/bulk_docs?requestId={fields['pynori-request-ticket']}{self._chance.getrandbits(128):032x}"
-            self._payments.append(told := Told(id, node, begin, begin, False))
+            path = f"/bulk_docs?requestId={fields['pynori-request-ticket']}{self._random.getrandbits(128):032x}"
+            self._payments.append(observation := Observation(id, node, begin, begin, False))
             body = msgspec.json.encode(batch)
             head = f"POST /databases/{DATABASE}{path} HTTP/1.1\r\nHost: {address.host}\r\nContent-Length: {len(body)}"
             connected.sendall(head.encode() + b"\r\n\r\n" + body)
-            sleep_s(self._chance.choice((0, 0.002, 0.05)))
+            time.sleep(self._random.choice((0, 0.002, 0.05)))
             connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         for each in (other, node):
             with contextlib.suppress(*FAILURES):
                 self._ask(each, "POST", path, batch)
-                told.end, told.value = now_s(), True
+                observation.end, observation.value = time.monotonic(), True
 
     def checks(self) -> Iterator[Check]:
         """Once the members are equal."""
-        for claim, all_told in (
+        for claim, observations in (
             ("an edit survives a concurrent counter or attachment", self._edits),
             ("a document does not expire early", self._leases),
         ):
-            kept = [each for each in all_told if not self._round.is_forgotten(each)]
+            kept = [each for each in observations if not self._round.is_forgotten(each)]
             wrong = [f"{each}: found {found}" for each in kept if (found := self._field(each.id)) != each.value]
             yield Check(claim, len(kept), wrong)
         wrong = []
-        for told in self._payments:
+        for observation in self._payments:
             paid = sum(
-                each["TotalValue"] for each in self._ask(1, "GET", f"/counters?docId={told.id}", None, 20)["Counters"]
+                each["TotalValue"]
+                for each in self._ask(1, "GET", f"/counters?docId={observation.id}", None, 20)["Counters"]
             )
-            if paid > 1 or (told.value and not paid and not self._round.is_forgotten(told)):
-                wrong.append(f"{told} was applied {paid} times")
+            if paid > 1 or (observation.value and not paid and not self._round.is_forgotten(observation)):
+                wrong.append(f"{observation} was applied {paid} times")
         yield Check("a repeated request is applied once", len(self._payments), wrong)
 
     def _field(self, id: str) -> object:

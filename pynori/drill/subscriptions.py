@@ -1,4 +1,4 @@
-"""Worker processes that are killed now and then, while documents change at all nodes, so that conflicts arise.
+"""A drill's subscription workers, which are killed now and then while documents change and conflict at all nodes.
 
 Run as a module, this is one worker: `python -m pynori.drill.subscriptions NAME FILE URL...`.
 """
@@ -9,6 +9,7 @@ import contextlib
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -17,7 +18,6 @@ import pynori
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.workload import TIMEOUT_S, Check, Round, Workload
 from pynori.errors import Unavailable
-from pynori.runtime.chance import sleep_s
 
 DATABASE, DOCUMENTS, GONE = "tasks", 100, "gone"
 PATH = f"/databases/{DATABASE}"
@@ -48,21 +48,21 @@ class Subscriptions(Workload):
         return [partial(self._write, round), partial(self._kill_workers, round)]
 
     def _write(self, round: Round) -> None:
-        chance, number = round.chance("tasks"), 0
+        random, number = round.random_for("tasks"), 0
         while not round.stop.wait(0.03):
             number += 1
             node, path = (
-                chance.choice(self.nodes.holders),
-                f"{PATH}/docs?id=tasks/{round.number}/{chance.randrange(DOCUMENTS)}",
+                random.choice(self.nodes.holders),
+                f"{PATH}/docs?id=tasks/{round.number}/{random.randrange(DOCUMENTS)}",
             )
-            task = None if chance.random() < 0.1 else {"n": number, "@metadata": {"@collection": "Tasks"}}
+            task = None if random.random() < 0.1 else {"n": number, "@metadata": {"@collection": "Tasks"}}
             with contextlib.suppress(*FAILURES):
                 self.nodes.ask(node, "PUT" if task else "DELETE", path, task, TIMEOUT_S)
 
     def _kill_workers(self, round: Round) -> None:
-        chance = round.chance("workers")
-        while not round.stop.wait(chance.uniform(5, 20)):
-            if (worker := self._workers[place := chance.randrange(len(WORKERS))]).poll() is None:
+        random = round.random_for("workers")
+        while not round.stop.wait(random.uniform(5, 20)):
+            if (worker := self._workers[place := random.randrange(len(WORKERS))]).poll() is None:
                 worker.kill()
                 worker.wait()
                 self._workers[place] = self._start(WORKERS[place])
@@ -109,9 +109,9 @@ def work(name: str, file: Path, urls: list[str]) -> None:
         with contextlib.suppress(Unavailable), pynori.open(urls, create=False) as db, file.open("ab", 0) as notes:
             for batch in db.subscribe(name, batch_size=7, strategy="concurrent" if name == "shared" else "wait"):
                 lines = [f"\n{each.id} {GONE if each.value is None else each.value['n']} ." for each in batch.items]
-                sleep_s(0.01)
+                time.sleep(0.01)
                 notes.write("".join(lines).encode())
-        sleep_s(0.2)
+        time.sleep(0.2)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,8 @@
-"""What all workloads of a drill share."""
+"""The types that all workloads of a drill share.
+
+A workload is a kind of client, such as one that writes documents. In each round its clients run while faults strike,
+and record what they observe. Afterwards the workload checks those observations against the state of the cluster.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +10,10 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from random import Random
 from typing import Any, NamedTuple
 
 from pynori.drill.nodes import Nodes
-from pynori.runtime.chance import Chance
 
 TIMEOUT_S = 2.0  # of a client's request
 
@@ -21,7 +25,7 @@ class Check(NamedTuple):
 
 
 @dataclass(slots=True)
-class Told:
+class Observation:
     """What a client knows of a document, from a request to `node` between two times."""
 
     id: str
@@ -40,13 +44,15 @@ class Round:
     stop: threading.Event = field(default_factory=threading.Event)
     forgotten: list[tuple[int, float, float]] = field(default_factory=list)  # a node was set back to a time, at a time
 
-    def chance(self, whose: str) -> Chance:
-        return Chance(f"{self.seed}/{self.number}/{whose}")
+    def random_for(self, whose: str) -> Random:
+        """Return a generator for one client, whose numbers depend only on the seed, the round and its name."""
+        return Random(f"{self.seed}/{self.number}/{whose}")
 
-    def is_forgotten(self, told: Told) -> bool:
+    def is_forgotten(self, observation: Observation) -> bool:
         """Whether the disk that had a write may have been set back before another one had it."""
         return any(
-            told.node == node and since <= told.end and told.begin <= until for node, since, until in self.forgotten
+            observation.node == node and since <= observation.end and observation.begin <= until
+            for node, since, until in self.forgotten
         )
 
 

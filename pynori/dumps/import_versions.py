@@ -58,16 +58,18 @@ class VersionImport:
         return is_taken
 
     def add_revision(self, json: bytes) -> None:
-        told = metadata_of(json)
-        if not self._takes("RevisionDocuments", json, told.collection_name):
+        metadata = metadata_of(json)
+        if not self._takes("RevisionDocuments", json, metadata.collection_name):
             return
-        attachments = self._contents.attachments("RevisionDocuments", told)
-        if told.attachments:
+        attachments = self._contents.attachments("RevisionDocuments", metadata)
+        if metadata.attachments:
             json = with_metadata(json, {"@attachments": attachments or None})
-        ticks = told.ticks
-        vector = _vector_of(told.change_vector or "")
-        item = revision_item(json, told.id, vector, ticks, told.collection_name, told.flags or "", bool(attachments))
-        self._revisions.append((told.id, item))
+        ticks = metadata.ticks
+        vector = _vector_of(metadata.change_vector or "")
+        item = revision_item(
+            json, metadata.id, vector, ticks, metadata.collection_name, metadata.flags or "", bool(attachments)
+        )
+        self._revisions.append((metadata.id, item))
         self._revisions_bytes += len(item)
         if self._revisions_bytes >= limits.CHUNK_SIZE_BYTES:
             self.flush_revisions()

@@ -1,4 +1,4 @@
-"""Which documents an import or an export takes, and what its script makes of them."""
+"""Selects the documents that an import or export of a dump includes, and applies its transform script to them."""
 
 from __future__ import annotations
 
@@ -50,13 +50,17 @@ class Selection:
             yield from documents
             return
         for start in range(0, len(documents), limits.DUMP_STEP_ITEMS):
-            some = documents[start : start + limits.DUMP_STEP_ITEMS]
-            made = self._plain_calls.run([json.replace(b"\n", b" ") for _, json in some])
-            left = [document_input(json, told.id) for (told, json), new in zip(some, made, strict=True) if not new]
-            outcomes = iter(self._scripts.call_long(self._program, left, _refuse_load) if left else ())
-            for (told, _), new in zip(some, made, strict=True):
-                json = new or _document_of(told.id, next(outcomes))
-                yield told, json and _with_identity(json, told)
+            chunk = documents[start : start + limits.DUMP_STEP_ITEMS]
+            fast_results = self._plain_calls.run([json.replace(b"\n", b" ") for _, json in chunk])
+            remaining = [
+                document_input(json, metadata.id)
+                for (metadata, json), new_json in zip(chunk, fast_results, strict=True)
+                if not new_json
+            ]
+            outcomes = iter(self._scripts.call_long(self._program, remaining, _refuse_load) if remaining else ())
+            for (metadata, _), new_json in zip(chunk, fast_results, strict=True):
+                json = new_json or _document_of(metadata.id, next(outcomes))
+                yield metadata, json and _with_identity(json, metadata)
 
 
 def _refuse_load(id: str) -> bytes | None:
@@ -73,13 +77,18 @@ def _document_of(id: str, outcome: ScriptOutcome | JavaScriptError) -> bytes | N
     return bytes(outcome.document)
 
 
-def _with_identity(json: bytes, told: Metadata) -> bytes:
-    """A script does not change what the server owns."""
+def _with_identity(json: bytes, metadata: Metadata) -> bytes:
+    """Restore the metadata that the server owns, which a script must not change."""
     owned = {
-        "@id": told.id, "@change-vector": told.change_vector, "@last-modified": told.last_modified,
-        "@flags": told.flags, "@attachments": told.attachments,
-    }  # fmt: skip
+        "@id": metadata.id,
+        "@change-vector": metadata.change_vector,
+        "@last-modified": metadata.last_modified,
+        "@flags": metadata.flags,
+        "@attachments": metadata.attachments,
+    }
     try:
         return with_metadata(json, owned)
     except msgspec.DecodeError as error:
-        raise JavaScriptError(f"the transform script produced an invalid document for '{told.id}': {error}") from None
+        raise JavaScriptError(
+            f"the transform script produced an invalid document for '{metadata.id}': {error}"
+        ) from None

@@ -1,4 +1,4 @@
-"""The backend of the process that has the files open. Reads and writes go straight to the engine.
+"""The backend of an embedded database in the process that has its files open. It calls the engine directly.
 
 Indexes and the query service are loaded at the first query.
 """

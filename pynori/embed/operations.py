@@ -1,4 +1,4 @@
-"""The `Operations` of the process that has the files open, on the same code as a server's.
+"""Implements `Operations` for the process that has an embedded database's files open, with the server's code.
 
 Each imports what it needs, so that opening a database stays quick.
 """

@@ -1,4 +1,4 @@
-"""The parts of an embedded database: those of a server's, on an event loop in a thread of its own.
+"""Runs the background parts of an embedded database, such as expiration, on an event loop in a thread of its own.
 
 It starts with the first call that needs it, or at the opening of a folder that has a configuration. The configuration
 is the part of a server's database record that `pynori.parts` follows; a folder keeps it in `configuration.json`.
@@ -57,7 +57,7 @@ class EmbeddedParts:
         self.is_closed = False
         self._after_commit = after_commit
         self._committed = committed
-        self._told_etag = store.last_etag
+        self._announced_etag = store.last_etag
         self._record = read_configuration(directory, options.database_key)
         # No call reaches the loop after `close` has begun. A signal handler or a finalizer may enter it again.
         self._entering = threading.RLock()
@@ -239,6 +239,6 @@ class EmbeddedParts:
 
     def _tell_program(self) -> None:
         """Wake its watches, for a part may have written."""
-        if (etag := self.database.last_etag) != self._told_etag:
-            self._told_etag = etag
+        if (etag := self.database.last_etag) != self._announced_etag:
+            self._announced_etag = etag
             self._committed()

@@ -1,4 +1,4 @@
-"""The table of node kinds: conditions, computed fields and index maps as frozen values.
+"""The expression tree: immutable nodes for conditions, computed fields and the maps of indexes.
 
 C# and RQL are lowered to these nodes. `compile` turns them into the bytes that `pynori_core.expressions` evaluates,
 `fold` makes them smaller, and `describe` shows them. `evaluate.pxd` of the engine says what each node means, beside the
@@ -27,11 +27,6 @@ COLUMN_MAX: Final = (1 << LINE_SHIFT) - 1
 def position_of(line: int, column: int) -> int:
     """Line and column, both from 1, as one number."""
     return (min(line, (1 << 20) - 1) << LINE_SHIFT) | min(column, COLUMN_MAX)
-
-
-def line_column(position: int) -> tuple[int, int]:
-    """The reverse of position_of."""
-    return position >> LINE_SHIFT, position & COLUMN_MAX
 
 
 # ---------------------------------------------------------------- values

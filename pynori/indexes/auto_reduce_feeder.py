@@ -1,4 +1,8 @@
-"""Feeds an automatic index with a grouping. It needs no compiler, so a first `group by` does not load them."""
+"""Feeds documents into the automatic index of a `group by` query, which counts and sums by key.
+
+The engine does the grouping and the sums. This module is apart from `reduce_feeder.py` so that a first `group by` does
+not import the compilers that static indexes need. `feeding.py` describes the methods of a feeder.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,24 @@ if TYPE_CHECKING:
     from pynori.indexes.references import References
 
 
-class AutoReduceFeeder:
+class GroupFeeder:
+    """The base of the feeders of map-reduce indexes. It takes deleted documents out of their groups."""
+
+    _groups: ReduceStore | None = None  # set by `start`, for each batch
+
+    def forget(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
+    ) -> FeedResult:
+        assert self._groups is not None, "start comes first"
+        fed = self._groups.feed_tombstones(documents, collection, since_etag, documents_max=documents_max)
+        return FeedResult.of(fed)
+
+    def remove(self, writer: IndexWriter, id: str) -> None:
+        assert self._groups is not None, "start comes first"
+        self._groups.delete(id)
+
+
+class AutoReduceFeeder(GroupFeeder):
     """Feeds an automatic index with a grouping, natively from the document to the sums."""
 
     loaded_collections: frozenset[str | None] = frozenset()
@@ -53,7 +74,6 @@ class AutoReduceFeeder:
                       for kept in kept_fields(definition.fields[key])]  # fmt: skip
         self._options = {name: options for name, _, options in self._kept}
         self.declared_fields: frozenset[str] | None = frozenset((*self._keys, *self._options, *self._sums, self._count))
-        self._groups: ReduceStore | None = None
         self._entries: EntryWriter | None = None
 
     def start(self, writer: IndexWriter) -> None:
@@ -72,17 +92,6 @@ class AutoReduceFeeder:
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
     ) -> FeedResult:
         return FeedResult(0)  # it loads nothing
-
-    def forget(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
-        assert self._groups is not None, "start comes first"
-        fed = self._groups.feed_tombstones(documents, collection, since_etag, documents_max=documents_max)
-        return FeedResult.of(fed)
-
-    def remove(self, writer: IndexWriter, id: str) -> None:
-        assert self._groups is not None, "start comes first"
-        self._groups.delete(id)
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         assert self._groups is not None and self._entries is not None, "start comes first"

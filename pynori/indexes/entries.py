@@ -1,4 +1,4 @@
-"""Turns what a map gives into what an index takes: values by field name become inputs of numbered fields.
+"""Converts the entries that a map returns, with values by field name, into the numbered fields of the index's writer.
 
 A map gives an entry as an object of fields. A value may be a list, or marked as a place, a boost, or a field whose name
 was computed. The options of a field decide which numbered fields get its value. The stored fields of an entry are kept
@@ -86,7 +86,7 @@ class EntryWriter:
         self._options: dict[str, FieldOptions] = {}
         self._numbers: dict[str, int] = {}
         self._named: NamedFields | None = None
-        self._told = 0  # how many of `_options` it knows
+        self._registered_count = 0  # how many of `_options` it knows
         self._spatial: dict[str, SpatialOptions] = {}
         self._listed: set[str] | None = None  # as under LISTS_KEY, once it is read
         # Fields that have been seen, and are only indexed: their numbers; of points, what makes the values of one.
@@ -155,11 +155,11 @@ class EntryWriter:
             self._named = NamedFields()
             for name in declared:
                 self._named.tell(name, None, self._options_of(name).is_stored)
-        for name, options in islice(self._options.items(), self._told, None):
+        for name, options in islice(self._options.items(), self._registered_count, None):
             number = self._numbers.get(name) if options.is_indexed else 0
             is_plain = options.spatial is None and options.vector is None
             self._named.tell(name, number if is_plain else None, options.is_stored)
-        self._told = len(self._options)
+        self._registered_count = len(self._options)
         return self._named
 
     def options(self, name: str, own: FieldOptions | None = None) -> FieldOptions:

@@ -1,4 +1,4 @@
-"""What turns documents into entries of an index: the face that the worker drives, and what all kinds share.
+"""Feeders turn documents into the entries of an index. This module has their interface and their shared helpers.
 
 A feeder belongs to a definition. For each commit the worker calls `start` with the writer, then `feed` for each
 collection. A feeder that needs no interpreter walks natively. Any other gets documents one by one from `each_document`.

@@ -1,4 +1,4 @@
-"""Options of a field: whether the index stores it, how its texts become terms, what else it is prepared for.
+"""The options of an index field: whether it is stored, how its strings are analyzed, and spatial or vector options.
 
 Options come as JSON, with names in any case; null means that an option is not given. `__all_fields` gives options for
 all fields, and a field's own options win over them one by one.

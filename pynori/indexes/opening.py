@@ -1,4 +1,4 @@
-"""Turns environments on disk into indexes: opens, makes, reopens, closes and removes them.
+"""Manages the storage of a database's indexes on disk: creates, opens, reopens, closes and removes it.
 
 What blocks runs in a thread. When the files or the definition of an index are of no use, there is an index all the
 same, and it says why it fails.
@@ -195,8 +195,8 @@ class IndexOpener:
     async def note_error(self, index: Index, action: str, message: str) -> None:
         """Let an index that was just made tell of an error."""
         if index.store is not None:
-            told = message[: limits.INDEX_ERROR_SIZE_MAX]
-            index.errors = [IndexingError(wire_time(self._clock.now()), "", action, told)]
+            shortened = message[: limits.INDEX_ERROR_SIZE_MAX]
+            index.errors = [IndexingError(wire_time(self._clock.now()), "", action, shortened)]
             await _in_thread(functools.partial(_write_errors, index.store, index.errors))
 
     async def while_checkpointed(self, index: Index, call: Callable[[], object]) -> None:

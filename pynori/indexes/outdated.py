@@ -1,4 +1,4 @@
-"""Tells whether an index that an earlier release has built holds something else than it would hold now.
+"""Decides whether an index that an earlier release has built must be rebuilt, because its entries would now differ.
 
 Such an index answers until another one has been built beside it. A rebuild costs time, so the definition decides, by
 its text: that may name an index needlessly, but must miss none. FORMAT.md lists what each format has changed.

@@ -16,7 +16,7 @@ from pynori_core.reduce import ReducedGroup, ReduceStore
 from pynori.errors import PynoriError
 from pynori.indexes.auto_feeder import PLAIN as PLAIN
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder as AutoReduceFeeder
-from pynori.indexes.auto_reduce_feeder import plain_fields, result_of
+from pynori.indexes.auto_reduce_feeder import GroupFeeder, plain_fields, result_of
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import EntryWriter
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
@@ -46,8 +46,8 @@ def result_id(group_id: str, number: int) -> str:
     return f"{(int(group_id.ljust(32, '0'), 16) + number) % (1 << 128):032x}" if number else group_id
 
 
-class StaticReduceFeeder:
-    """Of a static index with a reduce."""
+class StaticReduceFeeder(GroupFeeder):
+    """Feeds a static index that has a reduce."""
 
     references: References | None = None
 
@@ -65,7 +65,6 @@ class StaticReduceFeeder:
         self.reads_values = maps.reads_values
         self.declared_fields = reducer.declared_fields
         self._is_new = False  # nothing was ever committed
-        self._groups: ReduceStore | None = None
         self._entries: EntryWriter | None = None
         self._rows: dict[str, ProgramRows | None] = {}  # by lower-case collection
         self._plain: list[tuple[bytes, int]] = []  # fields of a row, when all are kept as they are
@@ -104,17 +103,6 @@ class StaticReduceFeeder:
     ) -> FeedResult:
         result = FeedResult(0)
         return self.put(writer, documents, collection, documents_of(documents, collection, ids, result), result)
-
-    def forget(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
-        assert self._groups is not None, "start comes first"
-        fed = self._groups.feed_tombstones(documents, collection, since_etag, documents_max=documents_max)
-        return FeedResult.of(fed)
-
-    def remove(self, writer: IndexWriter, id: str) -> None:
-        assert self._groups is not None, "start comes first"
-        self._groups.delete(id)
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         assert self._groups is not None and self._entries is not None, "start comes first"

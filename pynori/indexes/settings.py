@@ -1,4 +1,4 @@
-"""What the `Indexing.*` settings of a definition and of a database mean here.
+"""Reads and checks the `Indexing.*` settings of an index definition and of a database.
 
 Some settings decide what an index holds. Only the index's own definition can set them, in its Configuration. Others are
 about the index's work; the database's settings may set them for all indexes, and the definition's win. A value that

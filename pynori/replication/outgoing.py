@@ -1,4 +1,4 @@
-"""A link from this instance to another one. It opens again whenever it breaks.
+"""An outgoing replication link from this database instance to another one. It reconnects whenever it breaks.
 
 The link waits for commits of its database, reads the items that the receiver lacks, and sends them; no write waits for
 it. When the receiver accepts items, their tombstones may go, and saves that wait for replicas may end.
@@ -100,7 +100,7 @@ class OutgoingLink:
         self._connection = _Connection(self._changed)
         self._pause = ""  # why the link stands still; "": it does not
         self._resumed = asyncio.Event()
-        self._told = ""  # the last failure in the log, which retries do not repeat
+        self._logged_failure = ""  # the last failure in the log, which retries do not repeat
         self._owner = destination.owner
         database.tombstones.hold(self._owner, 0)
         database.listen(self._changed.set)
@@ -161,8 +161,8 @@ class OutgoingLink:
             except PynoriError as error:
                 if self.connected_at is not None:
                     pause_ms = 0
-                if self._told != error.message:
-                    self._told = error.message
+                if self._logged_failure != error.message:
+                    self._logged_failure = error.message
                     log.warn("replication", f"no link to {self.destination.name}: {error.message}",
                              db=self._database.name)  # fmt: skip
                 self._failure = error.message
@@ -193,7 +193,7 @@ class OutgoingLink:
             sender = Sender(start, self._database.last_etag)
             self.sent = start.position
             self._failure = ""
-            self._told = ""
+            self._logged_failure = ""
             self.connected_at = self.confirmed_at = self._clock.now()
             self._settled_at = self._loop.time() + limits.REPLICATION_SETTLED_MS / 1_000
             self._note(sender)

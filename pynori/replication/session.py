@@ -1,4 +1,4 @@
-"""The two ends of a link without I/O: how far the stream is sent and accepted, and what the sender does next.
+"""The state machines of both ends of a replication link, without I/O: what is sent, what is accepted, what is next.
 
 Whenever something may have changed, `Sender.next_step` says whether to read items, to tell the position, or to wait.
 The sender may be REPLICATION_WINDOW batches ahead of what the receiver has accepted.
@@ -39,7 +39,16 @@ class SetBack(InvalidArgument):
 class Sender:
     """The sending end. Times are seconds of one monotonic clock."""
 
-    __slots__ = ("_told_at", "_told_vector", "_vector", "accepted", "due_at", "in_flight", "position", "vector")
+    __slots__ = (
+        "_last_sent_at",
+        "_last_sent_vector",
+        "_vector",
+        "accepted",
+        "due_at",
+        "in_flight",
+        "position",
+        "vector",
+    )
 
     def __init__(self, start: Accepted, last_etag: int) -> None:
         """start: the receiver's first message. Raises: SetBack."""
@@ -53,8 +62,8 @@ class Sender:
         self.vector = start.vector  # of the receiver's database, by its last message
         self.in_flight: deque[int] = deque()  # positions of the batches that are not accepted yet
         self.due_at = NEVER
-        self._told_at = -NEVER
-        self._told_vector = ""
+        self._last_sent_at = -NEVER
+        self._last_sent_vector = ""
         self._vector = ""  # of this database, at the last `next_step`
 
     def next_step(self, vector: str, last_etag: int, now: float) -> Step:
@@ -69,9 +78,9 @@ class Sender:
             return Step.WAIT
         if last_etag > self.position:
             return Step.READ
-        if not self._owes_position and (vector == self._told_vector or self._is_known(vector)):
+        if not self._owes_position and (vector == self._last_sent_vector or self._is_known(vector)):
             return Step.WAIT
-        due_at = self._told_at + limits.REPLICATION_NEWS_MS / 1_000
+        due_at = self._last_sent_at + limits.REPLICATION_NEWS_MS / 1_000
         if now >= due_at:
             return Step.TELL
         self.due_at = due_at
@@ -83,11 +92,11 @@ class Sender:
         vector: of this database, if the stream ends with these items; else "".
         """
         self.position = last_etag
-        return self._told(vector, frame, now) if items else None
+        return self._record_batch(vector, frame, now) if items else None
 
     def tell(self, now: float) -> ReplicationBatch:
         """A batch without items, with position and vector as the last `next_step` saw them."""
-        return self._told(self._vector, b"", now)
+        return self._record_batch(self._vector, b"", now)
 
     def accept(self, accepted: Accepted) -> None:
         """Note the answer to the oldest batch. Raises: InvalidArgument when it answers another one."""
@@ -106,10 +115,10 @@ class Sender:
         """Whether the receiver's vector covers this one: other instances have told it."""
         return compare_vectors(vector, self.vector) in ("equal", "older")
 
-    def _told(self, vector: str, frame: bytes, now: float) -> ReplicationBatch:
+    def _record_batch(self, vector: str, frame: bytes, now: float) -> ReplicationBatch:
         if vector:
-            self._told_vector = vector
-            self._told_at = now
+            self._last_sent_vector = vector
+            self._last_sent_at = now
         self.in_flight.append(self.position)
         return ReplicationBatch(self.position, vector, frame)
 

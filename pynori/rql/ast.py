@@ -1,4 +1,4 @@
-"""What a query says: one frozen value for every clause and every expression of RQL.
+"""The syntax tree of RQL: one immutable class for every clause and every expression.
 
 The parser builds these and nothing else; planning, execution and formatting read them. Two trees are equal when they
 say the same, wherever it stood: `position` (index of the node's first character in the query's text) takes no part in

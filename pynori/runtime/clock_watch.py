@@ -1,4 +1,4 @@
-"""Says whether the time of day can be trusted, for work that deletes data by it. Two things cast doubt on it.
+"""Decides whether the time of day can be trusted, for work that deletes data by it. Two things make it suspect.
 
 A jump: the time of day has moved against the monotonic clock. A node's *steady* time ignores a jump, until the new time
 has held for CLOCK_JUMP_DISTRUST_MS or the other nodes confirm it. A jump back deletes nothing, so it casts no doubt.
@@ -87,13 +87,13 @@ class ClockWatch:
 
     def outvoted_nodes(self) -> frozenset[str]:
         """The other nodes that have to doubt their clocks, by what all have told."""
-        told = {tag: each for tag, each in self._others.items() if each is not None}
+        reported = {tag: each for tag, each in self._others.items() if each is not None}
 
         def is_outvoted(tag: str) -> bool:
-            steady = [self._steady, *(each.steady_ms for other, each in told.items() if other != tag)]
-            return 2 * sum(abs(told[tag].now_ms - each) > limits.CLOCK_SKEW_MS_MAX for each in steady) > len(steady)
+            steady = [self._steady, *(each.steady_ms for other, each in reported.items() if other != tag)]
+            return 2 * sum(abs(reported[tag].now_ms - each) > limits.CLOCK_SKEW_MS_MAX for each in steady) > len(steady)
 
-        return frozenset(filter(is_outvoted, told))
+        return frozenset(filter(is_outvoted, reported))
 
     def _ahead_ms(self) -> float | None:
         """How far this clock is ahead of the median of all; None: no other node has told its time.

@@ -1,4 +1,4 @@
-"""What an operator has to know, as a value: `/health`, its view for a tenant and the metrics are made of these.
+"""`Problem`: a condition that an operator has to know of. `/health` and the metrics are built from these.
 
 Nothing is raised or cleared. A part of a database, or a service of the server, says in `problems()` what is wrong now.
 """

@@ -2,7 +2,7 @@
 
 From the bottom up: `types`, `messages`, `callbacks` (what the engine asks of Python);
 `node` (what all parts share), `replicas` (files), `routing` (calls without a leader), `roles`,
-`snapshots`, `doubts`, `elections`, `moves`, `deadlines`, `retention`; `commands`, `machine`,
+`snapshots`, `recovery_guards`, `elections`, `moves`, `deadlines`, `retention`; `commands`, `machine`,
 `tokens`, `watches`, `scans`, `exports`, `keys`; `control` (the engine's slow path), `host`;
 and what a host is given: `disk` or `memory_disk`, and `links`.
 `reforming` changes the files while no host has them.

@@ -1,4 +1,4 @@
-"""The slow path of a host: what the engine hands over, the one timer, and which peers are alive.
+"""The Python side of a node's shards: the engine's callbacks, the one timer, and the detection of failed peers.
 
 A peer is alive while it echoes what it is sent. Nothing is sent to an idle peer, so idle nodes exchange no frames; SWIM
 or the next call finds out that one has died. When a peer goes down, comes back or has missed a frame, all groups that
@@ -19,10 +19,10 @@ from pynori.runtime import log
 from pynori.shards import messages
 from pynori.shards.callbacks import Callbacks
 from pynori.shards.deadlines import Deadlines
-from pynori.shards.doubts import Doubts
 from pynori.shards.elections import Elections
 from pynori.shards.moves import Moves
 from pynori.shards.node import Node, is_healthy, is_routed
+from pynori.shards.recovery_guards import RecoveryGuards
 from pynori.shards.replicas import Replicas
 from pynori.shards.retention import Retention
 from pynori.shards.roles import Roles
@@ -46,8 +46,8 @@ class Control(Callbacks):
         self.routing = routing = Routing(node)
         self.roles = roles = Roles(node, replicas, routing)
         self.snapshots = Snapshots(node, replicas, roles)
-        self.doubts = Doubts(node, replicas, roles)
-        self.elections = Elections(node, replicas, routing, roles, self.doubts, self.snapshots)
+        self.recovery = RecoveryGuards(node, replicas, roles)
+        self.elections = Elections(node, replicas, routing, roles, self.recovery, self.snapshots)
         self.moves = Moves(node, replicas, roles, self.snapshots)
         self.deadlines = Deadlines(node)
         self.retention = Retention(node, replicas)
@@ -66,8 +66,8 @@ class Control(Callbacks):
         self._syncing_s = self._stalled_s = 0.0  # for how long the running sync, and the present stall, have lasted
         self._health: dict[int, tuple[bool, bool]] = {}  # by raft id: whether it is healthy, and whether it is low
         node.disk.listen(self._synced)
-        if self.doubts.is_stored:
-            self.doubts.begin(None)
+        if self.recovery.is_stored:
+            self.recovery.begin(None)
         for shard in range(len(self._engine.groups)):
             self.moves.look(shard)
         self._read_wall()
@@ -161,7 +161,7 @@ class Control(Callbacks):
         engine.is_stalled = has_failed or is_behind or node.disk.is_stalled()
         is_any_low = any(peer.flags & IS_LOW for peer in node.peers.values())
         engine.is_restricted = engine.is_stalled or is_any_low or bool(node.low_disk)
-        is_unfit = has_failed or node.is_leaving or bool(self.doubts.guards)
+        is_unfit = has_failed or node.is_leaving or bool(self.recovery.guards)
         engine.is_lagging = has_failed or bool(node.low_disk)
         flags = bool(node.low_disk) * IS_LOW | is_unfit * IS_UNFIT | bool(self.watches.feeds) * IS_EAGER
         flags |= engine.is_stalled * IS_STALLED
@@ -269,13 +269,13 @@ class Control(Callbacks):
             case messages.PartTaken():
                 self.snapshots.take_receipt(message)
             case messages.Lost():
-                if not self.doubts.is_stored:
+                if not self.recovery.is_stored:
                     log.warn("shards", f"shard {shard} lacks entries that it has acknowledged: the files are old")
-                    self.doubts.begin(None)
+                    self.recovery.begin(None)
             case messages.AskLogs():
-                self.doubts.tell_logs(peer, message)
+                self.recovery.tell_logs(peer, message)
             case messages.Logs():
-                self.doubts.take_logs(peer, message)
+                self.recovery.take_logs(peer, message)
             case messages.Poll():
                 self.watches.take_poll(peer, message)
             case messages.Changed():
@@ -395,7 +395,7 @@ class Control(Callbacks):
         for peer in down if is_slow_due or self._engine.calls else ():
             if peer.id in node.placement.nodes:
                 self._engine.notify(peer, True)
-        self.doubts.sweep()
+        self.recovery.sweep()
         if node.is_leaving or node.failure is not None or node.low_disk or self._stalled_s > _STALL_S_MAX:
             self.moves.give_away()
         self.moves.sweep(now)

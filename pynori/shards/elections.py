@@ -21,10 +21,10 @@ from pynori.cluster.raft.options import Options
 from pynori.cluster.raft.reconfigure import switch_membership
 from pynori.cluster.raft.state import RaftState
 from pynori.cluster.raft.types import Message, MessageKind, Role
-from pynori.shards.doubts import Doubts
 from pynori.shards.log_view import LogView
 from pynori.shards.messages import Ballot, Hint, Take, Wake
 from pynori.shards.node import Node, Search, is_routed
+from pynori.shards.recovery_guards import RecoveryGuards
 from pynori.shards.replicas import Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.routing import Routing
@@ -39,10 +39,16 @@ _STEPS_PER_TURN_MAX = 64  # so that frames leave, and other work goes on, while 
 
 class Elections:
     def __init__(
-        self, node: Node, replicas: Replicas, routing: Routing, roles: Roles, doubts: Doubts, snapshots: Snapshots
+        self,
+        node: Node,
+        replicas: Replicas,
+        routing: Routing,
+        roles: Roles,
+        recovery: RecoveryGuards,
+        snapshots: Snapshots,
     ) -> None:
         self._node, self._engine, self._replicas = node, node.engine, replicas
-        self._routing, self._roles, self._doubts = routing, roles, doubts
+        self._routing, self._roles, self._recovery = routing, roles, recovery
         self._snapshots = snapshots
         self._asked: dict[int, tuple[int, float]] = {}  # by shard: who cannot find the leader, and since when
         self._options = Options(node.id, lambda bound: 0, pre_vote=True)
@@ -101,7 +107,7 @@ class Elections:
 
     def _may_stand(self, group: Group) -> bool:
         node = self._node
-        if group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._doubts.guards:
+        if group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._recovery.guards:
             return False
         if group.stored_wall_offset and node.awaits_clock():
             return False  # only its election can add the outage to the shard time
@@ -152,7 +158,7 @@ class Elections:
             or not (message.term and all(0 <= each < 2**63 for each in (message.term, message.index, message.log_term)))
         ):
             raise ValueError(f"a ballot must be about a vote, got a message of kind {message.kind}")
-        guard = self._doubts.guards.get(group.shard)
+        guard = self._recovery.guards.get(group.shard)
         if not group.is_member or group.is_halted or (guard is not None and not guard.lets_in(message)):
             return
         if message.kind in _RESPONSES:

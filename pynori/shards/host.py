@@ -115,18 +115,18 @@ class Host:
 
     def know_earlier_shards(self, terms: dict[int, int]) -> None:
         """Give the terms of the shards that were in use before this process began. Only those can have been lost."""
-        self._control.doubts.earlier_shards = terms
+        self._control.recovery.earlier_shards = terms
 
     def doubt(self, wait_ms: float | None) -> None:
         """The files may be an old copy. wait_ms: after which they are taken as they are; None: it is certain.
 
         The placement must be current, since it says whom to ask.
         """
-        self._control.doubts.begin(wait_ms)
+        self._control.recovery.begin(wait_ms)
         self._control.flags_changed()
 
     def resume_voting(self) -> None:
-        self._control.doubts.end()
+        self._control.recovery.end()
 
     def hand_over(self, is_leaving: bool = True) -> None:
         """Give all leads away, and take none any more; with False, take them again."""
@@ -223,7 +223,7 @@ class Host:
             found.append(ShardStatus(
                 shard, node.hint(shard).leader, group is not None and group.is_leader, record.term,
                 applied if group is None else group.commit, applied, tuple(record.voters), tuple(record.learners),
-                group is not None, node.has_quorum(membership), shard in control.doubts.guards,
+                group is not None, node.has_quorum(membership), shard in control.recovery.guards,
                 node.leader_changes[shard], control.roles.halted.get(shard, ""),
             ))  # fmt: skip
         return found
@@ -231,8 +231,8 @@ class Host:
     def summary(self) -> Summary:
         """What metrics and health checks need of `status`, without an object for each shard."""
         node, control, found = self._node, self._control, Summary()
-        found.in_doubt = control.doubts.replicas_in_doubt()
-        found.lost = list(filter(control.doubts.has_lost_majority, found.in_doubt))
+        found.in_doubt = control.recovery.replicas_in_doubt()
+        found.lost = list(filter(control.recovery.has_lost_majority, found.in_doubt))
         has_quorum = cache(lambda voters: node.has_quorum(Membership(frozenset(voters))))
         for shard, record in control.replicas.records.items():
             group = node.groups.get(shard)

@@ -14,8 +14,8 @@ import msgspec
 from pynori import limits
 from pynori.runtime import log
 from pynori.shards.disk import LsmDisk
-from pynori.shards.doubts import DOUBT_KEY
 from pynori.shards.node import ENTRY, log_key
+from pynori.shards.recovery_guards import RECOVERY_KEY
 from pynori.shards.replicas import NODE_STORE, PROGRESS, PROGRESS_PREFIX, RECORD_PREFIX, Record
 
 _EMPTY, _MEMBERSHIP = 1, 2  # kinds of entries
@@ -56,7 +56,7 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
     for shard in shards:
         record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
         _make_only_voter(disk, node_id, shard, record, record.term + limits.REFORM_TERM_GAP)
-    disk.batch.delete(NODE_STORE, DOUBT_KEY)
+    disk.batch.delete(NODE_STORE, RECOVERY_KEY)
     _write(disk, sync=True)
 
 

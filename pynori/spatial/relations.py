@@ -1,4 +1,4 @@
-"""How two shapes relate: whether they share a place, and whether one lies within the other.
+"""Tests how two shapes relate: whether they intersect, and whether one lies within the other.
 
 Borders belong to their shapes. On the sphere, figures are compared as they are laid out, and shifted by a turn either
 way. Circles are measured by great-circle distances to straight edges. A figure lies within a collection when it lies
@@ -17,7 +17,7 @@ from typing import Final
 from pynori_core import spatial as engine
 
 from pynori.spatial.distance import DEGREE_KM, haversine_km
-from pynori.spatial.shapes import Bounds, Circle, Edge, Figure, Kind, Many, Shape, members
+from pynori.spatial.shapes import Bounds, Circle, Edge, Figure, Kind, Shape, members
 
 SEARCH_STEPS: Final = 48  # of the search along an edge for its nearest place: 1e-9 of a degree
 DEGREES_PER_SAMPLE: Final = 2.0  # along long edges, so that the search begins near the nearest place
@@ -346,8 +346,3 @@ def is_box(figure: Figure) -> bool:
 def _either(one: bytearray, other: bytearray) -> bytearray:
     both = int.from_bytes(one, "little") | int.from_bytes(other, "little")
     return bytearray(both.to_bytes(len(one), "little"))
-
-
-def is_nowhere(shape: Shape) -> bool:
-    """A collection of nothing."""
-    return isinstance(shape, Many) and not shape.members

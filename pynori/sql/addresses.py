@@ -81,9 +81,6 @@ _IGNORED = re.compile(
 )
 _URL = re.compile(r"\s*(?:jdbc:)?([A-Za-z][A-Za-z0-9]*)(?:\+\w+)?://(.*?)\s*", re.DOTALL)
 _PAIR = re.compile(r"""[\s;]*([^=;]*?)\s*=\s*(?:"((?:[^"]|"")*)"|'((?:[^']|'')*)'|(?!["'\s])([^;]*?)|)\s*(?:;|\Z)""")
-_SECRET = re.compile(
-    r"""(?i)((?:password|pwd|psw)\s*=\s*)(?:"(?:[^"]|"")*"(?=\s*(?:;|\Z))|'(?:[^']|'')*'(?=\s*(?:;|\Z))|[^;]*)"""
-)
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -147,14 +144,6 @@ def parse_address(text: str, factory_name: str | None = None) -> SqlAddress:
 def is_sql_url(text: str) -> bool:
     """Whether a string is meant as the URL of a supported database. It need not be valid."""
     return (url := _URL.fullmatch(text)) is not None and url[1].lower() in SCHEMES
-
-
-def redact(text: str) -> str:
-    """A connection string with its passwords hidden. It need not be valid."""
-    if _URL.fullmatch(text):
-        text = re.sub(r"(?i)([?&]\w*(?:password|pwd|psw)=)[^&]*", rf"\1{HIDDEN}", text)
-        return re.sub(r"(?s)(://[^:/@]*:).*@", rf"\1{HIDDEN}@", text)
-    return _SECRET.sub(rf"\1{HIDDEN}", text)
 
 
 def _url_pairs(kind: Kind, rest: str) -> Iterator[tuple[str, str]]:

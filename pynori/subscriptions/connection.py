@@ -248,7 +248,7 @@ class WorkerConnection(asyncio.Protocol):
 
 def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
     """Its status tells the client whether and where to connect again."""
-    told = {"Message": reason.message, "Exception": f"{reason.wire_name}: {reason.message}"}
+    error_fields = {"Message": reason.message, "Exception": f"{reason.wire_name}: {reason.message}"}
     data: dict[str, Any] = {}
     if isinstance(reason, SubscriptionInUse):
         status = "InUse"
@@ -264,5 +264,5 @@ def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
             "Reasons": [{node_tag: reason.message}], "RegisterConnectionDurationInTicks": 0,
         }  # fmt: skip
     else:
-        return {"Type": "Error", "Status": "None", **told, "Code": reason.code}
-    return {"Type": "ConnectionStatus", "Status": status, **told, "Data": data}
+        return {"Type": "Error", "Status": "None", **error_fields, "Code": reason.code}
+    return {"Type": "ConnectionStatus", "Status": status, **error_fields, "Data": data}

@@ -308,8 +308,8 @@ def test_frames_tell_what_has_changed() -> None:
         health.take(frame, number)
     assert len(health.instances) == 9 and health.instances["db3"].since_ms == 4 and health.seen_ms == 4
     db3, db5 = health.instances["db3"], health.instances["db5"]
-    assert [health.told(db3, back) for back in (0, 1, 4, 5)] == ["", "A:3-a", "A:3-a", None]
-    assert [health.told(db5, back) for back in (0, 3, 4)] == ["A:5-a", "A:5-a", None]
+    assert [health.earlier_vector(db3, back) for back in (0, 1, 4, 5)] == ["", "A:3-a", "A:3-a", None]
+    assert [health.earlier_vector(db5, back) for back in (0, 3, 4)] == ["A:5-a", "A:5-a", None]
     busy = {f"db{number}": InstanceReport("g", OPEN, "", "A:99-a") for number in range(10)}
     told = [name for _ in range(3) for name in sender.frame("A", (1, 2), busy, 4).instances]
     assert sorted(told) == sorted(busy), "those that were told of longest ago come first"

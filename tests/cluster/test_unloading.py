@@ -61,4 +61,4 @@ def test_an_unloaded_mentor_does_not_pass_for_an_empty_one() -> None:
     node = NodeHealth(0)
     for state, vector in ((IDLE, ""), (IDLE, ""), (OPEN, "A:9-x")):
         node.take(NodeReport("A", False, 0, 0, {"db": InstanceReport("group", state, "", vector)}, []), 0)
-    assert [node.told(node.instances["db"], frames) for frames in (0, 1, 2)] == ["A:9-x", None, None]
+    assert [node.earlier_vector(node.instances["db"], frames) for frames in (0, 1, 2)] == ["A:9-x", None, None]

@@ -16,7 +16,7 @@ from pynori_core.writer import DocumentWriter
 from pynori.documents.extension_check import check_extensions
 from pynori.documents.kinds import Kind
 from pynori.documents.revision_upkeep import _add_revert
-from pynori.documents.revisions import RevisionRule, RevisionRules, delete_revisions, history, pairs_since
+from pynori.documents.revisions import RevisionRule, RevisionRules, delete_revisions, history
 from pynori.limits import CHANNEL_FRAME_SIZE_BYTES_MAX
 from tests.core.carrying import any_command, batch_with, increment, one_of_each, rows_of, values_of
 from tests.core.instance import Instance, meet
@@ -104,8 +104,7 @@ def test_a_deleted_revision_goes_everywhere(a: Instance, b: Instance) -> None:
     a.run(delete_revisions("x", [middle]))
     meet(a, b)
     with closing(DocumentSnapshot(b.store)) as snapshot:
-        pairs = [(old and old.change_vector, new.change_vector) for old, new in pairs_since(snapshot, 0, 9)]
-    assert pairs == [(None, first), (first, third)]
+        assert [revision.change_vector for revision in history(snapshot, "x")] == [third, first]
 
 
 def test_losers_of_conflicts_are_kept(a: Instance, b: Instance) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from pynori.errors import BadRequest, InvalidArgument, SqlFailed
 from pynori.runtime import extras
-from pynori.sql.addresses import SqlAddress, parse_address, redact
+from pynori.sql.addresses import SqlAddress, parse_address
 from pynori.sql.connections import connect, quote_name
 from tests.sql.servers import PASSWORD, URL_PASSWORD
 
@@ -24,7 +24,6 @@ def test_spellings_of_one_address(text):
     """Aliases, quotes, spaces and escapes make no difference."""
     address = parse_address(text, "Npgsql")
     assert address == SHOP and f"{address}" == "postgresql://app@db:5433/shop"
-    assert "hunter" not in redact(text) and "'2" not in redact(text) and "shop" in redact(text)
 
 
 @pytest.mark.parametrize(

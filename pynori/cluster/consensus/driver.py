@@ -114,7 +114,7 @@ class Driver:
         self.rounds_begun = self.rounds_written = 0  # they differ while the disk has a write
         self.on_publish: Callable[[Changed], None] = lambda changed: None
         self.on_leader: Callable[[], None] = lambda: None
-        self.on_doubt: Callable[[], None] = lambda: None  # the guard has begun or ended
+        self.on_guard_change: Callable[[], None] = lambda: None  # the guard has begun or ended
         self.node_id = node_id
         self._store = store
         self._log = RaftLog(loaded, self._want_snapshot)
@@ -605,7 +605,7 @@ class Driver:
         """The leader counts on entries that are lost. Only a new term makes it ask again what this node has."""
         if not (self.guard.is_active and self.guard.is_certain):
             self.guard.begin()
-            self.on_doubt()
+            self.on_guard_change()
         if not self.guard.is_silent:
             self.transport.send(
                 Message(MessageKind.APPEND_RESPONSE, heartbeat.source, self.node_id, heartbeat.term + 1)
@@ -622,7 +622,7 @@ class Driver:
         elif has_ended and not node.leader:
             self._skip_to_term(node.term + UNCONFIRMED_TERMS)
         if has_ended:
-            self.on_doubt()
+            self.on_guard_change()
 
     def _skip_to_term(self, term: int) -> None:
         if self._node.term < term and self.node_id in self._node.membership.members():
@@ -637,7 +637,7 @@ class Driver:
         self.guard.end()
         if is_unconfirmed and not self._node.leader:
             self._skip_to_term(self._node.term + UNCONFIRMED_TERMS)
-        self.on_doubt()
+        self.on_guard_change()
         return True
 
     def _send(self, message: Message) -> None:

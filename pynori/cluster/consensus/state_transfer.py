@@ -119,8 +119,8 @@ class StateSender:
         last = replace(message, snapshot=RaftSnapshot(dump.index, dump.term, dump.membership, totals))
         channel.send(_END, encode_message(last))
         await connection.wait(count + 1)
-        told = f"node {message.target} has the state of index {dump.index}: {size_bytes} bytes in {count} parts"
-        log.info("cluster", told)
+        summary = f"node {message.target} has the state of index {dump.index}: {size_bytes} bytes in {count} parts"
+        log.info("cluster", summary)
 
 
 class StateReceiver:

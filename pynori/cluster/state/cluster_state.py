@@ -1,4 +1,4 @@
-"""The state of the cluster on this node: its parts, its life from `open` to `close`, and moves to another cluster.
+"""This node's copy of the cluster's state: creates its components, opens and closes them, and joins other clusters.
 
 A new node is passive: it has no cluster. It founds one with itself as node A, or waits for the leader of another one.
 """
@@ -214,8 +214,8 @@ class ClusterState(Replica):
         driver = self.driver
         driver.on_publish = self._published
         driver.on_leader = self._leader_changed
-        driver.on_doubt = self._doubt_changed
-        driver.transport.on_removed = self._told_removed
+        driver.on_guard_change = self._recovery_guard_changed
+        driver.transport.on_removed = self._handle_removal_notice
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         if self._notes.node_id != driver.node_id:
@@ -320,17 +320,17 @@ class ClusterState(Replica):
             if isinstance(level, int):
                 self._note_level(node_id, level)
         with contextlib.suppress(msgspec.ValidationError):  # earlier versions do not tell it
-            told = msgspec.convert(hello, _Position)
-            if not topology.is_removed(self.topology, told.id):
-                self.driver.guard.hear(told.id, told.log[0], told.log[1:])
-                self.driver.guard.hear_voters(told.id, told.voters)
-                if told.rebooted and self._has_just_rebooted():
-                    self._hear_of_reboot(told.id)
+            peer_position = msgspec.convert(hello, _Position)
+            if not topology.is_removed(self.topology, peer_position.id):
+                self.driver.guard.hear(peer_position.id, peer_position.log[0], peer_position.log[1:])
+                self.driver.guard.hear_voters(peer_position.id, peer_position.voters)
+                if peer_position.rebooted and self._has_just_rebooted():
+                    self._hear_of_reboot(peer_position.id)
         return channel
 
     def _note_level(self, node_id: int, level: int) -> None:
-        told = self._notes.levels | {node_id: level}
-        kept = {peer: told[peer] for peer in told if not topology.is_removed(self.topology, peer)}
+        reported_levels = self._notes.levels | {node_id: level}
+        kept = {peer: reported_levels[peer] for peer in reported_levels if not topology.is_removed(self.topology, peer)}
         self._note(msgspec.structs.replace(self._notes, levels=kept))
 
     def _note(self, notes: PeerNotes) -> None:
@@ -378,7 +378,7 @@ class ClusterState(Replica):
         self._high_water = HighWater(self._directory, str(self.driver.node_id))
         if not self.driver.is_alone and (self._high_water.read() or 0) > self.driver.applied_index:
             self.driver.guard.begin()
-            self._doubt_changed()
+            self._recovery_guard_changed()
         elif origin is Origin.SAME or self.driver.is_alone:
             await self._write_mark()
         elif origin is Origin.REBOOTED:
@@ -387,7 +387,7 @@ class ClusterState(Replica):
             self.driver.guard.begin()
             log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
 
-    def _doubt_changed(self) -> None:
+    def _recovery_guard_changed(self) -> None:
         guard = self.driver.guard
         if guard.is_active:
             log.warn(
@@ -481,7 +481,7 @@ class ClusterState(Replica):
             return "a node must have no server-wide settings to join a cluster"
         return ""
 
-    def _told_removed(self, sender: int) -> None:
+    def _handle_removal_notice(self, sender: int) -> None:
         driver = self.driver
         if not self._notices.has_any and not self.has_run_on:
             self._notices.came_before_leader = True

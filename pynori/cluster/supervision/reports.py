@@ -1,4 +1,4 @@
-"""What each node tells the leader of its instances, and what the leader remembers of it.
+"""The reports that each node sends the leader about its database instances, and the leader's record of them.
 
 Every REPORT_MS a node sends one frame: its free disk, and the instances whose state has changed since the last frame on
 this connection. A frame has REPORT_INSTANCES_MAX instances at most; the next frames bring the others. The first frame
@@ -8,7 +8,7 @@ silence of a node from when it began to lead.
 To become a Member a new instance must have what its mentor had, and its indexes must have read it. Each frame says
 whether the indexes have read what was there at the frame before. So the leader takes what the instance told one frame
 before its last one, and what the mentor told two frames before its last one. In this way an instance can catch up with
-a mentor that is written to all the time. See `NodeHealth.told`.
+a mentor that is written to all the time. See `NodeHealth.earlier_vector`.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class NodeHealth:
         found = self.instances.get(name)
         return found if found is not None and found.report.group == group else None
 
-    def told(self, instance: Instance, frames: int) -> str | None:
+    def earlier_vector(self, instance: Instance, frames: int) -> str | None:
         """The change vector that the instance had so many frames before the node's last one; None: not known."""
         until = self.number - frames
         return next((vector for number, vector in reversed(instance.vectors) if number <= until), None)
@@ -105,26 +105,26 @@ class NodeHealth:
 class Sender:
     """Which instances the next frame on one connection has to tell of."""
 
-    __slots__ = ("_is_first", "_told")
+    __slots__ = ("_is_first", "_last_sent")
 
     def __init__(self) -> None:
-        self._told: dict[str, InstanceReport] = {}
+        self._last_sent: dict[str, InstanceReport] = {}
         self._is_first = True
 
     def frame(
         self, tag: str, disk: tuple[int, int], instances: Mapping[str, InstanceReport], count_max: int
     ) -> NodeReport:
         """The next frame. disk: free and total bytes."""
-        told = self._told
-        gone = [name for name in told if name not in instances]
+        last_sent = self._last_sent
+        gone = [name for name in last_sent if name not in instances]
         for name in gone:
-            del told[name]
+            del last_sent[name]
         # Those that were never told of come first, then those that were told of longest ago.
-        waiting = [*(name for name in instances if name not in told), *told]
-        changed = [name for name in waiting if told.get(name) != instances[name]][:count_max]
+        waiting = [*(name for name in instances if name not in last_sent), *last_sent]
+        changed = [name for name in waiting if last_sent.get(name) != instances[name]][:count_max]
         for name in changed:
-            told.pop(name, None)
-            told[name] = instances[name]
+            last_sent.pop(name, None)
+            last_sent[name] = instances[name]
         frame = NodeReport(tag, self._is_first, *disk, {name: instances[name] for name in changed}, gone)
         self._is_first = False
         return frame

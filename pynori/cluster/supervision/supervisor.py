@@ -1,4 +1,4 @@
-"""What the supervisor does for each database: a pure function of topologies, of what nodes have told, and of the time.
+"""Decides how each database's topology should change: a pure function of topologies, the nodes' reports and the time.
 
 The leader calls `decide` again and again, and proposes what it returns. When a topology has changed meanwhile, the
 proposal comes to nothing, and the next round decides anew. A group is the instances of one database. The rules, for one
@@ -215,8 +215,8 @@ class _Group:
         node = self.nodes.get(tag)
         if node is None:
             return "its node is not in the cluster"
-        told = f"its node has not responded for {self.silent_ms(tag) / 1_000:.1f} s"
-        return "; ".join(filter(None, (told, others_say(node))))
+        silence = f"its node has not responded for {self.silent_ms(tag) / 1_000:.1f} s"
+        return "; ".join(filter(None, (silence, others_say(node))))
 
     def fresh_members(self) -> list[str]:
         return [tag for tag in self.topology["Members"] if self.is_fresh(tag)]
@@ -232,7 +232,8 @@ class _Group:
         theirs = None if mentor is None or not self.is_fresh(mentor) else self.instance(mentor)
         if mentor is None or theirs is None:
             return NO_MENTOR
-        wanted, mine = _read(self.nodes[mentor].told(theirs, 2)), _read(self.nodes[tag].told(found, 1))
+        wanted = _read(self.nodes[mentor].earlier_vector(theirs, 2))
+        mine = _read(self.nodes[tag].earlier_vector(found, 1))
         if wanted is None or mine is None or not change_vectors.covers(mine, wanted):
             return BEHIND
         if tag in self.topology["Promotables"] and not all(self.has_had(mine, other) for other in self.fresh_members()):
@@ -252,7 +253,7 @@ class _Group:
     def has_had(self, counts: change_vectors.Counts, member: str) -> bool:
         """Whether these counts include what a Member had two reports ago."""
         instance = self.instance(member)
-        wanted = None if instance is None else _read(self.nodes[member].told(instance, 2))
+        wanted = None if instance is None else _read(self.nodes[member].earlier_vector(instance, 2))
         return wanted is None or change_vectors.covers(counts, wanted)
 
     # ---- the rules
@@ -407,8 +408,8 @@ class _Group:
                 continue
             if len(self.fresh_members()) < self.topology["ReplicationFactor"] or not self.is_fresh(tag):
                 continue
-            told = [self.instance(each) for each in (tag, *members)]
-            if any(each is None or each.report.stamp < self.change.expected_index for each in told):
+            reported = [self.instance(each) for each in (tag, *members)]
+            if any(each is None or each.report.stamp < self.change.expected_index for each in reported):
                 continue
             mine, theirs = self.counts(tag), self.members_have()
             if mine is not None and theirs is not None and change_vectors.covers(theirs, mine):

@@ -1,4 +1,4 @@
-"""Stores the lines in a database that has their documents. A line that is stored twice changes nothing more."""
+"""Imports the lines of an export that are not documents, such as revisions. Importing a line twice does no harm."""
 
 from __future__ import annotations
 
@@ -160,12 +160,15 @@ def _add_conflict(database: Database, batch: Batch, line: ConflictLine) -> None:
 def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content]:
     """It keeps its time and change vector."""
     members = members_of(json)
-    told = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
-    ticks = moment_ticks(told.last_modified, "'@last-modified'")
+    metadata = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
+    ticks = moment_ticks(metadata.last_modified, "'@last-modified'")
     with closing(database.snapshot()) as snapshot:
-        if was_deleted(snapshot, told.id, ticks, told.change_vector):
+        if was_deleted(snapshot, metadata.id, ticks, metadata.change_vector):
             raise InvalidArgument("this revision was deleted in this database. Import it into another one.")
     contents = [each.content for each in listed_attachments(json, "")]
-    collection = told.collection if told.collection and isinstance(told.collection, str) else "@empty"
-    add_items(batch, [revision_item(json, told.id, told.change_vector, ticks, collection, told.flags, bool(contents))])
+    collection = metadata.collection if metadata.collection and isinstance(metadata.collection, str) else "@empty"
+    add_items(
+        batch,
+        [revision_item(json, metadata.id, metadata.change_vector, ticks, collection, metadata.flags, bool(contents))],
+    )
     return contents

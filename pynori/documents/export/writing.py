@@ -1,4 +1,4 @@
-"""Makes the lines: of a snapshot for an export, and of what a salvage has found."""
+"""Produces the lines of an export, from a snapshot of a database or from what a salvage has recovered."""
 
 from __future__ import annotations
 
@@ -83,8 +83,8 @@ def _conflict_lines(snapshot: DocumentSnapshot, is_wanted: Callable[[str], bool]
             begun.add(key_of(head.id))
         if is_rival == rivals:
             document = msgspec.Raw(version_json(snapshot, head) or b"null")
-            told = head.id, head.collection, head.change_vector, head.last_modified
-            yield ConflictLine(*told, is_rival, document, bool(head.item_flags & Flag.ARCHIVED))
+            identity = head.id, head.collection, head.change_vector, head.last_modified
+            yield ConflictLine(*identity, is_rival, document, bool(head.item_flags & Flag.ARCHIVED))
 
 
 def exported_text(

@@ -1,4 +1,4 @@
-"""The ranges of time series that go along with the documents of a load or a query."""
+"""Includes of time series: the ranges of entries that a load or a query returns along with its documents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the policies of a collection ask of one series: rollups to write, entries to delete, and where queries read.
+"""Applies a collection's time series policies to one series: which rollups to write, and which entries to delete.
 
 A frame is rolled up when its time is over, and again when its entries change. No entry expires before its frame is
 over. A rollup is computed from the entries and never added to: to do the work twice, or on two nodes, changes nothing.

@@ -1,4 +1,4 @@
-"""Errors and sizes in the JSON that RavenDB's clients expect."""
+"""Formats errors and sizes as the JSON that RavenDB's clients expect."""
 
 from __future__ import annotations
 
@@ -45,17 +45,6 @@ def error_response(error: BaseException, url: str, close: bool = False) -> Respo
     known = as_pynori_error(error, url)
     fields = b"".join(field(name, value) for name, value in {**known.headers(), CODE_FIELD: known.code}.items())
     return Response(known.status, encode_json(error_body(known, url)), fields, close=close)
-
-
-def operation_failure(error: BaseException, url: str) -> dict[str, Any]:
-    """The `Result` of an operation that faulted."""
-    known = as_pynori_error(error, url)
-    return {
-        "Type": known.wire_name,
-        "StatusCode": 500,
-        "Message": known.message,
-        "Error": f"{known.wire_name}: {known.message}",
-    }
 
 
 def size_shape(size_bytes: int) -> dict[str, Any]:

@@ -1,1 +1,1 @@
-"""The gRPC address of a server: its listener, and the methods of the key-value service."""
+"""The server's gRPC interface: its listener, and the methods of the key-value service."""

@@ -1,4 +1,4 @@
-"""Permissions on gRPC connections: a connection has the routes that its caller may use, and follows their changes."""
+"""Gives each gRPC connection only the methods that its caller may use, and updates them when its rights change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The gRPC address (`RpcAddress`), with the TLS and the certificates of the main one.
+"""Listens for gRPC at `RpcAddress`, with the same TLS settings and certificates as the HTTP address.
 
 A new node may know the others only by this address. So a connection that does not begin as HTTP/2 goes to an HTTP
 listener whose only route opens a channel between nodes.

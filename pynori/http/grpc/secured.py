@@ -1,4 +1,4 @@
-"""TLS at the gRPC address: the node's certificate with ALPN for HTTP/2, and the door of the HTTP address."""
+"""TLS for the gRPC address: the node's certificate, ALPN for HTTP/2, and the same authentication as for HTTP."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Batches that are applied once, however often they are sent. `pynori/documents/receipts.py` has the idea."""
+"""Applies a batch with a request id once, however often it is sent. `pynori/documents/receipts.py` explains how."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ async def _outcome_there(request: Request, node_tag: str, text: str) -> str:
     path = request.route.path.replace("{db}", quote(request.database_name))
     with suppress(TimeoutError, OperationFailed):
         async with asyncio.timeout(OUTCOME_RELAY_MS / 1_000):
-            if told := await relay(url, state.tls, path, {QUERY_KEY: text, "here": "true"}):
-                there = str(msgspec.json.decode(told)["Outcome"])
+            if response := await relay(url, state.tls, path, {QUERY_KEY: text, "here": "true"}):
+                there = str(msgspec.json.decode(response)["Outcome"])
                 return ELSEWHERE if there == STORED else there
     return UNKNOWN

@@ -1,4 +1,4 @@
-"""The query syntax of Lucene: its text to a tree of what is to match.
+"""Parses a query in Lucene's syntax into a tree of terms, phrases, ranges and clauses.
 
 Terms, "phrases", wildcards (* and ?), /regular expressions/, field:, ranges [a TO b] and {a TO b}, fuzzy~0.7,
 "proximity"~3, boost^2, parentheses, AND OR NOT && || ! + -; `*:*` is everything. Without an operator clauses are joined

@@ -1,4 +1,4 @@
-"""A snapshot of an index, with what a query must know of it."""
+"""`IndexView`: a snapshot of an index, together with the facts about the index that a query needs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the text of a condition stands for: every value that is written so, as in `Number = '9'`."""
+"""Lists the values that a string in a condition matches: `Number = '9'` finds the number 9 as well as the string."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `group by` means: the fields of an index that hold the keys and the aggregations of groups."""
+"""Maps `group by` and its aggregations to the fields of the automatic index that holds the groups."""
 
 from __future__ import annotations
 

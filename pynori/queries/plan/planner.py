@@ -1,4 +1,4 @@
-"""Plans how a query is answered, from its tree and its values. It reads nothing.
+"""Plans how a query is executed, from its syntax tree and its parameters. Planning reads no data.
 
 When a query asks nothing of fields, its collection (or everything) is read as it is stored. When it asks for ids only,
 their documents are looked up. Any other query goes through an index: one that it names, or one that the database makes

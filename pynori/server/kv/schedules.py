@@ -74,9 +74,16 @@ class Schedules:
         shapes = []
         for name, schedule in self._all().items():
             task, plan = schedule["task"], _plan(schedule)
-            told = ("FullBackupFrequency", "TimeZone", "RetentionPolicy", "MentorNode", "PinToMentorNode", "Disabled")
+            shown_fields = (
+                "FullBackupFrequency",
+                "TimeZone",
+                "RetentionPolicy",
+                "MentorNode",
+                "PinToMentorNode",
+                "Disabled",
+            )
             shape = {
-                "Name": name, **{field: task.get(field) for field in told},
+                "Name": name, **{field: task.get(field) for field in shown_fields},
                 "Destinations": [plan.configuration.place(kind) for kind in plan.configuration.destinations],
                 "IsEncrypted": self._snapshots.key_for(plan.configuration) is not None,
                 "ResponsibleNode": self._around.table.name(self._responsible(schedule)) or None,

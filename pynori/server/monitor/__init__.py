@@ -1,6 +1,5 @@
 """What a node knows about how it is running, for operators.
 
-advice     what to do about each kind of problem
 alerts     problems with a memory: since when, dismissed or resolved, across restarts
 lag        how far indexes, replication and ETL tasks are behind
 machine    memory, and the time of syncs

@@ -1,4 +1,4 @@
-"""Alerts: the problems of this node with a memory, which `alerts.json` keeps across restarts.
+"""Turns this node's problems into alerts, each with advice and a history that `alerts.json` keeps across restarts.
 
 A problem is raised as an alert when it is first seen, and resolved once it has been absent for ALERT_CLEAR_MS, so one
 that flickers is one alert. A dismissed alert stays away until its problem has been resolved and comes back, or gets
@@ -23,7 +23,6 @@ from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
-from pynori.server.monitor.advice import advice_for
 
 FILE_NAME = "alerts.json"
 FORMAT = 1
@@ -35,6 +34,38 @@ _OF_THE_CLUSTER = frozenset(
 )  # fmt: skip
 # Every node of a cluster has these for a moment after its start.
 _OF_A_START = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))
+
+# What to do about a problem whose source gives no advice of its own, by its kind.
+_DEFAULT_ADVICE = "The work is retried by itself. If the alert stays, fix the cause that it names."
+_ADVICE = {
+    "audit-log": "Free space in the folder of the audit log, or correct its permissions.",
+    "backup": "Check the destination and the responsible node; `pynori backup` shows the task and starts it.",
+    "certificate": "Replace the certificate before it expires: `pynori certificate --help`.",
+    "certificate-renewal": "Start the nodes that are down, and check the new certificate's files.",
+    "damaged-pages": "Copy the instance again with `pynori database repair`, or restore a backup.",
+    "database": "Fix the cause, then enable the database. If its files are lost, run `pynori database repair`.",
+    "disk": "Free disk space or enlarge the disk. Compaction returns the free space of a database.",
+    "index": "Read the index's errors, then correct its definition or reset it.",
+    "index-setting": "Put the database's settings again, with a valid value.",
+    "limit": "Lower the load on the database, or raise the limit.",
+    "link": "Check that the destination runs, and that this node can reach it.",
+    "majority": "Start the other nodes, or repair the network. If they are lost, see `pynori cluster reform`.",
+    "master-key": "Provide the node's master key, and restart it.",
+    "open-files": "Raise the hard limit on open files (LimitNOFILE, ulimit -Hn), or lower Databases.MaxLoaded.",
+    "pressure": "Look for other users of the disk or the host, and measure with `pynori doctor`.",
+    "quota": "Delete documents, or raise the size limit of the database.",
+    "record": "Put the named part of the database's record again.",
+    "rehab": "Start that node or repair the network. The instance then catches up by itself.",
+    "seeds": "Start all seed nodes.",
+    "shards-leaving": "Wait until its shards have moved; `pynori shard status` shows the progress.",
+    "shards-setting": "Remove the setting, or give it the cluster's value.",
+    "shards-upgrade": "Upgrade the remaining nodes.",
+    "snapshots": "Check the destination of the schedule.",
+}
+
+
+def advice_for(problem: Problem) -> str:
+    return problem.advice or _ADVICE.get(problem.kind, _DEFAULT_ADVICE)
 
 
 class Alert(msgspec.Struct, rename="pascal"):

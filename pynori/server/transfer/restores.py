@@ -50,7 +50,7 @@ class Restore:
         self._operation = operation
         self._group = ""  # of the record that reserves the name
         self._loop = asyncio.get_running_loop()
-        self._told_ms = 0.0
+        self._progress_reported_ms = 0.0
         self._tasks: list[RestoredTask] = []
 
     async def run(self) -> None:
@@ -170,8 +170,8 @@ class Restore:
     async def _fill(self, restoration: Restoration, store: DocumentStore) -> None:
         def check() -> None:
             self._check()
-            if (now_ms := self._server.clock.monotonic_ms()) > self._told_ms + limits.RESTORE_PROGRESS_MS:
-                self._told_ms = now_ms
+            if (now_ms := self._server.clock.monotonic_ms()) > self._progress_reported_ms + limits.RESTORE_PROGRESS_MS:
+                self._progress_reported_ms = now_ms
                 self._loop.call_soon_threadsafe(setattr, self._operation, "progress", restoration.progress())
 
         await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)

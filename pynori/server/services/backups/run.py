@@ -1,4 +1,4 @@
-"""One run of a task, or a one-time backup, as an operation: each destination in turn, its status, and retention."""
+"""Runs one backup, scheduled or one-time: writes it to each destination, records the status, and applies retention."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Run:
         self._delivery = Delivery(source_of(opened, node.state, node.clock), configuration, self._mark, node.clock)
         self._began_at = self._advanced_at = node.clock.now()
         self._size_bytes = 0  # at `_advanced_at`
-        self._told_ms = node.clock.monotonic_ms()
+        self._progress_reported_ms = node.clock.monotonic_ms()
         self._made: dict[str, Made] = {}
 
     def start(self, on_end: Callable[[], object] = lambda: None) -> None:
@@ -158,8 +158,8 @@ class Run:
         if (size_bytes := self.progress.size_bytes) != self._size_bytes:
             self._size_bytes, self._advanced_at = size_bytes, self._node.clock.now()
         self.operation.progress = shapes.progress(self.progress)
-        if (now_ms := self._node.clock.monotonic_ms()) - self._told_ms >= limits.BACKUP_PROGRESS_MS:
-            self._told_ms = now_ms
+        if (now_ms := self._node.clock.monotonic_ms()) - self._progress_reported_ms >= limits.BACKUP_PROGRESS_MS:
+            self._progress_reported_ms = now_ms
             with self._node.statuses.changing(self._key) as status:
                 status.progress = self.progress
 

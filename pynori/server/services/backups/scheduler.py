@@ -144,8 +144,8 @@ class Backups(Service):
         error = plan if isinstance(plan, str) else self._error(plan, status) if plan else status.error
         is_here = responsible_node(self._state.records.shared(database), task_id) == self._state.node_tag
         connection = "NotActive" if due is None else "Active" if is_here else "NotOnThisNode"
-        told = shapes.task(status, due, self._clock.now())
-        return told | {"Error": error or None, "TaskConnectionStatus": connection}
+        task_json = shapes.task(status, due, self._clock.now())
+        return task_json | {"Error": error or None, "TaskConnectionStatus": connection}
 
     def plans(self) -> Iterator[tuple[str, Plan]]:
         """The tasks that are switched on, each with the name of its database."""

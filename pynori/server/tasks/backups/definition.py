@@ -1,4 +1,4 @@
-"""What a client's configuration of a backup means. The checks raise InvalidArgument, and repeat no secret.
+"""Parses and checks a client's configuration of a backup. Its errors are InvalidArgument, and quote no secret.
 
 The settings that say where backups may be stored are checked when a task is defined, and again for each backup.
 """
@@ -146,9 +146,9 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     """What clients read of a definition beside the fields that all types of tasks have."""
     encryption, kinds = task.get("BackupEncryptionSettings"), destination_kinds(task)
     mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
-    told = ("RetentionPolicy", *_FREQUENCIES, "TimeZone")
+    shown_fields = ("RetentionPolicy", *_FREQUENCIES, "TimeZone")
     return {
-        **{name: task.get(name) for name in told},
+        **{name: task.get(name) for name in shown_fields},
         "BackupType": task.get("BackupType") or "Backup",
         "BackupDestinations": kinds,
         "IsEncrypted": mode != "None" if mode else is_encrypted(record),

@@ -81,11 +81,13 @@ def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
         "Documents": {"Processed": True, "ReadCount": max((each.documents for each in made.values()), default=0)},
     }
     for kind in (LOCAL, S3):
-        told = _destination(None)
+        destination_json = _destination(None)
         if file := made.get(kind):
-            told = _destination(DestinationStatus(full=file) if file.is_full else DestinationStatus(incremental=file))
-            told["BackupDirectory"] = file.folder
-        found[f"{kind}Backup"] = told
+            destination_json = _destination(
+                DestinationStatus(full=file) if file.is_full else DestinationStatus(incremental=file)
+            )
+            destination_json["BackupDirectory"] = file.folder
+        found[f"{kind}Backup"] = destination_json
     if LOCAL not in made:  # clients look there for the name of the file, wherever it has gone
         found["LocalBackup"] |= {name: found["S3Backup"][name] for name in ("BackupDirectory", "FileName")}
     return found

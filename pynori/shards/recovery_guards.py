@@ -1,12 +1,18 @@
-"""Keeps a node whose files may be an old copy from breaking promises that it has forgotten, shard by shard.
+"""Protects the shards from a node whose files may be an old copy, for example after a disk image was restored.
 
-Each shard gets the `VoteGuard` of the cluster's state. The node is silent in a shard until all other members have said
-how far their terms and logs reach. It then follows a leader again, and votes only for a log that reaches as far, until
-its own does. A doubt that is certain is stored, so a restart does not end it. A node whose doubt ends
-unconfirmed skips terms, so a replica that returns with entries which the shard has lost halts instead of diverging.
+Such a node may have forgotten votes and log entries that it has acknowledged, and Raft is unsafe if it acts as if it
+had never done so. Each of its shards therefore gets a `VoteGuard`, and is *in doubt* while it has one:
+
+1. The node is *silent* in the shard: it neither votes nor follows, until all other members have reported their terms
+   and the ends of their logs. The highest of those is the guard's *floor*.
+2. It then follows a leader again, but votes only for a log that reaches the floor, until its own log does.
+
+If the files are certainly old, that fact is stored, so a restart does not lift the guards. If a guard ends without the
+others' reports, the node skips terms. A replica that returns with entries which the shard has lost then halts instead
+of diverging.
 
 If most replicas of a shard have lost their files, the others' logs prove nothing. Those nodes stay silent there until
-the files are back or an operator ends the doubt. The shard then continues from the replicas that are running.
+the files are back or an operator lifts the guards. The shard then continues from the replicas that are running.
 """
 
 from __future__ import annotations
@@ -26,31 +32,38 @@ from pynori.shards.replicas import NODE_STORE, Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.types import Members
 
-DOUBT_KEY = b"doubt"
+RECOVERY_KEY = b"doubt"  # in the node's store while its files are known to be old
 
 
-class Doubts:
+class RecoveryGuards:
+    """The guards of one node, by shard."""
+
     def __init__(self, node: Node, replicas: Replicas, roles: Roles) -> None:
-        self._node, self._engine, self._replicas, self._roles = node, node.engine, replicas, roles
+        self._node = node
+        self._engine = node.engine
+        self._replicas = replicas
+        self._roles = roles
         self.guards: dict[int, VoteGuard] = {}
-        self.is_stored = node.disk.get(NODE_STORE, DOUBT_KEY) is not None
+        self.is_stored = node.disk.get(NODE_STORE, RECOVERY_KEY) is not None
         # The known terms of the shards that were in use before this process began. A replica of another one is new.
         self.earlier_shards: Mapping[int, int] = {}
-        self._question = 0
+        self._question = 0  # identifies the current round of questions, so that late reports are ignored
         self._lost_at: dict[int, set[int]] = {}  # by shard, the other nodes that have lost their replicas
-        self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not told about
+        self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not reported on
         self._named: set[int] = set()  # shards in which somebody takes this node for a member
 
     def begin(self, wait_ms: float | None) -> None:
-        """wait_ms: after which the files are taken as they are; None: they are certainly old."""
+        """Guard all shards. After `wait_ms` the files are trusted anyway; None means that they are certainly old."""
         node = self._node
         if self.guards and (self.is_stored or wait_ms is not None):
             return
         if wait_ms is None:
             self.is_stored = True
-            node.disk.batch.put(NODE_STORE, DOUBT_KEY, b"")
+            node.disk.batch.put(NODE_STORE, RECOVERY_KEY, b"")
             self._engine.after_sync(lambda: None)
-        self._question, self._unheard, self._named = node.new_number(), {}, set()
+        self._question = node.new_number()
+        self._unheard = {}
+        self._named = set()
         self._lost_at = {}
         for shard in range(len(self._engine.groups)):
             group = self._engine.group(shard)
@@ -73,7 +86,7 @@ class Doubts:
                         guard.floor = Floor(known_term + UNCONFIRMED_TERMS, guard.floor.log)
                     continue
             guard.end()
-        self._look(list(self.guards))
+        self._advance(list(self.guards))
 
     def replicas_in_doubt(self) -> list[int]:
         """Return the shards in doubt of which this node has a replica, or should have one."""
@@ -95,15 +108,17 @@ class Doubts:
         return 2 * len({node.id, *self._lost_at.get(shard, ())}.intersection(replicas)) > len(replicas)
 
     def _has_lost(self, shard: int) -> bool:
+        """Return whether this node should have a replica of a shard that was in use, but has no log of it."""
         node = self._node
-        is_doubted = self.is_stored and shard in self.guards and node.id in node.placement.replicas[shard]
-        return is_doubted and not node.groups[shard].last and shard in self.earlier_shards
+        is_guarded = self.is_stored and shard in self.guards and node.id in node.placement.replicas[shard]
+        return is_guarded and not node.groups[shard].last and shard in self.earlier_shards
 
     def sweep(self) -> None:
+        """Ask the peers again for the reports that are missing, and let the shards that are not silent catch up."""
         if not self.guards:
             return
         node = self._node
-        self._look(list(self.guards))
+        self._advance(list(self.guards))
         silent = {shard for shard, guard in self.guards.items() if guard.is_silent}
         for peer in node.others():
             shards = self._unheard.setdefault(peer.id, set(silent)) & silent
@@ -113,22 +128,23 @@ class Doubts:
             self._rejoin(node.groups[shard])
 
     def _rejoin(self, group: Group) -> None:
-        """The leader sleeps, and takes this node to have what it once had."""
+        """Get the leader's attention. An idle leader sends nothing, and believes that this node still has its log."""
         node = self._node
         if not group.is_member and node.id not in node.placement.replicas[group.shard]:
-            node.members(group.shard, partial(self._checked, group.shard, self._question), node.election_s)
+            node.members(group.shard, partial(self._take_members, group.shard, self._question), node.election_s)
         elif group.route is None or group.route.is_down:
             node.seek(group)
         else:
             node.tell(group.route, group.shard, Wake(False))
 
-    def _checked(self, shard: int, question: int, members: Members | PynoriError) -> None:
-        """What a node has promised as a member does not count once it is none."""
+    def _take_members(self, shard: int, question: int, members: Members | PynoriError) -> None:
+        """If this node is not among the members of a shard, its forgotten promises do not matter."""
         is_out = isinstance(members, Members) and self._node.id not in (*members.voters, *members.learners)
         if is_out and question == self._question and not self._node.groups[shard].is_member:
             self._named.discard(shard)
 
     def tell_logs(self, peer: Peer, asked: AskLogs) -> None:
+        """Report the term, the end of the log and the members of each shard that a guarded peer asks about."""
         rows = []
         for shard in asked.shards:
             if shard not in self._replicas.records:
@@ -138,6 +154,7 @@ class Doubts:
         self._node.tell(peer, 0, Logs(asked.question, rows, list(filter(self._has_lost, asked.shards))))
 
     def take_logs(self, peer: Peer, logs: Logs) -> None:
+        """Pass a peer's report on to the guards."""
         if logs.question != self._question:
             return
         node, rows = self._node, [row for row in logs.rows if row[0] in self.guards]
@@ -152,9 +169,10 @@ class Doubts:
                 self._unheard.get(peer.id, set()).discard(shard)
             if node.id in members:
                 self._named.add(shard)
-        self._look([row[0] for row in rows])
+        self._advance([row[0] for row in rows])
 
-    def _look(self, shards: list[int]) -> None:
+    def _advance(self, shards: list[int]) -> None:
+        """Advance the guards of these shards: end the silence where enough is known, and drop finished guards."""
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
@@ -172,7 +190,7 @@ class Doubts:
                 self._rejoin(group)
         if self.is_stored and not self.guards:
             self.is_stored = False
-            node.disk.batch.delete(NODE_STORE, DOUBT_KEY)
+            node.disk.batch.delete(NODE_STORE, RECOVERY_KEY)
             self._engine.touch(None)
 
     def _members(self, shard: int) -> frozenset[int]:
@@ -182,7 +200,7 @@ class Doubts:
         return placement.nodes & named | {node.id}
 
     def _forgotten_term(self, group: Group, guard: VoteGuard) -> int:
-        """Return the last term in which this node may have voted. If nobody has told it, that is any within reach."""
+        """Return the last term in which this node may have voted. Without reports, that is any within reach."""
         if guard.floor is not None:
             return guard.floor.term
         if self._has_lost(group.shard) and not group.is_halted:
