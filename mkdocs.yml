@@ -19,7 +19,7 @@ markdown_extensions:
 # Files outside docs/ that the manual links to become pages below repository/.
 hooks: [ci/mkdocs_hooks.py]
 not_in_nav: /repository/
-watch: [CHANGELOG.md, ARCHITECTURE.md, STYLE.md]
+watch: [CHANGELOG.md, ARCHITECTURE.md, EXTENDING.md, STYLE.md]
 
 validation:
   omitted_files: warn
@@ -95,6 +95,7 @@ nav:
       - Changelog: repository/CHANGELOG.md
       - contributing.md
       - Architecture: repository/ARCHITECTURE.md
+      - Extending: repository/EXTENDING.md
       - Style: repository/STYLE.md
       - testing.md
       - benchmarks.md

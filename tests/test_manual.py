@@ -1,4 +1,4 @@
-"""The pages lead somewhere: links to files and headings, and the places that ARCHITECTURE.md names."""
+"""The pages lead somewhere: links to files and headings, and the places that EXTENDING.md names."""
 
 import re
 import subprocess
@@ -41,9 +41,9 @@ def test_links_lead_somewhere() -> None:
 
 
 @pytest.mark.parametrize("heading", ["Where does it go?", "Fast paths"])
-def test_what_the_architecture_names_is_there(heading: str) -> None:
+def test_what_the_guide_to_extending_names_is_there(heading: str) -> None:
     """The table names files that exist, and names that stand in the file of their cell."""
-    section = (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8").partition(f"## {heading}")[2]
+    section = (ROOT / "EXTENDING.md").read_text(encoding="utf-8").partition(f"## {heading}")[2]
     wrong = []
     for row in section.partition("\n## ")[0].splitlines():
         for cell in row.split("|"):

@@ -1,6 +1,6 @@
 """The engine of Pynori: blittable documents, pages, transactions, trees, and what a document write entails.
 
-Each folder is one room and one extension module; the floors that they stand on are drawn in ARCHITECTURE.md.
+Each folder is one extension module. ARCHITECTURE.md says which of them may use which.
 """
 
 from pathlib import Path as _Path
