@@ -62,8 +62,9 @@ def _with_upgrade(
     intended = _reading(updated | supplied, reread)
     if intended is None:
         return updated
-    if actual is not None and any(actual.get(name) != intended.get(name) == updated.get(name) for name in changed):
-        return _with_needed(updated, supplied, changed, reread)
+    kept_if_supplied = [name for name in changed if intended.get(name) == updated.get(name)]
+    if actual is not None and any(actual.get(name) != updated.get(name) for name in kept_if_supplied):
+        return _with_needed(updated, supplied, changed, reread)  # or the next read would undo the update
     replaces_old_form = any(stored.get(name) != before.get(name) for name in changed)
     if not replaces_old_form:
         return updated
