@@ -24,13 +24,13 @@ from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
+from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.parts.fields import TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.clock import wire_time
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
-from pynori.server.tasks.etl.kinds import Definition
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.sql.addresses import TITLES, SqlAddress, parse_address

@@ -82,7 +82,7 @@ class OutgoingKind(EtlKind):
 
     @property
     def target_class(self) -> type[Target]:
-        from pynori.etl.targets.registry import TARGETS
+        from pynori.etl.targets.classes import TARGETS
 
         return TARGETS[self.string_type]
 
@@ -133,7 +133,7 @@ class OutgoingKind(EtlKind):
         """Return what the only script of a task makes of the document that `options` name. Blocks."""
         from pynori.server.tasks.etl.preview import preview_script
 
-        return preview_script(self, site, task, connection_string, options)
+        return preview_script(self.string_type, site, task, connection_string, options)
 
 
 class CdcSinkKind(EtlKind):

@@ -13,8 +13,8 @@ from pynori.etl.definitions import Definition, Transform
 from pynori.etl.script import TRANSFORMATION
 from pynori.etl.source import Change, Source
 from pynori.etl.targets.base import Refused, Setting, Target
+from pynori.etl.targets.classes import TARGETS
 from pynori.runtime.clock import wire_time
-from pynori.server.tasks.etl.kinds import OutgoingKind
 from pynori.server.tasks.etl.pipeline import Site
 
 # By `EtlType`, the field of the response that lists what would be written. Clients expect it even if it is empty.
@@ -23,19 +23,19 @@ _RESULT_FIELDS: Final = {"Raven": "Commands", "Sql": "Summary", "Olap": "ItemsBy
 
 @with_our_errors
 def preview_script(
-    kind: OutgoingKind, site: Site, task: Definition, connection_string: Definition, options: Definition
+    etl_type: str, site: Site, task: Definition, connection_string: Definition, options: Definition
 ) -> dict[str, Any]:
     """Run the only script of a task on the document that `options` name. Blocks. Raises: PynoriError."""
     transform = Transform.of(task["Transforms"][0])
     state = site.state
     setting = Setting(site.database, task, transform, connection_string, site.folders, state.tls, "test/", state.url)
-    target = kind.target_class(setting)
+    target = TARGETS[etl_type](setting)
     script = target.script()
     with closing(site.database.snapshot()) as snapshot:
         change = _change_to_test(snapshot, target, options)
         entries, failed = script.run(snapshot, [change])
 
-    response: dict[str, Any] = {_RESULT_FIELDS[kind.string_type]: []}
+    response: dict[str, Any] = {_RESULT_FIELDS[etl_type]: []}
     errors = [(TRANSFORMATION, failure.reason) for failure in failed]
     try:
         if entries:
