@@ -46,7 +46,7 @@ class Evidence:
 
     @property
     def nodes(self) -> list[Json]:
-        """Those that have responded."""
+        """The facts of the nodes that have responded."""
         return [each for each in self.facts["Nodes"] if not each["Error"]]
 
     def of_each_node(self, check: Callable[[Json], Result]) -> Result:

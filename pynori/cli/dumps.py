@@ -1,4 +1,4 @@
-"""The half of `pynori import` and `pynori export` that moves RavenDB's dumps, and the folders that both verbs take."""
+"""The part of `pynori import` and `pynori export` that handles RavenDB's dumps and embedded databases' folders."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def refuse_options(given: Mapping[str, Any], names: Sequence[str], what: str) ->
 
 @contextmanager
 def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFolder]:
-    """Its errors end the program."""
+    """Open the folder that the options name. An error in doing so ends the program."""
     from pynori.embed.dumps import opened_folder
 
     with ending_on_errors(), opened_folder(given["folder"], create, key_of(given["folder"])) as folder:

@@ -161,7 +161,7 @@ def _require_addresses(settings: Settings, address: Address | None) -> None:
 
 
 async def _listen(server: Server, address: Address, may_move: bool) -> Listener:
-    """may_move: to a free port, if this one is in use."""
+    """Listen at an address. With `may_move`, take a free port instead if this one is in use."""
     from pynori.http import listen
 
     try:

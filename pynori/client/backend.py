@@ -1,4 +1,4 @@
-"""The backend of a database on a server or a cluster.
+"""The backend through which the Python API reads and writes a database on a server or a cluster.
 
 The documents in which servers count ids, the collection `@hilo`, are left out: a folder has none either.
 """
@@ -245,7 +245,7 @@ class ServerBackend(Backend):
         return known[0]
 
     def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
-        """Returns when the nodes that respond have the index."""
+        """Create the index for unique fields, and wait until all nodes that respond have it."""
         from pynori.api.unique import declare
 
         if (name := declare(self, collection, fields)) is None:

@@ -1,4 +1,4 @@
-"""One node as a client sees it: open connections, and whether and how fast it answers."""
+"""A client's view of one server node: its pool of connections, and whether and how fast it responds."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ class Node:
     __del__ = close
 
     def send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None) -> Reply:
-        """Raises: NoAnswer."""
+        """Send one request to this node and return its response. Raise NoAnswer if none comes."""
         connection = self._connection(timeout_ms)
         try:
             connection.socket.settimeout((timeout_ms + call.more_ms) / 1_000)

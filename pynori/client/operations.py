@@ -1,4 +1,4 @@
-"""The `Operations` of a database on servers, and restoring one."""
+"""Implements `Operations` for a database on a server or a cluster, over HTTP. It also restores such a database."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from pynori.runtime.scheduling import threads
 
 
 class ServerOperations:
-    """changed: is called after each write."""
+    """Runs the operations of a database over HTTP. `changed` is called after each write."""
 
     def __init__(self, router: Router, name: str, changed: Callable[[], None]) -> None:
         self._router = router

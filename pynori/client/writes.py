@@ -73,7 +73,7 @@ class _Lost(Exception):
 
 
 class OtherResult(ReceivedResult, frozen=True):
-    """Of a command that is neither a put nor a delete."""
+    """The result of a command that is neither a put nor a delete."""
 
     result_json: Any = None
 
@@ -215,7 +215,10 @@ def _marked(command: Command) -> Command:
 def _send(
     router: Router, database: str, checks: dict[str, str] | None, unique: str, commands: list[Command]
 ) -> list[ReceivedResult]:
-    """Raises: _Lost. Under a load that lets each request id expire on its way, the last try has none."""
+    """Send the commands as one batch, and raise _Lost if its outcome is unknown.
+
+    If the load is so high that every request id expires on its way, the last try is sent without one.
+    """
     shapes = [_shape(each) if isinstance(each, Command) else each for each in commands]
     first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
     body = msgspec.json.encode({"Commands": first + shapes})

@@ -104,7 +104,7 @@ class Database:
         self, store: DocumentStore, directory: Path | None, name: str, options: DatabaseOptions, clock: Clock,
         writer: DocumentWriter | None = None,
     ) -> None:  # fmt: skip
-        """writer: that of whoever has opened the store, and will close both."""
+        """Wrap an open store. A caller that passes its own `writer` has to close both the writer and the store."""
         self._owns_store = writer is None
         self.name = name
         self.options = options
@@ -213,7 +213,7 @@ class Database:
 
     @property
     def store(self) -> DocumentStore:
-        """For readers in the engine."""
+        """The engine's store, for code that reads it directly."""
         return self._store
 
     @property
@@ -319,7 +319,7 @@ class Database:
             raise from_engine(error) from error
 
     def head(self, id: str) -> StoredDocument | None:
-        """As get, with b"" for the JSON."""
+        """Return a document like `get`, but with empty bytes in the place of its JSON."""
         try:
             return self._reader.head(id)
         except EngineError as error:
@@ -527,7 +527,7 @@ class Database:
         self.id_tag = tag
 
     def check_size(self) -> None:
-        """Raises: DiskFull at the database's own limit."""
+        """Raise DiskFull if the database has reached its own size limit."""
         if self._size_refused is not None:
             raise DiskFull(self._size_refused)
 
@@ -536,7 +536,7 @@ class Database:
 
     @contextmanager
     def _beyond_size_limit(self) -> Iterator[None]:
-        """For one call that hands a batch to the writer."""
+        """Lift the database's size limit for one call that hands a batch to the writer."""
         self._check_writable()
         self._writer.growth_refused = self._growth_refused
         try:
@@ -565,7 +565,7 @@ class Database:
         return future
 
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
-        """As submit, whatever `size_refused` says."""
+        """Submit a batch even if the database has reached its size limit."""
         with self._beyond_size_limit():
             return self.submit(batch)
 
@@ -616,11 +616,11 @@ class Database:
         return Preparer(self, self._scripts, self._clock, self.value_of)
 
     def prepare(self, commands: Sequence[Command]) -> asyncio.Future[Results]:
-        """As submit, for commands with patches among them. Each patch sees the changes of the commands before it."""
+        """Submit commands that include patches. Each patch sees the changes of the commands before it."""
         return self.patches.submit(commands)
 
     def execute(self, batch: Batch) -> list[CommandResult]:
-        """As submit, but blocks, without the GIL. For threads, and for programs without an event loop."""
+        """Write a batch and block until it is durable, without the GIL. Use it in threads, or without an event loop."""
         self._check_writable()
         try:
             return self._writer.execute(batch)

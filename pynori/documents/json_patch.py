@@ -32,13 +32,13 @@ class JsonPatch:
     __slots__ = ("is_long", "operations")
 
     def __init__(self, operations: Sequence[PatchOperation], size_bytes: int = 0) -> None:
-        """size_bytes: of its text."""
+        """`size_bytes` is the size of the patch's text."""
         self.operations = operations
         self.is_long = size_bytes > STREAM_CHUNK_SIZE_BYTES or any(each.kind == "copy" for each in operations)
 
     @classmethod
     def parse(cls, text: bytes) -> JsonPatch:
-        """From `{"Operations": [...]}`. Raises InvalidArgument, InvalidJson."""
+        """Parse `{"Operations": [...]}`. Raise InvalidJson or InvalidArgument if it is malformed."""
         try:
             body = parse_json(text)
         except EngineError as error:

@@ -50,7 +50,7 @@ class RequestId:
 
     @classmethod
     def parse(cls, text: str) -> RequestId:
-        """Raises: InvalidArgument."""
+        """Parse a request id. Raise InvalidArgument if it is malformed."""
         if (parts := _FORM.fullmatch(text)) is None:
             raise InvalidArgument(
                 f"a request id must be the value of {TICKET_FIELD} and 32 hexadecimal digits, got '{text[:100]}'"

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class SpaceReport:
-    """Sizes in bytes."""
+    """The disk and memory use of one database, in bytes."""
 
-    files: dict[str, int]  # every file of the folder, by name, as long as it is
+    files: dict[str, int]  # every file of the folder, by name, with its length
     trees: list[TreeSpace]
     collections: list[CollectionSpace]  # live rows; only when they were asked for
     file_bytes: int  # data file: trees, structure and free space
@@ -35,24 +35,24 @@ class SpaceReport:
     @classmethod
     def of(cls, store: DocumentStore, directory: Path | None, *, collections: bool = False) -> SpaceReport:
         """The report of this moment; with `collections` every row is read."""
-        found = space(store, collections)
+        usage = space(store, collections)
         files = {} if directory is None else {entry.name: entry.stat().st_size for entry in _files(directory)}
         return cls(
-            files, found["trees"], found["collections"], found["file_bytes"], found["structure_bytes"],
-            found["free_bytes"], found["version_bytes"],
+            files, usage["trees"], usage["collections"], usage["file_bytes"], usage["structure_bytes"],
+            usage["free_bytes"], usage["version_bytes"],
         )  # fmt: skip
 
     def lines(self) -> list[str]:
         """The report as lines for people."""
-        made = [f"{'data file':<34}{self.file_bytes:>16,}"]
+        lines = [f"{'data file':<34}{self.file_bytes:>16,}"]
         for tree in self.trees:
             size = tree["branch_bytes"] + tree["leaf_bytes"] + tree["run_bytes"]
-            made.append(f"  tree {tree['name']:<27}{size:>16,}  {tree['entries']} entries")
-        made.append(f"  {'headers, catalog, bitmaps':<32}{self.structure_bytes:>16,}")
-        made.append(f"  {'free':<32}{self.free_bytes:>16,}")
-        made += [f"{name:<34}{size:>16,}" for name, size in sorted(self.files.items()) if name != "data.pynori"]
-        made.append(f"{'all files':<34}{sum(self.files.values()):>16,}")
-        made.append(f"{'page images in memory':<34}{self.version_bytes:>16,}")
+            lines.append(f"  tree {tree['name']:<27}{size:>16,}  {tree['entries']} entries")
+        lines.append(f"  {'headers, catalog, bitmaps':<32}{self.structure_bytes:>16,}")
+        lines.append(f"  {'free':<32}{self.free_bytes:>16,}")
+        lines += [f"{name:<34}{size:>16,}" for name, size in sorted(self.files.items()) if name != "data.pynori"]
+        lines.append(f"{'all files':<34}{sum(self.files.values()):>16,}")
+        lines.append(f"{'page images in memory':<34}{self.version_bytes:>16,}")
         for collection in self.collections:
             line = (
                 f"collection {collection['name'] or '(none)'}: {collection['documents']} documents of "
@@ -65,10 +65,10 @@ class SpaceReport:
             for name in (item_kinds()[kind]["name"].decode() for kind in Kind):
                 if counts[f"{name}s"]:
                     line += f", {counts[f'{name}s']} {name}s of {counts[f'{name}_bytes']:,}"
-            made.append(line)
-        return made
+            lines.append(line)
+        return lines
 
 
 def _files(directory: Path) -> list[Path]:
-    """With the journals, wherever they are."""
-    return [*(each for each in directory.iterdir() if not each.is_dir()), *directory.glob("journals/journal.*")]
+    """List the files of a database's folder, including the journals in their subfolder."""
+    return [*(path for path in directory.iterdir() if not path.is_dir()), *directory.glob("journals/journal.*")]

@@ -66,7 +66,7 @@ def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None
 
 
 def ticks_of_due_date(text: str) -> int | None:
-    """None: the text is no date."""
+    """Parse a date into ticks. Return None if the text is not a date."""
     try:
         moment = datetime.fromisoformat(EMPTY_FRACTION.sub("", text))
     except ValueError:
@@ -78,7 +78,7 @@ class Sweeper:
     """Applies one rule to one database. Belongs to its event loop, which gets a turn after each step."""
 
     def __init__(self, database: Database, rule: TimeRule, applied: Applied | None = None) -> None:
-        """applied: gets the documents of each step as they were before it, once the step is written."""
+        """`applied` is called after each step is written, with its documents as they were before the step."""
         self._applied = applied
         self._database = database
         self._rule = rule

@@ -49,7 +49,7 @@ class ChangePage(msgspec.Struct, rename="pascal"):
 
 
 def counts_of(vector: str) -> Counts:
-    """vector: one that the engine has written or checked."""
+    """Return the count of each database id in a change vector that the engine has written or checked."""
     return {id: int(number) for number, id in _ENTRY.findall(vector)}
 
 

@@ -45,7 +45,7 @@ class Nodes:
         self._port = self._free_ports()
 
     def address(self, node: int, offset: int = 0) -> Address:
-        """offset: 0 for HTTP, 1 for gRPC, 2 for the relay."""
+        """Return an address of a node. `offset` is 0 for HTTP, 1 for gRPC and 2 for the relay."""
         return Address(SERVER.scheme, f"127.0.0.{node}", self._port + offset)
 
     def directory(self, node: int) -> Path:
@@ -67,7 +67,7 @@ class Nodes:
     # ------------------------------------------------------------ processes
 
     def start(self, *nodes: int) -> None:
-        """Raises: OperationFailed when one does not come up."""
+        """Start nodes and wait until they respond. Raise OperationFailed if one does not."""
         for node in nodes:
             self.processes[node] = self.spawn(node, node)
         for node in nodes:
@@ -108,7 +108,7 @@ class Nodes:
             self.processes[node].send_signal(number)
 
     def stop_all(self) -> list[str]:
-        """Returns what went wrong: each must stop on SIGTERM, and leave sound files."""
+        """Stop all nodes, and return the problems found. Each must stop on SIGTERM and leave sound files."""
         self.relays.cuts.clear()
         self.signal(self.processes, signal.SIGCONT)
         self.signal(self.processes, signal.SIGTERM)

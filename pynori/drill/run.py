@@ -55,7 +55,7 @@ class Drill:
     say: Callable[[str], None]
 
     def run(self, folder: Path) -> Outcome:
-        """It ends after the first round with a problem. No process outlives it."""
+        """Run the drill in a folder. It ends after the first round with a problem, and no process outlives it."""
         outcome = Outcome()
         with contextlib.ExitStack() as stack:
             nodes = Nodes(folder, self.node_count)

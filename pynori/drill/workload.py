@@ -42,7 +42,7 @@ class Round:
     seed: int
     number: int
     stop: threading.Event = field(default_factory=threading.Event)
-    forgotten: list[tuple[int, float, float]] = field(default_factory=list)  # a node was set back to a time, at a time
+    forgotten: list[tuple[int, float, float]] = field(default_factory=list)  # (node, restored to, restored at)
 
     def random_for(self, whose: str) -> Random:
         """Return a generator for one client, whose numbers depend only on the seed, the round and its name."""

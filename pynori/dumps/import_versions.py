@@ -144,7 +144,9 @@ class VersionImport:
         return delete
 
     def _removal(self, snapshot: DocumentSnapshot, tombstone: Tombstone) -> ExtensionCommand | None:
-        """Of a revision, an attachment or a counter."""
+        """Return the command that deletes the revision, attachment or counter of a tombstone, or None if none is
+        needed.
+        """
         id, *rest = parts = tombstone.key.split(_SEPARATOR)
         if tombstone.type == "Revision":
             revision = snapshot.revision(_vector_of(parts[-1]), True)

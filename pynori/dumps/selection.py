@@ -23,7 +23,7 @@ _SKIP = re.compile(r"(Error: )?skip( \(line .*)?", re.IGNORECASE)
 
 
 class Selection:
-    """Raises: JavaScriptError when the script does not compile."""
+    """Filters and transforms the documents of one dump. A script that does not compile raises JavaScriptError."""
 
     def __init__(self, database: Database, options: DumpOptions, clock: Clock) -> None:
         self._options = options

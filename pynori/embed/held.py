@@ -56,7 +56,7 @@ CHECKPOINT_PAUSE_MS = 10
 
 
 class Held(Backend):
-    """directory: None for a database in memory."""
+    """The backend over an open store. `directory` is None for a database in memory."""
 
     is_local = True
     operations: HeldOperations

@@ -50,7 +50,7 @@ class _Unwatched:
 
 
 class HeldOperations:
-    """directory: None in memory."""
+    """The operations on an open store. `directory` is None for a database in memory."""
 
     def __init__(self, held: OpenFiles, directory: Path | None, options: Options) -> None:
         self._held = held
@@ -150,7 +150,7 @@ class HeldOperations:
             return {each.name: each.value for each in counters_of(snapshot, id)}
 
     def add_to_counter(self, id: str, name: str, delta: int, batch: Batch | None = None) -> int:
-        """batch: has more to write in the same transaction."""
+        """Add to a counter and return its new value. The commands in `batch` are written in the same transaction."""
         from pynori.documents.counters import CounterAction, answered_counters, counter_command
 
         counter = next(

@@ -52,7 +52,10 @@ class EmbeddedParts:
         self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options,
         after_commit: Callable[[Wake], None], committed: Wake,
     ) -> None:  # fmt: skip
-        """after_commit: has a function called once, after the program's next write. committed: tells it of ours."""
+        """`after_commit` registers a function to be called once, after the program's next write.
+
+        `committed` informs the program of the writes that the parts have made.
+        """
         self.clock = SystemClock()
         self.is_closed = False
         self._after_commit = after_commit
@@ -112,7 +115,7 @@ class EmbeddedParts:
             raise DatabaseClosed(CLOSED) from None
 
     def open_on_loop(self, open: Callable[[], Awaitable[None]], close: Callable[[], Awaitable[None]]) -> None:
-        """As `on_loop`. If the wait is interrupted, what has opened is closed again."""
+        """Run `open` on the loop and wait for it. If the wait is interrupted, `close` undoes what it has opened."""
         opening = self._submit(open)
         try:
             opening.wait()
@@ -148,7 +151,7 @@ class EmbeddedParts:
         return call
 
     def cancel_calls(self) -> Awaitable[object]:
-        """Returns what waits for their end."""
+        """Cancel the calls that are running on the loop, and return an awaitable for their end."""
         calls = self._calls - {asyncio.current_task()}
         for call in calls:
             call.cancel()

@@ -177,7 +177,7 @@ class Compare:
 
 @dataclass(frozen=True, slots=True)
 class Cast:
-    """type: one of CASTS. Null stays null."""
+    """Converts a value to one of the types in CASTS. Null stays null."""
 
     type: str
     operand: Expression
@@ -202,7 +202,10 @@ class Array:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """function: a name of `pynori_core.expressions.FUNCTIONS`. terms: as of Compare, for functions that compare."""
+    """Calls one of `pynori_core.expressions.FUNCTIONS`.
+
+    For a function that compares, `terms` means the same as in Compare.
+    """
 
     function: str
     arguments: tuple[Expression, ...]

@@ -177,7 +177,10 @@ class AutoIndexDefinition:
     def of(
         cls, collection: str | None, fields: Iterable[AutoField], group_by: Iterable[AutoGroup] = ()
     ) -> AutoIndexDefinition:
-        """From what a query needs; a collection of None is all documents. Fields of one name are merged."""
+        """Build the definition that a query needs.
+
+        A collection of None means all documents. Fields of one name are merged.
+        """
         found: dict[str, AutoField] = {}
         for each in fields:
             known = found.get(each.name)
@@ -268,7 +271,7 @@ class AutoIndexDefinition:
         return self.same_kind(other) and dict(self.fields) == dict(other.fields)
 
     def to_json(self) -> dict[str, Any]:
-        """As it stands in the database's record."""
+        """Return the definition as the database's record stores it."""
         return {
             "Name": self.name,
             "Type": self.type,
@@ -293,7 +296,7 @@ class AutoIndexDefinition:
         )
 
     def shown(self) -> dict[str, Any]:
-        """In the form of a static definition, for those who list indexes."""
+        """Return the definition in the form of a static one, for clients that list indexes."""
         fields = dict(self.fields) | {each.path: AutoField(each.path) for each in self.group_by}
         fields = fields or {DOCUMENT_ID_FIELD: AutoField(DOCUMENT_ID_FIELD)}
         for name, each in self.fields.items():

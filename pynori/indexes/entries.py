@@ -141,7 +141,7 @@ class EntryWriter:
         return self._number(name, options) if is_plain else None
 
     def put_reduced_row(self, key: str, row: bytes, fields: Sequence[tuple[bytes, int]], json: bytes) -> bool:
-        """As put_reduced, natively for a blittable row of plain fields; False when it cannot."""
+        """Do `put_reduced` in the engine, for a binary row of plain fields. Return False if the engine cannot."""
         return self._writer.put_object(key, row, fields, json)
 
     def number(self, name: str) -> int | None:
@@ -163,7 +163,7 @@ class EntryWriter:
         return self._named
 
     def options(self, name: str, own: FieldOptions | None = None) -> FieldOptions:
-        """own: what an entry says of the field. It counts when the field is new."""
+        """Return the options of a field. `own` has those that an entry gives, which count only if the field is new."""
         found = self._options.get(name)
         if found is None:
             if len(self._options) >= limits.INDEX_FIELDS_MAX:

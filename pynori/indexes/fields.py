@@ -119,7 +119,7 @@ class FieldOptions:
 
     @classmethod
     def from_json(cls, name: str, given: object) -> FieldOptions:
-        """Raises: CompilationError naming the field."""
+        """Parse the options of one field. Raise a CompilationError that names the field if they are wrong."""
         if given is None:
             return cls()
         if not isinstance(given, Mapping):

@@ -422,7 +422,7 @@ class Index:
         self.move()
 
     def to_json(self) -> dict[str, Any]:
-        """Its definition, as clients read it."""
+        """Return the index's definition as clients read it."""
         if isinstance(self.definition, AutoIndexDefinition):
             return {**self.definition.shown(), "State": self.state}
         return {**self.definition.to_json(), "Name": self.name, "State": self.state}
@@ -434,4 +434,4 @@ def _clear_errors(store: IndexStore) -> None:
 
 
 def _nobody() -> None:
-    """Of an index without a worker."""
+    """Do nothing. This is the callback of an index that has no worker."""

@@ -45,7 +45,9 @@ class Environment(NamedTuple):
 def choose_environments(
     definition: Definition, environments: list[Environment]
 ) -> tuple[Environment | None, Environment | None]:
-    """Of the environments of one name: the one to go on with, and the one that serves until that has caught up."""
+    """Choose among the environments of one index: the one to keep building, and the one that serves until it has caught
+    up.
+    """
     content = content_of(definition)
 
     def fits(environment: Environment) -> bool:

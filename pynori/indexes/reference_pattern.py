@@ -1,6 +1,6 @@
 """Patterns of ids, such as `sales/{Company}/{At:yyyy-MM}`, which give the reference document of a reduced result.
 
-Braces hold a field of the result. Behind a colon may stand the format of a date or a number, in the form of .NET: `yyyy
+Braces hold a field of the result. A colon may follow, with a format for a date or a number as in .NET: `yyyy
 yy MMMM MMM MM M dd d HH H mm m ss s` for dates, `D4` or `0000` for whole numbers.
 """
 
@@ -23,15 +23,15 @@ _STRFTIME: Final = {
 
 
 class ReferencePattern:
-    """One pattern, checked. Raises: CompilationError."""
+    """A parsed pattern. The constructor raises CompilationError if its text is malformed."""
 
     def __init__(self, text: str) -> None:
         self.text = text
         self._parts: list[str | tuple[str, str]] = []
         end = 0
-        for found in _BRACE.finditer(text):
-            self._parts += [text[end : found.start()], (found.group(1).strip(), (found.group(2) or "").strip())]
-            end = found.end()
+        for match in _BRACE.finditer(text):
+            self._parts += [text[end : match.start()], (match.group(1).strip(), (match.group(2) or "").strip())]
+            end = match.end()
         self._parts.append(text[end:])
         if any("{" in part or "}" in part for part in self._parts if isinstance(part, str)):
             raise CompilationError(f"the pattern '{text}' has an unmatched brace", PROPERTY, text)
@@ -41,27 +41,27 @@ class ReferencePattern:
             form = part[1] if isinstance(part, tuple) else ""
             rest = _DATE_PART.sub("", form)
             if form and not _NUMBER.fullmatch(form) and (rest == form or re.search("[A-Za-z]", rest)):
-                said = f"the pattern '{text}' has the unknown format '{form}'"
-                raise CompilationError(said, PROPERTY, text)
+                message = f"the pattern '{text}' has the unknown format '{form}'"
+                raise CompilationError(message, PROPERTY, text)
 
     def id_of(self, result: Mapping[str, Any]) -> str | None:
         """The id for a reduced result; None when a field has no value, or none that its format can write."""
-        made = ""
+        id = ""
         for part in self._parts:
             if isinstance(part, str):
-                made += part
+                id += part
                 continue
             value: Any = result
             for name in part[0].split("."):
                 value = value.get(name) if isinstance(value, Mapping) else None
-            text = _written(value, part[1])
+            text = _format_value(value, part[1])
             if text is None:
                 return None
-            made += text
-        return made
+            id += text
+        return id
 
 
-def _written(value: Any, form: str) -> str | None:
+def _format_value(value: Any, form: str) -> str | None:
     """A value as a part of an id; None when the format cannot write it."""
     if isinstance(value, bool):
         return ("true" if value else "false") if not form else None
@@ -70,19 +70,23 @@ def _written(value: Any, form: str) -> str | None:
         width = int(number.group(1) or 0) or len(number.group(2) or "")
         return f"{value:0{width}d}" if isinstance(value, int) else None
     if form:
-        moment = _moment(value)
-        return None if moment is None else _DATE_PART.sub(lambda found: _date_part(moment, found.group()), form)
+        timestamp = _parse_timestamp(value)
+        return None if timestamp is None else _DATE_PART.sub(lambda match: _date_part(timestamp, match.group()), form)
     return str(value) if isinstance(value, str | int | float) and value != "" else None
 
 
-def _date_part(moment: datetime, part: str) -> str:
+def _date_part(timestamp: datetime, part: str) -> str:
     pattern = _STRFTIME.get(part)
     if pattern is not None:
-        return moment.strftime(pattern) if part != "yyyy" else f"{moment.year:04d}"
-    return str({"M": moment.month, "d": moment.day, "H": moment.hour, "m": moment.minute, "s": moment.second}[part])
+        return timestamp.strftime(pattern) if part != "yyyy" else f"{timestamp.year:04d}"
+    return str(
+        {"M": timestamp.month, "d": timestamp.day, "H": timestamp.hour, "m": timestamp.minute, "s": timestamp.second}[
+            part
+        ]
+    )
 
 
-def _moment(value: Any) -> datetime | None:
+def _parse_timestamp(value: Any) -> datetime | None:
     try:
         # Seven digits of fractions are one more than a datetime has.
         return datetime.fromisoformat(re.sub(r"(\.\d{6})\d+", r"\1", value)) if isinstance(value, str) else None

@@ -181,7 +181,7 @@ class ScriptContext:
     __slots__ = ("_context", "_fetch", "_host", "_limits", "_memory_max", "_texts", "_thrown", "described", "spoilt")
 
     def __init__(self, program: Program, limits: ScriptLimits, fetch: Fetch | None = None) -> None:
-        """fetch: for calls of RUN_FETCHING."""
+        """Compile a program in a new context. `fetch` serves the calls of RUN_FETCHING."""
         from pynori.js.null_safe import NullSafe, null_safe  # like the engine, when the first script runs
 
         program.check()

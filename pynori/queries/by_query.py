@@ -1,7 +1,7 @@
-"""Deletes or patches the documents that a query finds, as a long operation.
+"""Deletes or patches the documents that a query finds, as a long-running operation.
 
-The query runs once. Its ids are worked off in batches, and each batch is a transaction of its own, so other writes pass
-in between. A document that is gone by then stands in the details; one that cannot be written ends the operation.
+The query runs once. Its ids are processed in batches, and each batch is a transaction of its own, so other writes can
+run between them. A document that is gone by then is listed as such; one that cannot be written ends the operation.
 Memory holds some ids, two batches, and the details if the client asked for them.
 """
 
@@ -59,7 +59,7 @@ class WatchedOperation(Protocol):
     def check_killed(self) -> None: ...
 
 
-# Works off one batch of ids; returns one entry of `Details` for each. It is called in a step of the query's job.
+# Processes one batch of ids; returns one entry of `Details` for each. It is called in a step of the query's job.
 Work = Callable[[list[str]], Awaitable[list[dict[str, Any]]]]
 
 
@@ -67,7 +67,7 @@ async def run(
     planned: PlannedQuery, threads: QueryThreads, work: Work, options: ByQueryOptions, operation: WatchedOperation,
     clock: Clock,
 ) -> dict[str, Any]:  # fmt: skip
-    """Work off everything that the query finds; returns the operation's result.
+    """Apply `work` to everything that the query finds, and return the operation's result.
 
     Raises OperationCanceled, OperationFailed.
     """

@@ -51,7 +51,10 @@ class Sender:
     )
 
     def __init__(self, start: Accepted, last_etag: int) -> None:
-        """start: the receiver's first message. Raises: SetBack."""
+        """Begin after the receiver's first message, `start`.
+
+        Raise SetBack if it has accepted more than this instance has.
+        """
         if start.position > last_etag:
             raise SetBack(
                 f"the receiver has accepted up to etag {start.position} of this instance, which is at {last_etag}: "

@@ -46,7 +46,10 @@ class Path:
 
     @property
     def auto_name(self) -> str:
-        """Its field in an automatic index. In quotes, a property with a dot in its name goes before a nested one."""
+        """The name of this path's field in an automatic index.
+
+        In quotes, a property with a dot in its name is preferred to a nested one.
+        """
         return self.text if self.names == self.parts or self.parts[0] == "@metadata" else f"'{self.text}'"
 
     def without(self, alias: str | None) -> Path:

@@ -1,4 +1,4 @@
-"""The functions of RQL, one row each: where a call may stand, what it takes, and what it asks of an index.
+"""The table of RQL's functions: where each may be called, which arguments it takes, and what it needs of an index.
 
 Whoever reads calls asks this table: the parser for the spelling, calls.py for the place of a call, the planner for what
 an index must hold, errors for the name that was meant. Whoever answers a role (`Role` names the files) finds its work

@@ -26,7 +26,7 @@ class Reading(NamedTuple):
 
 
 class ClockWatch:
-    """That of one node or embedded database. Belongs to one event loop."""
+    """Watches the clock of one node or embedded database. Only one event loop may use it."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -38,7 +38,7 @@ class ClockWatch:
         self._others: dict[str, Reading | None] = {}  # None: its version tells no time
 
     def set_nodes(self, tags: Collection[str], voters: int) -> None:
-        """tags: of the other nodes. voters: the number of nodes of which a majority decides."""
+        """Set the tags of the other nodes, and the number of voters of which a majority decides."""
         self._tags, self._needed = tags, min(len(tags), voters // 2)
         self._others = {tag: each for tag, each in self._others.items() if tag in tags}
 

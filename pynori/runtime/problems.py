@@ -1,6 +1,7 @@
 """`Problem`: a condition that an operator has to know of. `/health` and the metrics are built from these.
 
-Nothing is raised or cleared. A part of a database, or a service of the server, says in `problems()` what is wrong now.
+Problems are polled, not raised and cleared: each part of a database and each service of the server has a method
+`problems()` that returns what is wrong at present.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime
 from enum import StrEnum
 
-ALL_DATABASES = "*"  # as `Problem.database`: every tenant is told
+ALL_DATABASES = "*"  # as `Problem.database`: every tenant sees the problem
 
 
 class Severity(StrEnum):
@@ -27,7 +28,7 @@ class Problem:
     advice: str = ""  # what to do, as sentences
     _: KW_ONLY
     severity: Severity = Severity.ERROR
-    database: str | None = None  # None: it concerns the machine, and only operators are told
+    database: str | None = None  # None: it concerns the machine, and only operators see it
     since: datetime | None = None  # None: the server fills in when it first saw the problem
 
     @property

@@ -328,7 +328,7 @@ class Control(Callbacks):
                 self._engine.ask_all(group)
 
     def _watch_peers(self, now: float) -> bool:
-        """Returns whether any of them waits or is waited for."""
+        """Check on each peer, and return whether any of them waits for this node or is waited for."""
         node, is_busy = self.node, False
         for peer in list(node.peers.values()):
             if peer.owes_echo or peer.owed:

@@ -249,7 +249,7 @@ class Elections:
                 self._give_way(group, message.target)
 
     def _give_way(self, group: Group, rival: int) -> None:
-        """Of two that ask for pre-votes at once, the less preferred one stops."""
+        """End this node's campaign if a preferred rival is asking for pre-votes at the same time."""
         own = self._campaigns.get(group.shard)
         if (
             own is not None

@@ -50,7 +50,7 @@ class Host:
     # ------------------------------------------------------------ what happens around it
 
     def receive(self, node_id: int, frame: bytes) -> None:
-        """Raises: ValueError for a malformed frame."""
+        """Process a frame from another node. Raise ValueError if it is malformed."""
         if not self._control.is_closed and node_id != self._node.id:
             self.engine.receive(self._node.peer(node_id), frame)
 
@@ -213,7 +213,7 @@ class Host:
         return [each if node.is_up(each) else 0 for each in leaders]
 
     def status(self) -> list[ShardStatus]:
-        """Of the replicas on this node that have been used."""
+        """Return the status of each replica on this node that has been used."""
         node, control, found = self._node, self._control, []
         for shard, record in sorted(control.replicas.records.items()):
             group, membership = node.groups.get(shard), control.replicas.membership(shard)

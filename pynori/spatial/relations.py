@@ -212,7 +212,7 @@ def _cuts(edge: Edge, against: Edge) -> list[float]:
 
 
 def _distance(circle: Circle, x: float, y: float) -> float:
-    """From the middle of the circle, in the units of its radius."""
+    """Return the distance of a point from the circle's centre, in the units of its radius."""
     if circle.geographic:
         return haversine_km(circle.y, circle.x, y, x)
     return math.hypot(x - circle.x, y - circle.y)
@@ -293,7 +293,7 @@ def _edge_distance(circle: Circle, edge: Edge, pick: Callable[[float, float], fl
 
 
 def _plane_distance(edge: Edge, x: float, y: float) -> float:
-    """From a place to the nearest one of an edge, on the plane."""
+    """Return the distance on the plane between a point and the nearest point of an edge."""
     across, up = edge[2] - edge[0], edge[3] - edge[1]
     square = across * across + up * up
     share = ((x - edge[0]) * across + (y - edge[1]) * up) / square if square else 0.0

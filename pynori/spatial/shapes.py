@@ -133,7 +133,7 @@ def box(x_low: float, y_low: float, x_high: float, y_high: float, *, geographic:
 
 
 def circle(x: float, y: float, radius: float, *, geographic: bool = True) -> Circle:
-    """radius: kilometres on the sphere. InvalidArgument for a radius below 0."""
+    """Return a circle. On the sphere its radius is in kilometres. Raise InvalidArgument if the radius is negative."""
     x, y = _place(x, y, geographic)
     if not radius >= 0:
         raise InvalidArgument(f"a circle's radius must be a non-negative number, got {radius}")

@@ -67,7 +67,10 @@ class NothingLeft(SubscriptionClosed):
 
 
 class WorkerConnection(asyncio.Protocol):
-    """admit: raises Forbidden unless the client may read a database. find: gives that database's subscriptions."""
+    """The connection of one subscription worker.
+
+    `admit` raises Forbidden unless the client may read a database, and `find` returns that database's subscriptions.
+    """
 
     _transport: asyncio.Transport
     _task: asyncio.Task[None]
@@ -112,7 +115,7 @@ class WorkerConnection(asyncio.Protocol):
         self.on_lost()
 
     async def abort(self) -> None:
-        """Returns when the socket is closed."""
+        """Cut the connection, and wait until its socket is closed."""
         self._transport.abort()
         self._task.cancel()
         await asyncio.wait([self._task])
@@ -186,7 +189,10 @@ class WorkerConnection(asyncio.Protocol):
             self._close()
 
     async def _negotiate(self) -> str:
-        """Returns the name of the database. Raises: EOFError after a refusal."""
+        """Agree on the protocol's version, and return the name of the database.
+
+        Raise EOFError after rejecting the client.
+        """
         for _ in VERSIONS:
             header = msgspec.json.decode(await self._next(), type=Header)
             if header.operation == "Drop":
@@ -247,7 +253,7 @@ class WorkerConnection(asyncio.Protocol):
 
 
 def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
-    """Its status tells the client whether and where to connect again."""
+    """Return the message that ends a connection. Its status tells the client whether and where to connect again."""
     error_fields = {"Message": reason.message, "Exception": f"{reason.wire_name}: {reason.message}"}
     data: dict[str, Any] = {}
     if isinstance(reason, SubscriptionInUse):

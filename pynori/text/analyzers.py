@@ -1,4 +1,4 @@
-"""Analyzers: a tokenizer and filters under a name. Some are shipped, others are composed by a definition.
+"""Analyzers turn a string into search terms, with a tokenizer and filters. Some are built in; users can add more.
 
 Clients write names short (`StandardAnalyzer`), in full (`Lucene.Net.Analysis.Standard.StandardAnalyzer`) or with an
 assembly behind them, in any case. When the engine has the same steps, the analyzer says so (`native`). Such a field can

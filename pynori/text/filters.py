@@ -1,4 +1,4 @@
-"""Filters: the later steps of an analyzer. Each takes tokens and gives tokens.
+"""Token filters, such as stop words and stemming: the steps of an analyzer that follow its tokenizer.
 
 A filter that changes characters only says so (`by_character`). It also works on parts of words, as in a pattern with
 wildcards. Stop words and stems are about whole words, and do not apply there.

@@ -61,7 +61,7 @@ class Leaders:
     """The leaders that this node has known since its start. Times are seconds of the event loop."""
 
     def __init__(self, wait_s: float) -> None:
-        """wait_s: how long a new leader may take, which is longer than an election."""
+        """`wait_s` is how long it may take to get a new leader, which is longer than one election."""
         self._wait_s = wait_s
         self._last = 0
         self._gone_since: float | None = None  # None: there is one, or never was
@@ -227,7 +227,7 @@ class Driver:
         return None if progress is None or not progress.match else self._log.last_index() - progress.match
 
     def inspect(self) -> tuple[Status, RaftLog]:
-        """For reports, which read both at once and change nothing."""
+        """Return the Raft status and log together, for reports. The caller must not change them."""
         return self._node.status(), self._log
 
     def events(self) -> list[tuple[float, str]]:
@@ -306,7 +306,10 @@ class Driver:
             self.leaders.check(self._loop.time(), len(self._node.membership.voters))
 
     def _check_leader_is_heard(self) -> None:
-        """As `_check_leader`, before something new. The core of a node without a vote never forgets a lost leader."""
+        """Do `_check_leader`, and also raise NoLeader if this node has no vote and is cut off.
+
+        The Raft core of a node without a vote never notices that its leader is lost.
+        """
         self._check_leader()
         voters = self._node.membership.voters
         if self._node.leader and self.node_id not in voters and self.is_cut_off:

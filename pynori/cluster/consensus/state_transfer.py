@@ -55,7 +55,10 @@ class StateSender:
         ended: Callable[[int, bool], None],
         tls: Callable[[], ClientTls | None] = lambda: None,
     ) -> None:
-        """url: where a node is reached, by raft id; ended: the transfer to a node has ended, and whether it arrived."""
+        """`url` returns the address of a node by its Raft id.
+
+        `ended` is called when the transfer to a node has ended, with whether the state has arrived.
+        """
         self._store = store
         self._hello = hello
         self._url = url

@@ -260,7 +260,7 @@ class ClusterState(Replica):
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
 
     def require_upgraded(self, feature: str, level: int = 2) -> None:
-        """Raises: OperationFailed when a node is known to be below the level: a new command would stop it."""
+        """Raise OperationFailed if a node is known to be below a feature level, since a new command would stop it."""
         if older := self.nodes_below(level):
             raise OperationFailed(
                 f"every node must support {feature}, but node {', '.join(older)} runs an older version. "

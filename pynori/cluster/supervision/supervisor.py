@@ -211,7 +211,7 @@ class _Group:
         return node is not None and not has_failed and lives_unheard(node, self.now_ms, self.periods)
 
     def silence(self, tag: str) -> str:
-        """That the node is silent, for how long, and what others know of it."""
+        """Describe how long a node has been silent, and what other nodes know of it."""
         node = self.nodes.get(tag)
         if node is None:
             return "its node is not in the cluster"
@@ -384,7 +384,10 @@ class _Group:
             self.drop_a_promotable(self.topology["Promotables"][-1])
 
     def drop_a_promotable(self, tag: str) -> None:
-        """It was to become what another one already is. A client may have written to it, so it hands over if it can."""
+        """Remove a Promotable that is no longer needed.
+
+        If it is reachable, it first hands over what clients wrote to it.
+        """
         if self.silent_ms(tag) > limits.REPORT_FRESH_MS or self.loss(tag) is not None:
             self.delete(tag, "there are enough members")
         else:
@@ -416,7 +419,10 @@ class _Group:
                 self.delete(tag, "the members have all that it had")
 
     def finish_removals(self) -> None:
-        """As for `delete_the_retired`, both reports must come from after the retirement."""
+        """Delete the instances that an operator has removed, once their data is on a Member.
+
+        As in `delete_the_retired`, both reports must be newer than the retirement.
+        """
         for tag in groups.leaving(self.change.topology):
             terms, mine = groups.leaving(self.topology).get(tag), self.current_counts(tag)
             if terms is None or mine is None:

@@ -158,7 +158,7 @@ def _add_conflict(database: Database, batch: Batch, line: ConflictLine) -> None:
 
 
 def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content]:
-    """It keeps its time and change vector."""
+    """Add a revision to the batch, with its original time and change vector."""
     members = members_of(json)
     metadata = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
     ticks = moment_ticks(metadata.last_modified, "'@last-modified'")

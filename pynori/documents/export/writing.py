@@ -46,7 +46,10 @@ class _RowLines:
         self._written: set[Content] = set()
 
     def of(self, kind: Kind, id: str, body: bytes) -> Iterator[Line]:
-        """body: of a revision, its JSON."""
+        """Yield the lines for one counter, attachment or other extension of a document.
+
+        A revision's `body` is its JSON.
+        """
         if kind is Kind.COUNTER:
             counter = Counter(body)
             yield CounterLine(id, counter.name, counter.value)
@@ -99,7 +102,10 @@ def exported_text(
 
 
 def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: bool) -> Iterator[Line]:
-    """Of one collection, or of all for "". all_revisions: also a history that only conflicts have made."""
+    """Yield the lines of one collection, or of all collections for an empty name.
+
+    With `all_revisions`, a history that only conflicts have created is included too.
+    """
     rows = _RowLines(partial(read_chunk, snapshot))
 
     def is_wanted(name: str) -> bool:

@@ -18,28 +18,31 @@ ALL_SERIES: Final = "@all_timeseries"
 
 
 class Include(msgspec.Struct, frozen=True):
-    """part: a range, the period up to the last entry, or the number of last entries."""
+    """One series to include. `part` is a range, a period that ends at the last entry, or a number of last entries."""
 
     name: str
     part: Range | Period | int
 
     @classmethod
     def last(cls, name: str, amount: object, unit: object = None) -> Include:
-        """unit: such as `Second`, `day` or `Month`; None: the amount counts entries. Raises InvalidArgument."""
+        """Include the end of a series: `amount` of a unit such as `day`, or `amount` entries if `unit` is None.
+
+        Raise InvalidArgument for a wrong amount or unit.
+        """
         text = str(amount)
         if not (text.isascii() and text.isdigit() and len(text) < len(str(ALL)) and int(text) > 0):
             raise InvalidArgument(f"the include of time series '{name}' needs a number above 0, got {text[:40]!r}")
         count = int(text)
         if unit is None:
             return cls(name, count)
-        if (known := str(unit).lower()) not in MILLISECONDS | MONTHS:
+        if (unit_name := str(unit).lower()) not in MILLISECONDS | MONTHS:
             raise InvalidArgument(
                 f"the include of time series '{name}' needs a unit like seconds, days or months, got {str(unit)[:40]!r}"
             )
-        return cls(name, Period.of(count, known))
+        return cls(name, Period.of(count, unit_name))
 
     def range_in(self, series: Series) -> Range | None:
-        """None: it counts from the end of a series that has no entries."""
+        """Return the range to read, or None if it counts from the end of a series that has no entries."""
         if isinstance(self.part, Range):
             return self.part
         time = series.last(self.part if isinstance(self.part, int) else 1)
@@ -51,22 +54,25 @@ class Include(msgspec.Struct, frozen=True):
 def included_series(
     snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Include]], entries_max: int | None = None
 ) -> dict[str, Any]:
-    """The member of an answer for includes, each with the id of its document. Raises LimitExceeded."""
+    """Return the `TimeSeriesIncludes` of a response for pairs of a document id and an include.
+
+    Raise LimitExceeded if they have too many entries.
+    """
     documents: dict[str, dict[str, list[msgspec.Raw]]] = {}
     spellings: dict[tuple[str, str], str] = {}
-    left = entries_max or SERIES_RESULTS_MAX
+    entries_left = entries_max or SERIES_RESULTS_MAX
     for id, include in wanted:
         by_name = documents.setdefault(id, {})
         for series in series_of(snapshot, id) if include.name == ALL_SERIES else [Series(snapshot, id, include.name)]:
             part = include.range_in(series)
             if part is None:
                 continue
-            left -= max(1, series.extent(part.low, part.high, left + 1).entries)
-            if left < 0:
+            entries_left -= max(1, series.extent(part.low, part.high, entries_left + 1).entries)
+            if entries_left < 0:
                 limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
                 raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes exceed {limit}")
             entries = b",".join(series.written(part.low, part.high))
-            shown = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
+            range_json = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
             name = spellings.setdefault((id, lower(series.name)), series.name)
-            by_name.setdefault(name, []).append(msgspec.Raw(shown))
+            by_name.setdefault(name, []).append(msgspec.Raw(range_json))
     return {"TimeSeriesIncludes": documents}

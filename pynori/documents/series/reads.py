@@ -99,7 +99,10 @@ class Series(msgspec.Struct, frozen=True):
     def chunks(
         self, low: int = 0, high: int = TIME_MAX, *, lane: bytes | None = None, share: bool = False
     ) -> Iterator[Chunk]:
-        """lane: only the entries that belong to this lane, or with `share` what it adds to entries."""
+        """Yield the entries from `low` to `high` in chunks.
+
+        With `lane`, yield only the entries of that lane, or with `share` only what that lane adds to entries.
+        """
         while low <= high:
             jobs.check()
             times, columns, tags = read_series(
@@ -115,7 +118,7 @@ class Series(msgspec.Struct, frozen=True):
             low = read[-1] + 1
 
     def tagged(self, low: int = 0, high: int = TIME_MAX) -> Iterator[Chunk]:
-        """As `chunks`, for RavenDB's clients: entries of an incremental series get the tags that they have there."""
+        """Yield chunks in which the entries of an incremental series have the tags that RavenDB's clients expect."""
         lanes = [RowName.of(each.name).lane for each in self.tails()] if is_incremental(self.name) else []
         for chunk in self.chunks(low, high):
             if lanes:
@@ -137,7 +140,7 @@ class Series(msgspec.Struct, frozen=True):
             low = last + 1
 
     def extent(self, low: int = 0, high: int = TIME_MAX, count: int = ALL) -> Extent:
-        """Of the first `count` entries of a range."""
+        """Measure the first `count` entries of a range."""
         if low > high:
             return _NO_ENTRIES
         return Extent(*measure_series(self.snapshot, self.id, self.name, low, high, count))

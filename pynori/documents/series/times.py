@@ -35,7 +35,7 @@ def time_of(text: object) -> int:
 
 
 def bound_of(text: object) -> int:
-    """As `time_of`, for the end of a range or a condition, where a year or a month stands for its beginning."""
+    """Parse a bound of a range or a condition like `time_of`. A bare year or month stands for its beginning."""
     is_short = isinstance(text, str) and _YEAR_OR_MONTH.fullmatch(text)
     return time_of(f"{text}-01-01"[:10] if is_short else text)
 
@@ -79,7 +79,7 @@ class Range(msgspec.Struct, frozen=True):
         return self.high_ticks // TICKS_PER_MS
 
     def ends(self) -> dict[str, str | None]:
-        """As answers name them; an open end is null."""
+        """Return the `From` and `To` of a response. An open end is null."""
         return {
             "From": format_ticks(self.low_ticks) if self.low_ticks > 0 else None,
             "To": format_ticks(self.high_ticks) if self.high < TIME_MAX else None,
@@ -101,7 +101,7 @@ class Period(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, count: int, unit: str) -> Period:
-        """unit: a key of MILLISECONDS or of MONTHS."""
+        """Return `count` times a unit, which is a key of MILLISECONDS or of MONTHS."""
         return cls(count * MILLISECONDS.get(unit, 0), count * MONTHS.get(unit, 0))
 
     def frame(self, time: int) -> tuple[int, int]:
@@ -126,7 +126,10 @@ def _date_of(time: int) -> date:
 
 
 def _time_of_day(months: int, day: int) -> int:
-    """months: since the year 0. A day that the month lacks is its last one."""
+    """Return the time at which a day begins. `months` counts from the year 0.
+
+    A day that the month lacks stands for its last one.
+    """
     year, month = divmod(months, 12)
     if not date.min.year <= year <= date.max.year:
         return -DAY_MS if year < date.min.year else TIME_MAX + DAY_MS

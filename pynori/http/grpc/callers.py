@@ -23,7 +23,7 @@ class CallerConnection(Connection):
 
     def __init__(self, shared: Shared, audit: AuditLog | None) -> None:
         super().__init__(shared)
-        self.caller = ANYBODY  # the door replaces it before the connection is made
+        self.caller = ANYBODY  # authentication replaces it before the connection is made
         self.closing = False
         self._audit = audit
 
@@ -35,7 +35,8 @@ class CallerConnection(Connection):
 
     def change_caller(self, caller: Caller) -> bool:
         """End the calls that the caller may no longer make. The connection can always stay."""
-        self.caller, held = caller, caller.held(KEYS)
+        self.caller = caller
+        held = caller.held(KEYS)
         self.routes = {path: route for path, route in self.shared.routes.items() if route.permission <= held}
         for call in self.calls.values():
             if call.path not in self.routes and not call.is_finished:

@@ -42,7 +42,10 @@ Accept = Callable[[], asyncio.Protocol]
 
 
 class RpcListener(Listener):
-    """As a `Listener` it has the channels between nodes; `rpc` has the gRPC connections."""
+    """The listener of the gRPC address.
+
+    Its base class serves the channels between nodes, and `rpc` the gRPC connections.
+    """
 
     def __init__(self, main: Listener) -> None:
         server, service = main.server, main.server.kv

@@ -31,7 +31,11 @@ class Sessions:
 
 
 class RpcArrival(Arrival):
-    """gRPC's clients show a reason only as the status of a call, so a stranger is spoken to until the door cuts it."""
+    """A gRPC connection that is being authenticated.
+
+    gRPC's clients show a reason only as the status of a call. So a rejected client may still make calls, each of which
+    fails with the reason, until its connection is cut.
+    """
 
     def __init__(self, door: Door) -> None:
         super().__init__(door)

@@ -36,7 +36,7 @@ _VALUE_FIELDS = b"X-Content-Type-Options: nosniff\r\nCache-Control: no-cache\r\n
 
 
 def may_be_stale(consistency: str) -> bool:
-    """Raises: InvalidArgument."""
+    """Return whether a consistency level allows a stale read. Raise InvalidArgument if the level is unknown."""
     try:
         return CONSISTENCIES[consistency]
     except KeyError:

@@ -187,7 +187,7 @@ class FullText:
         return found if words is None else found.union(words)
 
     def _words(self, field: IndexField, text: str, within: Matches | None, noted: list[str]) -> Matches | None:
-        """As `_piece`, for one that is no pattern."""
+        """Match a piece of a search that is not a pattern, and add its terms to `noted`."""
         if not field.text:
             noted.append(lower(text))
             return self._equal(field, text, within)

@@ -24,19 +24,15 @@ def _default_spatial(field: str) -> SpatialOptions:
 
 
 class IndexView(msgspec.Struct, frozen=True):
-    """One index as of one commit.
-
-    auto: it was made for queries, so paths name its fields. reduced: its entries are groups. declared: the fields
-    that it can have; None: any. analyzer: gives that of a text field. spatial: gives the options of a spatial field.
-    """
+    """One index as of one commit."""
 
     name: str
     snapshot: IndexSnapshot
-    auto: bool
-    reduced: bool
-    declared: frozenset[str] | None
-    analyzer: Callable[[str], Analyzer]
-    spatial: Callable[[str], SpatialOptions] = _default_spatial
+    auto: bool  # it is an automatic index, so its fields are named by document paths
+    reduced: bool  # its entries are the groups of a reduce, not documents
+    declared: frozenset[str] | None  # the fields that it can have; None if it can have any
+    analyzer: Callable[[str], Analyzer]  # returns the analyzer of a full-text field
+    spatial: Callable[[str], SpatialOptions] = _default_spatial  # returns the options of a spatial field
     is_stale: bool = False
     embedder: Embedder | None = None
-    vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # as in Vectors
+    vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # minimum similarity, and candidates

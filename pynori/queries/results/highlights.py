@@ -240,7 +240,7 @@ class Highlightings:
     def __init__(
         self, highlights: Sequence[Highlight], wanted: Mapping[str, Wanted], analyzer: Callable[[str], Analyze]
     ) -> None:
-        """wanted: the tokens of the search by field. analyzer: gives that of a field."""
+        """`wanted` has the tokens of the search by field, and `analyzer` returns the analyzer of a field."""
         self._highlights = highlights
         self._wanted = wanted
         self._analyzer = analyzer

@@ -426,7 +426,7 @@ class ScriptResults:
         self._sources = sources
 
     def begin(self, rows: Sequence[Row]) -> bool:
-        """As in ScriptRunner, for `render`."""
+        """Start the script on these rows ahead of `render`, like `ScriptRunner.begin`."""
         return self._runner.begin([row for row in rows if row.json])
 
     def render(self, rows: Sequence[Row]) -> list[bytes | list[bytes] | None]:

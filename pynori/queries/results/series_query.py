@@ -30,7 +30,9 @@ from pynori.runtime.scheduling import jobs
 
 @dataclass(frozen=True, slots=True)
 class SeriesResult:
-    """count: of entries. results: a JSON array of entries or groups. value_names: as configured."""
+    """The result for one document: the number of entries, a JSON array of entries or groups, and the names of the
+    values.
+    """
 
     count: int
     results: bytes
@@ -71,7 +73,10 @@ class SeriesQuery:
         return Period.of(given.count, given.unit)
 
     def run(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> SeriesResult:
-        """id: of the document whose series is meant when the query names no other. bound: as in EntryScope."""
+        """Run the query.
+
+        It reads the series of document `id` unless it names another one. EntryScope describes `bound`.
+        """
         series = self._source(snapshot, id, bound)
         head = snapshot.head(series.id)
         if head is None:

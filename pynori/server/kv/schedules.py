@@ -64,7 +64,7 @@ class Schedules:
         await self._state.driver.propose("shards.put_schedule", {"name": name, "task": task})
 
     async def delete(self, name: str) -> None:
-        """Its snapshots are kept. Raises: InvalidArgument."""
+        """Delete a schedule, but keep its snapshots. Raise InvalidArgument if there is none of this name."""
         _, existed = await self._state.driver.propose("shards.put_schedule", {"name": name, "task": None})
         if not existed:
             raise InvalidArgument(f"there is no snapshot schedule {name[:60]!r}")
@@ -100,7 +100,7 @@ class Schedules:
         return next((id for id, node in table.nodes.items() if name in (table.name(id), node["tag"])), None)
 
     def _responsible(self, schedule: Value) -> int:
-        """0: nobody."""
+        """Return the id of the node that is to run a schedule, or 0 if none can."""
         table, task = self._around.table, schedule["task"]
         live = [id for id in table.nodes if not table.is_down(id)]
         mentor = self._node_called(task.get("MentorNode"))

@@ -97,10 +97,13 @@ class _File(msgspec.Struct, rename="pascal"):
 
 
 class Alerts:
-    """Those of one node. Belongs to its event loop."""
+    """The alerts of one node. Only its event loop may use them."""
 
     def __init__(self, folder: Path | None, key: Key | None, clock: Clock, group_id: Callable[[str], str]) -> None:
-        """key: encrypts the file. group_id: of the database with a name; "": there is none."""
+        """`key` encrypts the file.
+
+        `group_id` returns the group id of a database by name, or an empty string without one.
+        """
         self._path = None if folder is None else folder / FILE_NAME
         self._key = key
         self._clock = clock
@@ -235,7 +238,7 @@ def id_of(alert: Alert, server_id: str) -> str:
 
 
 def shape(alert: Alert, server_id: str, node_tag: str) -> dict[str, Any]:
-    """As clients read it, except that `Database` may be ALL_DATABASES."""
+    """Return an alert as the JSON that clients read, except that `Database` may be ALL_DATABASES."""
     return {
         "Id": id_of(alert, server_id), "Node": node_tag, "Nodes": [node_tag], "Database": alert.database,
         "Key": alert.key, "Kind": alert.kind, "Severity": alert.severity.value, "State": alert.state,

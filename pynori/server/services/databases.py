@@ -1,4 +1,4 @@
-"""The service for all databases of a node, and the metrics of databases, replication and gossip."""
+"""Reports the health of a node's databases, and collects the metrics of databases, replication and gossip."""
 
 from __future__ import annotations
 

@@ -80,7 +80,7 @@ class Restore:
             )
 
     def _check(self) -> None:
-        """From any thread."""
+        """Raise an error if the restore has to stop. Any thread may call this."""
         self._operation.check_killed()
         records, watch = self._state.records, self._server.disk_watch
         if self._group and not (records.has(self._name) and records.group_id(self._name) == self._group):
@@ -177,7 +177,10 @@ class Restore:
         await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)
 
     async def _finish(self, restored: Record, original: str, origin: Origin) -> None:
-        """restored: empty for RavenDB's backups, whose import has filled the record."""
+        """Complete the database's record.
+
+        `restored` is empty for RavenDB's backups, whose import has already filled it.
+        """
         order, with_tasks = self._order, self._state.records.shared(self._name) | restored
         if order.disable_tasks or order.start_tasks:
             self._tasks = [each for each, _ in tasks_in(with_tasks)]

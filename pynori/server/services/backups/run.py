@@ -42,7 +42,10 @@ class Node:
 
 
 class Run:
-    """wanted: by kind of destination, whether its backup is to be a full one. plan: None for a one-time backup."""
+    """One run of a backup. `plan` is None for a one-time backup.
+
+    `wanted` says for each kind of destination whether its backup is to be a full one.
+    """
 
     def __init__(
         self, node: Node, opened: OpenDatabase, configuration: Configuration, wanted: Mapping[str, bool],

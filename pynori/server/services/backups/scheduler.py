@@ -102,7 +102,7 @@ class Backups(Service):
         return run
 
     def start_task(self, opened: OpenDatabase, plan: Plan, wanted: Mapping[str, bool]) -> Run:
-        """Raises: OperationFailed when the task is running."""
+        """Start a run of a backup task. Raise OperationFailed if the task is already running."""
         key = TaskKey(opened.name, opened.group_id, plan.id)
         if key in self._runs:
             raise OperationFailed(

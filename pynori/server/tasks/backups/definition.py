@@ -74,7 +74,7 @@ class Plan:
 
 
 def configuration_of(given: Mapping[str, Any], *, needs_destination: bool = True) -> Configuration:
-    """Of a one-time backup, or of a task that is to run."""
+    """Check the configuration of a one-time backup, or of a task that is about to run, and return it parsed."""
     given = _completed(given)
     destinations = {kind: given[f"{kind}Settings"] for kind in destination_kinds(given)}
     for kind, settings in destinations.items():
@@ -137,7 +137,7 @@ def with_day_matching(task: Mapping[str, Any], earlier: Mapping[str, Any] | None
 
 
 def destination_kinds(given: Mapping[str, Any]) -> list[str]:
-    """Of the destinations that are switched on."""
+    """Return the kinds of the destinations that are enabled."""
     found = ((kind, given.get(f"{kind}Settings")) for kind in _DESTINATIONS)
     return [kind for kind, settings in found if isinstance(settings, Mapping) and not settings.get("Disabled")]
 
