@@ -47,7 +47,7 @@ def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -
 
 
 def test_a_seed_decides_the_faults() -> None:
-    first, again, other = (plan(FAULTS, (1, 2, 3), Round(seed, 1).chance("faults")) for seed in (1, 1, 2))
+    first, again, other = (plan(FAULTS, (1, 2, 3), Round(seed, 1).random_for("faults")) for seed in (1, 1, 2))
     assert first == again != other and sorted(each.kind for each in first) == sorted(FAULTS)
 
 
