@@ -7,6 +7,7 @@ A test function is slow when all its cases together take long. A whole file is s
 the next test of the file would pay for that fixture instead.
 """
 
+import fcntl
 import gc
 from collections import Counter
 from collections.abc import Generator
@@ -100,7 +101,7 @@ class Recorder:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Keep the garbage collector from walking the modules and the tests, which live until the end."""
+    """Keep the garbage collector from scanning the modules and the tests, which live until the end."""
     gc.disable()
     try:
         return (yield)
@@ -108,6 +109,25 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Let only one process of a parallel run import a test module at a time.
+
+    Each process imports all modules in the same order. In a new checkout they would all compile the same module at
+    the same moment. With the lock, the first one compiles it and the others load the cached bytecode.
+    """
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open("rb") as source:
+        fcntl.flock(source, fcntl.LOCK_EX)
+        try:
+            return (yield)
+        finally:
+            fcntl.flock(source, fcntl.LOCK_UN)  # closing would not release it if the import has forked
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -233,23 +233,28 @@ def test_the_page_of_settings_is_the_tables() -> None:
     assert (ROOT / "docs" / "settings.md").read_text(encoding="utf-8") == page() + "\n"
 
 
+def strings_in_calls(node: ast.AST) -> set[str]:
+    """Return the string literals below a node that are part of a call, such as the message of an exception."""
+    if isinstance(node, ast.Call):
+        constants = [part.value for part in ast.walk(node) if isinstance(part, ast.Constant)]
+        return {constant for constant in constants if isinstance(constant, str)}
+    return {text for child in ast.iter_child_nodes(node) for text in strings_in_calls(child)}
+
+
 def test_the_page_explains_each_limit_that_an_error_names() -> None:
     """Whoever reads the name of a limit in an error finds it on the page, with its value and a way out."""
     explained = {row.name for rows in LIMITS.values() for row in rows}
+    known = {name for name in vars(limits) if name.isupper()}
+    unexplained = known - INTERNAL - explained
     named: set[str] = set()
     for path in (ROOT / "pynori").rglob("*.py"):
-        tree = ast.parse(path.read_text(encoding="utf-8"))
-        texts = {
-            node.value
-            for call in ast.walk(tree)
-            if isinstance(call, ast.Call)
-            for node in ast.walk(call)
-            if isinstance(node, ast.Constant) and isinstance(node.value, str)
-        }
+        source = path.read_text(encoding="utf-8")
+        if unexplained.isdisjoint(re.findall(r"[A-Z_]{6,}", source)):
+            continue  # the file cannot name such a limit, and parsing it is slow
+        texts = strings_in_calls(ast.parse(source))
         named.update(word for text in texts for word in re.findall(r"\b[A-Z_]{6,}\b", text))
     for path in (ROOT / "ext" / "pynori_core").rglob("*.pyx"):
         for text in re.findall(r'"([^"\n]*)"', path.read_text(encoding="utf-8")):
             named.update(re.findall(r"\b[A-Z_]{6,}\b", text))
-    known = {name for name in vars(limits) if name.isupper()}
     assert explained <= known
-    assert named & known - INTERNAL <= explained
+    assert named & unexplained == set()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import ast
 import re
 import sys
 import tomllib
 from pathlib import Path
 
 import pytest
+
+from tests.sources import imports_of
 
 ROOT = Path(__file__).resolve().parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -25,17 +26,12 @@ STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
 
 
 def imported(folder: Path) -> set[str]:
-    """The packages of others that the files of a folder import, anywhere in them."""
-    names: set[str] = set()
-    for path in folder.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Import):
-                names |= {alias.name.partition(".")[0] for alias in node.names}
-            elif isinstance(node, ast.ImportFrom) and node.module and not node.level:
-                names.add(node.module.partition(".")[0])
+    """Return the third-party packages that the files of a folder import, at any place in them."""
+    imports = [entry for path in folder.rglob("*.py") for entry in imports_of(path) if not entry.is_relative]
+    names = {entry.module.partition(".")[0] for entry in imports}
     own = {path.stem for path in folder.rglob("*.py")} | {path.name for path in folder.rglob("*") if path.is_dir()}
-    found = names - STANDARD - own - {"pynori", "pynori_core", "tests"}
-    return {PACKAGES.get(name, name) for name in found}
+    third_party = names - STANDARD - own - {"pynori", "pynori_core", "tests"}
+    return {PACKAGES.get(name, name) for name in third_party}
 
 
 @pytest.mark.parametrize(

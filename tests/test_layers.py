@@ -1,9 +1,9 @@
-"""Imports and cimports go down the floors only; this test names each line that goes up or sideways.
+"""Checks that every import and cimport respects the layers of ARCHITECTURE.md, and that no imports form a cycle.
 
-The floors are the two tables of ARCHITECTURE.md. What needs something from above has found a struct that belongs lower.
+The layers are read from the two tables of that page, one for the engine's modules and one for the server's packages.
+If code needs something from a higher layer, that thing usually belongs in a lower one.
 """
 
-import ast
 import graphlib
 import re
 import sys
@@ -13,185 +13,215 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.sources import imports_of
+
 ROOT = Path(__file__).resolve().parent.parent
-CORE = ROOT / "ext" / "pynori_core"
+ENGINE = ROOT / "ext" / "pynori_core"
 SERVER = ROOT / "pynori"
-# What the raft core and SWIM may not even take from the standard library: whatever is not a function of its input.
+# Standard modules that Raft and SWIM must not import, because their results do not depend on their input alone.
 IMPURE = {"time", "datetime", "random", "secrets", "socket", "select", "asyncio", "threading", "os", "sys", "uuid"}
+# Libraries that are reserved for two packages. The table names those that are reserved for one.
 SHARED_LIBRARIES = {"httptools": {"http", "runtime"}, "pyarrow": {"api", "etl"}}
 
 
-class Floors(NamedTuple):
-    """One table: what each name may use, and which names have libraries of their own."""
+class Layers(NamedTuple):
+    """The rules of one table of ARCHITECTURE.md."""
 
-    may_use: dict[str, set[str]]
-    owners: dict[str, set[str]]
+    may_use: dict[str, set[str]]  # for each module or package, the others that it may import
+    library_owners: dict[str, set[str]]  # for each reserved library, the packages that may import it
 
 
-def floors(title: str) -> Floors:
-    """The table whose first heading is `title`."""
-    text = (ROOT / "ARCHITECTURE.md").read_text()
-    table = text.partition(f"| {title} |")[2].partition("\n\n")[0]
+def quoted_names(cell: str) -> list[str]:
+    return re.findall(r"`(\w+)`", cell)
+
+
+def read_layers(first_heading: str) -> Layers:
+    """Read the table whose first column has this heading.
+
+    A row names the members of a layer, and then what they must not use of the rows before. An optional third cell
+    reserves libraries, as in "`sql`: psycopg, pymysql; `js`: quickjs", or without a name for the row's first member.
+    """
+    page = (ROOT / "ARCHITECTURE.md").read_text()
+    table = page.partition(f"| {first_heading} |")[2].partition("\n\n")[0]
     may_use: dict[str, set[str]] = {}
-    owners = dict(SHARED_LIBRARIES)
-    below: set[str] = set()
+    library_owners = dict(SHARED_LIBRARIES)
+    lower_layers: set[str] = set()
     for row in table.splitlines()[2:]:
         cells = [cell.strip() for cell in row.strip("|").split("|")]
-        names = re.findall(r"`(\w+)`", cells[0])
-        for name in names:
-            may_use[name] = below - set(re.findall(r"`(\w+)`", cells[1]))
-        for each in cells[2].split(";") if len(cells) > 2 and cells[2] else ():
-            owner, _, libraries = each.rpartition(":")
-            for library in libraries.split(","):
-                owners[library.strip()] = {owner.strip(" `") or names[0]}
-        below = below.union(names)
-    assert may_use, f"ARCHITECTURE.md has no table of {title}"
-    return Floors(may_use, owners)
+        members = quoted_names(cells[0])
+        for member in members:
+            may_use[member] = lower_layers - set(quoted_names(cells[1]))
+        lower_layers.update(members)
+        if len(cells) > 2 and cells[2]:
+            for reservation in cells[2].split(";"):
+                owner, _, libraries = reservation.rpartition(":")
+                for library in libraries.split(","):
+                    library_owners[library.strip()] = {owner.strip(" `") or members[0]}
+    assert may_use, f"ARCHITECTURE.md has no table of {first_heading}"
+    return Layers(may_use, library_owners)
 
 
-def core_sources() -> Iterator[tuple[str, Path]]:
-    """(room, file) of each .pyx and .pxd; those that only keep a released name are left out."""
-    for path in sorted(CORE.rglob("*.p[yx][xd]")):
-        if path.parent != CORE:
+# ---- the engine
+
+
+def engine_sources() -> Iterator[tuple[str, Path]]:
+    """Yield each .pyx and .pxd with the name of its module, except the top-level .pxd files that only re-export."""
+    for path in sorted(ENGINE.rglob("*.p[yx][xd]")):
+        if path.parent != ENGINE:
             yield path.parent.name, path
         elif path.with_suffix(".pyx").exists():
             yield path.stem, path
 
 
-def test_engine_rooms_use_lower_floors_only() -> None:
-    """Each import and cimport of the engine, in declarations and in bodies, goes to a room that may be used."""
-    may_use = floors("modules of the engine").may_use
-    wrong = []
-    for room, path in core_sources():
-        assert room in may_use, f"{path.relative_to(ROOT)} stands on no floor: give it a place in ARCHITECTURE.md"
+def test_engine_modules_use_lower_layers_only() -> None:
+    """Each import and cimport of the engine, at any indentation, names a module that the table allows."""
+    may_use = read_layers("modules of the engine").may_use
+    violations = []
+    for module, path in engine_sources():
+        assert module in may_use, f"{path.relative_to(ROOT)} is in no layer: give it a place in ARCHITECTURE.md"
         for number, line in enumerate(path.read_text().splitlines(), 1):
             match = re.match(r"\s*(?:from|c?import)\s+(pynori\w*)(?:\.(\w+))?", line)
-            if match and (match[1] != "pynori_core" or match[2] not in may_use[room]):
-                wrong.append(f"{path.relative_to(ROOT)}:{number} uses {match[1]}.{match[2]}")
-    assert not wrong, "\n".join(wrong)
+            if match and (match[1] != "pynori_core" or match[2] not in may_use[module]):
+                violations.append(f"{path.relative_to(ROOT)}:{number} uses {match[1]}.{match[2]}")
+    assert not violations, "\n".join(violations)
 
 
-def bare(text: str) -> str:
-    """Cython source without comments and texts, but for what f-strings compute."""
-    text = re.sub(r'"""(?:.|\n)*?"""', "", text)
-    text = re.sub(r'\bf("(?:\\.|[^"\\\n])*")', lambda match: " ".join(re.findall(r"\{([^{}]*)\}", match[1])), text)
-    return re.sub(r"#.*", "", re.sub(r"\"(?:\\.|[^\"\\\n])*\"", "", text))
+def strip_comments_and_strings(source: str) -> str:
+    """Return Cython source without comments and string literals. The expressions inside f-strings stay."""
+
+    def expressions_of(f_string: re.Match[str]) -> str:
+        return " ".join(re.findall(r"\{([^{}]*)\}", f_string[1]))
+
+    source = re.sub(r'"""(?:.|\n)*?"""', "", source)
+    source = re.sub(r'\bf("(?:\\.|[^"\\\n])*")', expressions_of, source)
+    source = re.sub(r"\"(?:\\.|[^\"\\\n])*\"", "", source)
+    return re.sub(r"#.*", "", source)
 
 
-def declared(text: str) -> set[str]:
-    """Functions, structs and classes that a .pxd declares at its own level."""
-    functions = re.findall(r"^cdef (?!extern|enum|struct|packed|class)[^\n(]*?(\w+)\(", bare(text), re.MULTILINE)
-    return {*functions, *re.findall(r"^cdef (?:packed )?(?:struct|class|enum) (\w+)", text, re.MULTILINE)}
+def declared_names(header: Path) -> set[str]:
+    """Return the functions and types that a .pxd declares at its top level. A file that does not exist has none."""
+    if not header.exists():
+        return set()
+    source = header.read_text()
+    code = strip_comments_and_strings(source)
+    functions = re.findall(r"^cdef (?!extern|enum|struct|packed|class)[^\n(]*?(\w+)\(", code, re.MULTILINE)
+    types = re.findall(r"^cdef (?:packed )?(?:struct|class|enum) (\w+)", source, re.MULTILINE)
+    return {*functions, *types}
 
 
-def test_parts_of_a_room_use_those_above() -> None:
-    """A part names nothing that a later one declares, so no two of them need each other."""
-    wrong = []
-    for listing in sorted(CORE.glob("*/__init__.pyx")):
+def used_names(path: Path) -> set[str]:
+    """Return the functions that a .pyx calls and the types that it mentions."""
+    code = strip_comments_and_strings(path.read_text())
+    functions = re.findall(r"(?<![.\w])(\w+)\(", code)
+    types = re.findall(r"\b[A-Z]\w+", code)
+    return {*functions, *types}
+
+
+def test_files_of_an_engine_module_use_earlier_files_only() -> None:
+    """A file uses nothing from a file that its module's `__init__.pyx` includes later, so no two need each other."""
+    violations = []
+    for listing in sorted(ENGINE.glob("*/__init__.pyx")):
+        folder = listing.parent
         parts = re.findall(r'^include "(\w+)\.pyx"', listing.read_text(), re.MULTILINE)
-        headers = [listing.with_name(f"{part}.pxd") for part in parts]
-        known = [declared(path.read_text()) if path.exists() else set() for path in headers]
-        for index, part in enumerate(parts):
-            body = bare(listing.with_name(f"{part}.pyx").read_text())
-            used = {*re.findall(r"(?<![.\w])(\w+)\(", body), *re.findall(r"\b[A-Z]\w+", body)}  # called; types
-            for later, names in zip(parts[index + 1 :], known[index + 1 :], strict=True):
-                if used & names:
-                    wrong.append(f"{listing.parent.name}/{part}.pyx uses {', '.join(sorted(used & names))} of {later}")
-    assert not wrong, "\n".join(wrong)
+        declarations = {part: declared_names(folder / f"{part}.pxd") for part in parts}
+        for position, part in enumerate(parts):
+            used = used_names(folder / f"{part}.pyx")
+            for later_part in parts[position + 1 :]:
+                used_too_early = sorted(used & declarations[later_part])
+                if used_too_early:
+                    violations.append(f"{folder.name}/{part}.pyx uses {', '.join(used_too_early)} of {later_part}")
+    assert not violations, "\n".join(violations)
 
 
-def server_imports(path: Path) -> list[tuple[int, str]]:
-    """(line, dotted module) of every import of a Python file, those inside functions included."""
-    found: list[tuple[int, str]] = []
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.Import):
-            found += [(node.lineno, alias.name) for alias in node.names]
-        elif isinstance(node, ast.ImportFrom):
-            assert node.level == 0, f"{path}:{node.lineno}: write imports in full"
-            found.append((node.lineno, node.module or ""))
-    return found
+# ---- the server
 
 
-def test_server_packages_use_lower_floors_only() -> None:
-    """Each import between packages of the server goes down, and each fenced library stays in its package."""
-    may_use, owners = floors("packages of the server")
-    wrong = []
+def test_server_packages_use_lower_layers_only() -> None:
+    """Imports are absolute and name a package that the table allows, and only its owners import a reserved library."""
+    may_use, library_owners = read_layers("packages of the server")
+    violations = []
     for path in sorted(SERVER.rglob("*.py")):
         package = path.relative_to(SERVER).parts[0].removesuffix(".py")
         if package in ("__init__", "__main__"):
             continue
-        assert package in may_use, f"pynori/{package} stands on no floor: give it a place in ARCHITECTURE.md"
-        for line, module in server_imports(path):
-            top, _, rest = module.partition(".")
-            other = rest.partition(".")[0]
-            where = f"{path.relative_to(ROOT)}:{line}"
-            if package not in owners.get(top, {package}):
-                wrong.append(f"{where} imports {top}, which belongs to {' and '.join(sorted(owners[top]))}")
-            if top == "pynori" and other not in ("", package) and other not in may_use[package]:
-                wrong.append(f"{where} ({package}) imports {other}")
-    assert not wrong, "\n".join(wrong)
+        assert package in may_use, f"pynori/{package} is in no layer: give it a place in ARCHITECTURE.md"
+        for imported in imports_of(path):
+            place = f"{path.relative_to(ROOT)}:{imported.line}"
+            assert not imported.is_relative, f"{place}: write imports in full"
+            library, _, submodule = imported.module.partition(".")
+            if library in library_owners and package not in library_owners[library]:
+                owners = " and ".join(sorted(library_owners[library]))
+                violations.append(f"{place} imports {library}, which belongs to {owners}")
+            other_package = submodule.partition(".")[0]
+            if library == "pynori" and other_package not in {"", package, *may_use[package]}:
+                violations.append(f"{place} ({package}) imports {other_package}")
+    assert not violations, "\n".join(violations)
 
 
-def package_imports(package: Path) -> dict[str, set[str]]:
-    """By module of a package, the modules of the same package that it imports, type-only imports included."""
-    paths = {
-        ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
-        for path in package.rglob("*.py")
-    }
-    found: dict[str, set[str]] = {}
-    for name, path in paths.items():
-        imported = found[name] = set()
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Import):
-                imported |= {alias.name for alias in node.names}
-            elif isinstance(node, ast.ImportFrom):
-                modules = [f"{node.module}.{alias.name}" for alias in node.names]
-                imported |= {each if each in paths else str(node.module) for each in modules}
-        imported &= paths.keys() - {name}
-    return found
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
 
 
-def test_no_circles_of_modules() -> None:
-    """No modules of a package import each other in a circle: what several need stands in one below them."""
-    wrong = []
+def import_graph(package: Path) -> dict[str, set[str]]:
+    """Return, for each module of a package, the other modules of the same package that it imports."""
+    paths = {module_name(path): path for path in package.rglob("*.py")}
+    graph: dict[str, set[str]] = {}
+    for module, path in paths.items():
+        dependencies = set()
+        for imported in imports_of(path):
+            if not imported.names:
+                dependencies.add(imported.module)
+            for name in imported.names:
+                # `from a import b` depends on the module a.b if there is one, and otherwise on a.
+                submodule = f"{imported.module}.{name}"
+                dependencies.add(submodule if submodule in paths else imported.module)
+        graph[module] = (dependencies & paths.keys()) - {module}
+    return graph
+
+
+def test_modules_of_a_package_form_no_cycle() -> None:
+    """What several modules need belongs in a module that imports none of them."""
+    cycles = []
     for package in sorted(path for path in SERVER.iterdir() if path.is_dir()):
         try:
-            graphlib.TopologicalSorter(package_imports(package)).prepare()
+            graphlib.TopologicalSorter(import_graph(package)).prepare()
         except graphlib.CycleError as error:
-            wrong.append(f"{package.name}: {' -> '.join(reversed(error.args[1]))}")
-    assert not wrong, "\n".join(wrong)
+            cycles.append(f"{package.name}: {' -> '.join(reversed(error.args[1]))}")
+    assert not cycles, "\n".join(cycles)
 
 
 @pytest.mark.parametrize("package", ["cluster", "http", "queries", "runtime", "server"])
-def test_folders_go_one_way(package: str) -> None:
-    """Each folder of these packages counts as one module, and uses only what lies below it."""
-    folders = {path.name for path in (SERVER / package).iterdir() if path.is_dir()}
+def test_subpackages_form_no_cycle(package: str) -> None:
+    """There is no cycle either when each subpackage of these large packages counts as one module."""
+    subpackages = {path.name for path in (SERVER / package).iterdir() if path.is_dir()}
 
-    def folder_of(module: str) -> str:
+    def unit_of(module: str) -> str:
+        """Return the subpackage that holds a module, or the module itself if it is in none."""
         parts = module.split(".")
-        return ".".join(parts[:3]) if len(parts) > 2 and parts[2] in folders else module
+        return ".".join(parts[:3]) if len(parts) > 2 and parts[2] in subpackages else module
 
-    uses: dict[str, set[str]] = {}
-    for module, imported in package_imports(SERVER / package).items():
-        own = folder_of(module)
-        uses.setdefault(own, set()).update({folder_of(each) for each in imported} - {own})
-    graphlib.TopologicalSorter(uses).prepare()
+    graph: dict[str, set[str]] = {}
+    for module, dependencies in import_graph(SERVER / package).items():
+        unit = unit_of(module)
+        other_units = set(map(unit_of, dependencies)) - {unit}
+        graph.setdefault(unit, set()).update(other_units)
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError
 
 
 def test_raft_and_swim_are_pure() -> None:
-    """They import the standard library and themselves, and nothing that knows time, chance or the world."""
-    wrong = []
+    """They import only their own modules, and standard modules that have no access to time, randomness or I/O."""
     cluster = SERVER / "cluster"
-    groups = (
-        ("pynori.cluster.raft", sorted((cluster / "raft").glob("*.py"))),
-        ("pynori.cluster.membership.swim_types", sorted((cluster / "membership").glob("swim*.py"))),
-    )
-    for own, paths in groups:
+    paths_by_own_module = {
+        "pynori.cluster.raft": sorted((cluster / "raft").glob("*.py")),
+        "pynori.cluster.membership.swim_types": sorted((cluster / "membership").glob("swim*.py")),
+    }
+    pure_libraries = sys.stdlib_module_names - IMPURE
+    violations = []
+    for own_module, paths in paths_by_own_module.items():
         assert paths
         for path in paths:
-            for line, module in server_imports(path):
-                top = module.split(".")[0]
-                is_own = module == own or module.startswith(own + ".")
-                if not is_own and (top not in sys.stdlib_module_names or top in IMPURE):
-                    wrong.append(f"{path.relative_to(ROOT)}:{line} imports {module}")
-    assert not wrong, "\n".join(wrong)
+            for imported in imports_of(path):
+                is_own = imported.module == own_module or imported.module.startswith(own_module + ".")
+                if not is_own and imported.module.partition(".")[0] not in pure_libraries:
+                    violations.append(f"{path.relative_to(ROOT)}:{imported.line} imports {imported.module}")
+    assert not violations, "\n".join(violations)

@@ -1,4 +1,4 @@
-"""The tree keeps its own style: what a reviewer would have to say on every change is said here once."""
+"""Checks the rules of STYLE.md that a program can check, on all files that git tracks."""
 
 import ast
 import re
@@ -7,97 +7,99 @@ from pathlib import Path
 
 import pytest
 
+from tests.sources import parse, statements
+
 ROOT = Path(__file__).resolve().parent.parent
 FUNCTION_LINES_MAX = 70
 FILE_LINES_MAX = {".py": 1000, ".pyx": 1500, ".pxd": 500, ".md": 1500}
 # Words that say that something was left unfinished.
 UNFINISHED = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|for now\b|\bsimplified\b|NotImplementedError", re.IGNORECASE)
-# Words of the workshop, not of the product.
-WORKSHOP = re.compile(r"\b(issue|session) #?\d+\b|/work/|\bregistry\.|pypi\.org|npmjs", re.IGNORECASE)
+# References to trackers, machines and package registries, which a reader of the repository cannot follow.
+OUTSIDE_REFERENCE = re.compile(r"\b(issue|session) #?\d+\b|/work/|\bregistry\.|pypi\.org|npmjs", re.IGNORECASE)
 # The words from the column "not" of STYLE.md's glossary that have no other use in a manual.
-PRIVATE_WORDS = re.compile(
+NONSTANDARD_WORDS = re.compile(
     r"(?<!`)\b(anew|answer(s|ed)?|letter case|likeness|mend(s|ed)?|passed over|processor time|short cuts?"
     r"|spans? of time|time rules|under way|verbs?|whole numbers?)\b",
     re.IGNORECASE,
 )
 
 
-def tracked(*suffixes: str) -> list[Path]:
+def tracked_files(*suffixes: str) -> list[Path]:
+    """Return the files that git tracks and whose names end with one of these suffixes."""
     listing = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     return [ROOT / name for name in listing.split("\n") if name.endswith(suffixes) and (ROOT / name).is_file()]
 
 
-SOURCES = tracked(".py", ".pyx", ".pxd", ".pyi", ".md", ".h", ".sh")
+def matching_lines(pattern: re.Pattern[str], paths: list[Path]) -> list[str]:
+    """Return "path:number: text" for each line of these files in which the pattern occurs."""
+    lines = []
+    for path in paths:
+        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1):
+            if match := pattern.search(line):
+                lines.append(f"{path.relative_to(ROOT)}:{number}: {match[0].strip()}")
+    return lines
 
 
-def test_files_fit_one_idea() -> None:
-    """No file is longer than a file with one idea can be."""
-    long = []
+SOURCES = tracked_files(".py", ".pyx", ".pxd", ".pyi", ".md", ".h", ".sh")
+
+
+def test_no_file_is_too_long() -> None:
+    """A file that exceeds the limit for its kind has more than one job, and should be split."""
+    too_long = []
     for path in SOURCES:
-        lines = path.read_text().count("\n")
-        if lines > FILE_LINES_MAX.get(path.suffix, 1500):
-            long.append(f"{path.relative_to(ROOT)}: {lines} lines")
-    assert not long, "\n".join(long)
+        line_count = path.read_text().count("\n")
+        if line_count > FILE_LINES_MAX.get(path.suffix, 1500):
+            too_long.append(f"{path.relative_to(ROOT)}: {line_count} lines")
+    assert not too_long, "\n".join(too_long)
 
 
-def test_functions_fit_a_screen() -> None:
-    """No Python function is longer than 70 lines."""
-    long = []
-    for path in tracked(".py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                lines = (node.end_lineno or node.lineno) - node.lineno + 1
-                if lines > FUNCTION_LINES_MAX:
-                    long.append(f"{path.relative_to(ROOT)}:{node.lineno} {node.name}: {lines} lines")
-    assert not long, "\n".join(long)
+def test_no_python_function_is_too_long() -> None:
+    too_long = []
+    for path in tracked_files(".py"):
+        for statement in statements(parse(path)):
+            if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef):
+                line_count = statement.end_lineno - statement.lineno + 1
+                if line_count > FUNCTION_LINES_MAX:
+                    too_long.append(f"{path.relative_to(ROOT)}:{statement.lineno} {statement.name}: {line_count} lines")
+    assert not too_long, "\n".join(too_long)
 
 
-def test_every_source_says_what_it_is() -> None:
-    """Each Python and Cython file opens with a docstring."""
-    silent = []
-    for path in tracked(".py", ".pyx", ".pxd"):
-        text = path.read_text().lstrip()
-        text = "\n".join(line for line in text.split("\n") if not line.startswith(("#!", "# cython:", "# distutils:")))
-        if text.strip() and not text.lstrip().startswith(('"""', 'r"""')):
-            silent.append(str(path.relative_to(ROOT)))
-    assert not silent, "\n".join(silent)
+def test_every_module_has_a_docstring() -> None:
+    """Each Python and Cython file that is not empty opens with a docstring. Only directives may precede it."""
+    undocumented = []
+    for path in tracked_files(".py", ".pyx", ".pxd"):
+        lines = path.read_text().lstrip().split("\n")
+        text = "\n".join(line for line in lines if not line.startswith(("#!", "# cython:", "# distutils:"))).strip()
+        if text and not text.startswith(('"""', 'r"""')):
+            undocumented.append(str(path.relative_to(ROOT)))
+    assert not undocumented, "\n".join(undocumented)
 
 
-@pytest.mark.parametrize("pattern", [UNFINISHED, WORKSHOP], ids=["unfinished", "workshop"])
-def test_no_word_of_the_workshop(pattern: re.Pattern[str]) -> None:
-    """Nothing is marked as unfinished, and nothing speaks of where the project is made."""
-    hits = []
-    for path in SOURCES:
-        if path == Path(__file__).resolve():
-            continue
-        for number, line in enumerate(path.read_text().splitlines(), 1):
-            if pattern.search(line):
-                hits.append(f"{path.relative_to(ROOT)}:{number}: {line.strip()[:120]}")
-    assert not hits, "\n".join(hits)
+@pytest.mark.parametrize("pattern", [UNFINISHED, OUTSIDE_REFERENCE], ids=["unfinished", "outside-reference"])
+def test_no_source_has_forbidden_words(pattern: re.Pattern[str]) -> None:
+    """Nothing is marked as unfinished, and nothing refers to a place outside the repository."""
+    this_file = Path(__file__).resolve()
+    violations = matching_lines(pattern, [path for path in SOURCES if path != this_file])
+    assert not violations, "\n".join(violations)
 
 
-def test_no_module_reads_the_clock_or_dice_on_its_own() -> None:
+def test_only_the_runtime_imports_time_and_randomness() -> None:
     """Time and randomness come in through pynori.runtime only, so that a test can replace them.
 
     A drill is exempt: it drives other processes in real time.
     """
-    wrong = []
-    for path in tracked(".py"):
-        relative = path.relative_to(ROOT)
-        if relative.parts[0] != "pynori" or relative.parts[1] in ("runtime", "drill"):
-            continue
-        for number, line in enumerate(path.read_text().splitlines(), 1):
-            if re.match(r"\s*(import|from)\s+(time|random|secrets)\b", line):
-                wrong.append(f"{relative}:{number}: {line.strip()}")
-    assert not wrong, "\n".join(wrong)
-
-
-def test_what_users_read_has_standard_words() -> None:
-    """The README and the manual use the words of STYLE.md's glossary. So does `--help`, which generates docs/cli.md."""
-    hits = [
-        f"{path.relative_to(ROOT)}:{number}: {found[0]}"
-        for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))
-        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
-        if (found := PRIVATE_WORDS.search(line))
+    package = ROOT / "pynori"
+    paths = [
+        path
+        for path in tracked_files(".py")
+        if path.is_relative_to(package) and path.relative_to(package).parts[0] not in ("runtime", "drill")
     ]
-    assert not hits, "\n".join(hits)
+    violations = matching_lines(re.compile(r"^\s*(import|from)\s+(time|random|secrets)\b"), paths)
+    assert not violations, "\n".join(violations)
+
+
+def test_the_manual_uses_standard_words() -> None:
+    """The README and the manual use the words of STYLE.md's glossary. So does `--help`, which generates docs/cli.md."""
+    pages = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+    violations = matching_lines(NONSTANDARD_WORDS, pages)
+    assert not violations, "\n".join(violations)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from pynori.runtime.net.address import PORTS, Address, at_host, require_plain, with_scheme
+from tests.sources import statements
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 ADDRESSES, SOCKETS = "pynori/runtime/net/address.py", "pynori/runtime/net/sockets.py"
@@ -72,7 +73,7 @@ def strings_and_calls(tree: ast.Module) -> Iterator[tuple[int, str, str]]:
     """(line, text of a string that is no docstring, "") and (line, "", name of what is called)."""
     documentation = {
         id(node.body[0].value)
-        for node in ast.walk(tree)
+        for node in (tree, *statements(tree))
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef)
         and node.body and isinstance(node.body[0], ast.Expr)
     }  # fmt: skip
@@ -89,7 +90,10 @@ def test_one_file_knows_addresses_and_one_opens_sockets() -> None:
     wrong = []
     for path in sorted((ROOT / "pynori").rglob("*.py")):
         name = str(path.relative_to(ROOT))
-        for line, text, called in strings_and_calls(ast.parse(path.read_text())):
+        source = path.read_text()
+        if not any(word in source for word in ("//", *CALLS)):
+            continue  # the file cannot have what is searched for, and parsing it is slow
+        for line, text, called in strings_and_calls(ast.parse(source)):
             if name not in (ADDRESSES, INVENTED) and any(f"{scheme}://" in text for scheme in PORTS):
                 wrong.append(f"{name}:{line} writes the scheme of {text!r}: let an Address do it")
             if CALLS.get(called, name) != name and (name, called) != (LOCAL, "socket"):

@@ -1,5 +1,6 @@
 """Compiles and runs C# programs against RavenDB's official .NET client, where a compiler is available."""
 
+import os
 import subprocess
 from pathlib import Path
 
@@ -9,6 +10,11 @@ from tests.published import csharp_runner
 
 CSHARP = csharp_runner()  # the command `csharp PROGRAM.cs [ARGUMENT ...]`, which may not exist
 PROGRAM_SECONDS_MAX = 900  # the first run fetches the client
+
+# The programs run only briefly, so .NET need not spend CPU time on optimizing their code or on spinning idle threads.
+os.environ["DOTNET_TieredPGO"] = "0"
+os.environ["DOTNET_TC_CallCounting"] = "0"
+os.environ["DOTNET_ThreadPool_UnfairSemaphoreSpinLimit"] = "0"
 
 needs_dotnet = pytest.mark.skipif(
     not CSHARP.is_file(), reason="NOT CHECKED: the .NET client is absent; `ci/test-data dotnet` installs it"
