@@ -12,9 +12,7 @@ CSHARP = csharp_runner()  # the command `csharp PROGRAM.cs [ARGUMENT ...]`, whic
 PROGRAM_SECONDS_MAX = 900  # the first run fetches the client
 
 # The programs run only briefly, so .NET need not spend CPU time on optimizing their code or on spinning idle threads.
-os.environ["DOTNET_TieredPGO"] = "0"
-os.environ["DOTNET_TC_CallCounting"] = "0"
-os.environ["DOTNET_ThreadPool_UnfairSemaphoreSpinLimit"] = "0"
+os.environ.update(DOTNET_TieredPGO="0", DOTNET_TC_CallCounting="0", DOTNET_ThreadPool_UnfairSemaphoreSpinLimit="0")
 
 needs_dotnet = pytest.mark.skipif(
     not CSHARP.is_file(), reason="NOT CHECKED: the .NET client is absent; `ci/test-data dotnet` installs it"

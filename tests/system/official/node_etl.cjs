@@ -4,7 +4,7 @@ const path = require("node:path");
 const [modules, url] = process.argv.slice(2);
 const raven = require(path.join(modules, "ravendb"));
 
-const made = (Class, fields) => Object.assign(new Class(), fields);
+const create = (Class, fields) => Object.assign(new Class(), fields);
 const transforms = (script) => [{ name: "Script Q&A", collections: ["Users"], script }];
 
 async function open(name) {
@@ -24,9 +24,9 @@ const scenarios = {
         const session = store.openSession();
         await session.store({ name: "Ann", "@metadata": { "@collection": "Users" } }, "users/1");
         await session.saveChanges();
-        const string = made(raven.RavenConnectionString, { name: "copy", database: target.database, topologyDiscoveryUrls: [url] });
+        const string = create(raven.RavenConnectionString, { name: "copy", database: target.database, topologyDiscoveryUrls: [url] });
         await send(new raven.PutConnectionStringOperation(string));
-        const task = made(raven.RavenEtlConfiguration, { name: "t", connectionStringName: "copy", transforms: transforms("loadToUsers(this)") });
+        const task = create(raven.RavenEtlConfiguration, { name: "t", connectionStringName: "copy", transforms: transforms("loadToUsers(this)") });
         const added = await send(new raven.AddEtlOperation(task));
         await until(async () => await name() === "Ann");
 
@@ -57,9 +57,9 @@ const scenarios = {
             ["kafka", "Queue", kafka, { brokerType: "Kafka" }],
             ["rabbit", "Queue", rabbit, { brokerType: "RabbitMq" }],
         ]) {
-            await store.maintenance.send(new raven.PutConnectionStringOperation(made(raven[`${kind}ConnectionString`], { name, ...string })));
+            await store.maintenance.send(new raven.PutConnectionStringOperation(create(raven[`${kind}ConnectionString`], { name, ...string })));
             const Configuration = raven[`${kind}EtlConfiguration`];
-            const task = made(Configuration, { connectionStringName: name, transforms: transforms(script), ...fields });
+            const task = create(Configuration, { connectionStringName: name, transforms: transforms(script), ...fields });
             const { taskId } = await store.maintenance.send(new raven.AddEtlOperation(task));
             const info = await store.maintenance.send(new raven.GetOngoingTaskInfoOperation(taskId, `${kind}Etl`));
             assert.deepEqual([info.taskId, info.taskType, info.taskState], [taskId, `${kind}Etl`, "Enabled"]);
