@@ -22,7 +22,7 @@ from pynori.etl.script import Entry
 from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import METADATA, Refused, encode, own_metadata
 from pynori.etl.targets.commands import Command
-from pynori.etl.targets.documents import DocumentTarget
+from pynori.etl.targets.documents import DocumentTarget, Head
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 from pynori.verify.outgoing import OutgoingComparison, Sides
@@ -40,11 +40,6 @@ class _Loaded(msgspec.Struct, rename="pascal"):
     results: list[Fields | None]
 
 
-class _Metadata(msgspec.Struct):
-    id: str = msgspec.field(name="@id")
-    collection: str = msgspec.field(name="@collection", default="@empty")
-
-
 class _BareMetadata(msgspec.Struct, forbid_unknown_fields=True):
     """Metadata that has only what every stored document has."""
 
@@ -55,14 +50,6 @@ class _BareMetadata(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _decode_bare = msgspec.json.Decoder(_BareMetadata).decode
-
-
-class _Head(msgspec.Struct):
-    metadata: _Metadata = msgspec.field(name=METADATA)
-
-
-class _Listed(msgspec.Struct, rename="pascal"):
-    results: list[_Head]
 
 
 @dataclass(slots=True)
@@ -139,8 +126,8 @@ class DocumentComparison(OutgoingComparison):
         return {id: combined(findings) for id, findings in parts.items()}
 
     def stray_pages(self) -> Iterator[list[str]]:
-        for heads in self._head_pages(""):
-            yield self.strays_among([head.metadata.id for head in heads if self._is_written(head.metadata.collection)])
+        for heads in self._target.head_pages(""):
+            yield self.strays_among([head.id for head in heads if self._is_written(head.collection)])
 
     def compare_strays(self, ids: Sequence[str]) -> Findings:
         """A stray is extra if the task would delete it, and not write it again."""
@@ -198,12 +185,6 @@ class DocumentComparison(OutgoingComparison):
         note = "Counters and time series are compared by name, not by their values."
         return super().notes() + ([note] if self._has_extensions else [])
 
-    def _head_pages(self, prefix: str) -> Iterator[list[_Head]]:
-        query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": _REQUEST_IDS}
-        while heads := msgspec.json.decode(self._target.read(query), type=_Listed).results:
-            query["startAfter"] = heads[-1].metadata.id
-            yield heads
-
     def _unlisted_ids(self, change: Change, commands: Sequence[Command]) -> Iterator[str]:
         """Return the documents of the target that the commands would remove, and that are not removable findings."""
         written = {lower(command["Id"]) for command in commands if command["Type"] == "PUT"}
@@ -214,8 +195,10 @@ class DocumentComparison(OutgoingComparison):
                 collections = self._collections_of([] if lower(change.id) in written else [change.id]).values()
                 yield from (change.id for collection in collections if lower(collection) != lower(change.collection))
                 continue
-            for heads in self._head_pages(command["Id"]):
-                ids = [head.metadata.id for head in heads if lower(head.metadata.id) not in written]
+            for heads in self._target.head_pages(command["Id"]):
+                ids = [head.id for head in heads if lower(head.id) not in written]
+                with closing(self.database.snapshot()) as snapshot:
+                    ids = [id for id in ids if not self._target.has_own_copy(snapshot, id)]
                 findings = self.compare_strays(self.strays_among(ids)) if ids else {}
                 yield from (id for id in ids if id not in findings or findings[id].obstacle)
 
@@ -277,7 +260,7 @@ class DocumentComparison(OutgoingComparison):
     def _collections_of(self, ids: Sequence[str]) -> dict[str, str]:
         """Return the collection of each id that the target has."""
         loaded = self._load([id for id in ids if is_possible_id(id)], metadata_only=True)
-        return {id: msgspec.json.decode(stored[METADATA], type=_Metadata).collection for id, stored in loaded if stored}
+        return {id: msgspec.json.decode(stored[METADATA], type=Head).collection for id, stored in loaded if stored}
 
 
 def _is_plainly_same(copy: _Copy, stored: Fields) -> bool:

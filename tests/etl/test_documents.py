@@ -201,3 +201,22 @@ def test_a_script_that_would_read_its_own_output_is_stopped(db):
     db.put("orders/1")
     feed(db, db, "loadToOrders(this)")
     assert "the target is the database itself" in db.error()
+
+
+def test_a_parent_does_not_delete_the_copies_of_documents_below_its_id(db, target):
+    script = """
+        if (getMetadata(this)['@collection'] == 'Orders') loadToOrders(this);
+        else { loadToCustomers(this); for (const draft of this.Drafts) loadToOrders({ draft }) }"""
+
+    def target_ids():
+        db.settle()
+        return [document["@metadata"]["@id"] for document in target.call("GET", "/docs", startsWith="c/")["Results"]]
+
+    db.put("c/1/orders/a", "Orders")
+    db.put("c/1", "Customers", Drafts=[1, 2])
+    feed(db, target, script, ("Customers", "Orders"))
+    assert target_ids() == ["c/1", "c/1/orders/1", "c/1/orders/2", "c/1/orders/a"]
+    db.put("c/1", "Customers", Drafts=[3])
+    assert target_ids() == ["c/1", "c/1/orders/1", "c/1/orders/a"]
+    db.delete("c/1")
+    assert target_ids() == ["c/1/orders/a"]

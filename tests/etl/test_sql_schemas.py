@@ -619,3 +619,28 @@ def test_a_key_that_its_column_rounds_does_not_cascade(db, request, kind):
         assert rows(sql, "v", "n") == [(2,), (2,)]
     else:
         assert "Round the value" in db.failures()["a"]
+
+
+@pytest.mark.parametrize(("id_type", "id"), [("int", "7"), ("decimal(20)", "7"), ("date", "2024-03-01")])
+def test_an_id_that_only_begins_like_a_stored_one_deletes_nothing(db, mariadb, id_type, id):
+    mariadb.execute(f"CREATE TABLE t (id {id_type} PRIMARY KEY, n int)")
+    db.put(id, n=1)
+    db.define_sql(mariadb.url, "if (this.n) loadTot({ n: this.n })", "t")
+    db.settle()
+    db.put(f"{id}-draft")
+    db.settle()
+    assert rows(mariadb, "t", "n") == [(1,)]
+    db.delete(id)
+    db.settle()
+    assert rows(mariadb, "t", "n") == []
+
+
+def test_a_script_test_leaves_a_table_without_transactions_alone(db, mariadb):
+    mariadb.execute("CREATE TABLE t (id varchar(20) PRIMARY KEY, n int) ENGINE = MyISAM")
+    db.put("orders/1", n=1)
+    task = db.define_sql(mariadb.url, "loadTot({ n: this.n })", "t")
+    db.settle()
+    options = {"DocumentId": "orders/1", "IsDelete": True, "PerformRolledBackTransaction": True}
+    response = db.call("POST", "/admin/etl/sql/test", {"Configuration": task, **options})
+    assert "has no transactions" in response["ProcessError"]["Error"]
+    assert rows(mariadb, "t", "n") == [(1,)]

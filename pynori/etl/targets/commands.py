@@ -96,9 +96,9 @@ class Commands:
     def _deletions(self, change: Change, keeps_own: bool) -> Iterator[Command]:
         for name in self._loaded.values() or [change.collection]:
             if not _is_own(change, name):
-                yield {**_delete(self._prefix(change, name)), "IdPrefixed": True}
+                yield {**delete_command(self._prefix(change, name)), "IdPrefixed": True}
             elif not keeps_own:
-                yield _delete(change.id)
+                yield delete_command(change.id)
 
     def _prefix(self, change: Change, name: str) -> str:
         name, postfix = self._loaded[key_of(name)], self._transform.id_postfix
@@ -203,7 +203,7 @@ def _put(id: str, fields: dict[str, Any], collection: str | None) -> Command:
     return {"Id": id, "ChangeVector": None, "Document": fields | {METADATA: metadata}, "Type": "PUT"}
 
 
-def _delete(id: str) -> Command:
+def delete_command(id: str) -> Command:
     return {"Id": id, "ChangeVector": None, "Type": "DELETE", "Document": None}
 
 

@@ -29,6 +29,9 @@ Row = Sequence[Any]  # or a column
 IDS_PER_STATEMENT: Final = 500  # where each is a parameter
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 _WITH_ZONE: Final = re.compile(r"(?i)(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d)?)(\.\d+)? ?(Z|[-+]\d\d(?::?\d\d)?)")
+_MYSQL_NUMBER_TYPE: Final = re.compile(r"(?:tiny|small|medium|big)?int|decimal|float|double|bit|year")
+_NUMBER: Final = re.compile(r"[-+]?[0-9]+(?:\.[0-9]+)?")
+_DATE_OR_TIME: Final = re.compile(r"(?:[0-9]{4}-[0-9]{2}-[0-9]{2})?[T ]?(?:[0-9]{2}:[0-9:.]+)?")
 _WITHOUT_ZONE: Final = ("timestamp without time zone", "date")  # PostgreSQL drops the offset of their values
 
 
@@ -478,13 +481,21 @@ class MySql(Dialect):
         self._cursor.execute("BEGIN")
 
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
-        """The usual collations also ignore accents and trailing spaces, and would select other documents' rows."""
+        """Keep MySQL's loose comparisons from selecting other rows.
+
+        The usual collations ignore accents and trailing spaces. Compared with a number or a date, a string counts only
+        as far as it can be read as one, so '7-draft' equals 7.
+        """
         column = relation.id_column
         exact = f"CAST(LOWER(CONVERT({self._name(column)} USING utf8mb4)) AS BINARY)"
         for condition, part in super()._matching(relation, ids):
             if "char" in column.type or "text" in column.type:
                 stored = [id.rstrip(" ") for id in part] if column.type.startswith("char") else part
                 yield f"{condition} AND {exact} IN ({', '.join(['LOWER(%s)'] * len(part))})", [*part, *stored]
+            elif _MYSQL_NUMBER_TYPE.match(column.type):
+                yield condition, [Decimal(id) if _NUMBER.fullmatch(id) else None for id in part]
+            elif column.type.startswith(("date", "time")):
+                yield condition, [id if _DATE_OR_TIME.fullmatch(id) else None for id in part]
             else:
                 yield condition, part
 

@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from typing import Any, Final
 
 import msgspec
-from pynori_core.documents import DocumentSnapshot, StoredDocument
+from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
 
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
@@ -16,9 +16,9 @@ from pynori.documents.contents import read_chunk
 from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_our_errors
 from pynori.etl.definitions import Definition
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
-from pynori.etl.source import Extension
-from pynori.etl.targets.base import Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
-from pynori.etl.targets.commands import Command, Commands
+from pynori.etl.source import Extension, Source, is_possible_id
+from pynori.etl.targets.base import METADATA, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
+from pynori.etl.targets.commands import Command, Commands, delete_command
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
@@ -30,6 +30,7 @@ _FAULTS: Final = (
     _MISSING_DOCUMENT, "DocumentCollectionMismatchException", "SchemaValidationException", "ArgumentException",
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
+LISTED_IDS: Final = 1_024  # in one response
 DOUBTFUL_DOCUMENTS_MAX: Final = 8  # so many fail with an unknown error, and none is accepted: it is an outage
 
 
@@ -37,6 +38,21 @@ class _Committed(msgspec.Struct, rename="pascal"):
     """The response to a batch."""
 
     results: msgspec.Raw
+
+
+class Head(msgspec.Struct):
+    """What a listing shows of a document."""
+
+    id: str = msgspec.field(name="@id")
+    collection: str = msgspec.field(name="@collection", default="@empty")
+
+
+class _ListedDocument(msgspec.Struct):
+    metadata: Head = msgspec.field(name=METADATA)
+
+
+class _Listing(msgspec.Struct, rename="pascal"):
+    results: list[_ListedDocument]
 
 
 class DocumentTarget(HalvingTarget):
@@ -48,6 +64,8 @@ class DocumentTarget(HalvingTarget):
         self.extensions = self._commands.extensions
         self._name = str(setting.string.get("Database"))
         self._urls = [without_users(url) for url in setting.string.get("TopologyDiscoveryUrls") or ()]
+        source = Source(setting.database, setting.transform.collections)
+        self._copied_collections = {key_of(name) for name in setting.transform.loaded() if source.has(name)}
         self._client: HttpClient | None = None
         self._accepted: Sequence[Entry] = ()  # the last entry of this batch that has put a document
 
@@ -136,7 +154,7 @@ class DocumentTarget(HalvingTarget):
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
                     self._send(snapshot, texts, attached, entries)
                     size_bytes = 0
-                for command in self._commands_of(snapshot, entry, is_test=False):
+                for command in self._sparing_other_copies(snapshot, self._commands_of(snapshot, entry, is_test=False)):
                     if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(texts) == limits.BATCH_COMMANDS_MAX // 2:
                         self._send(snapshot, texts, attached, entries)
                         size_bytes = 0
@@ -156,6 +174,46 @@ class DocumentTarget(HalvingTarget):
                 command |= {"FromEtl": True, "RemoteParameters": None, "Hash": content.hash}
                 command["SizeInBytes"] = content.size_bytes
         return {"Commands": commands, "DebugOutput": self._commands.script.output}
+
+    def has_own_copy(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Return whether an id is that of a source document which the script may copy under the same id."""
+        document = snapshot.get(id) if is_possible_id(id) else None
+        return document is not None and key_of(document.collection) in self._copied_collections
+
+    def head_pages(self, prefix: str) -> Iterator[list[Head]]:
+        """Yield the id and the collection of each document of the target with this prefix. Raises: Unavailable."""
+        self.open()
+        assert self._client is not None
+        query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": LISTED_IDS}
+        while True:
+            jobs.check()
+            try:
+                response = self._client.request("GET", database_path(self._name, "/docs", query))
+                heads = [listed.metadata for listed in msgspec.json.decode(response, type=_Listing).results]
+            except _NO_RESPONSE as error:
+                reason = str(error).partition("\n")[0]
+                raise Unavailable(f"cannot read from {self.address(self.setting.string)}: {reason}") from None
+            if not heads:
+                return
+            query["startAfter"] = heads[-1].id
+            yield heads
+
+    def _sparing_other_copies(self, snapshot: DocumentSnapshot, commands: Iterator[Command]) -> Iterator[Command]:
+        """Replace a deletion by prefix with deletions by id, if it would reach the copy of another source document.
+
+        The objects that `customers/1` loads to Orders have the same prefix as the document `customers/1/orders/7`.
+        """
+        for command in commands:
+            if command.get("IdPrefixed") and self._has_copies_below(snapshot, command["Id"]):
+                ids = (head.id for heads in self.head_pages(command["Id"]) for head in heads)
+                yield from (delete_command(id) for id in ids if not self.has_own_copy(snapshot, id))
+            else:
+                yield command
+
+    def _has_copies_below(self, snapshot: DocumentSnapshot, prefix: str) -> bool:
+        if not self._copied_collections or not is_possible_id(prefix):
+            return False
+        return any(key_of(document.collection) in self._copied_collections for document in snapshot.by_prefix(prefix))
 
     def _accepts_again(self) -> bool:
         if not self._accepted:

@@ -203,12 +203,22 @@ class SqlTarget(HalvingTarget):
         if options.get("PerformRolledBackTransaction"):
             try:
                 self.open()
+                self._require_rollback()
                 self.write([entry], keeps=False)
             except (Refused, PynoriError) as failure:
                 error = {"Step": "Load", "Error": str(failure)}
             finally:
                 self.close()
         return {"Summary": summary, "ProcessError": error, "ItemLoadErrors": [], "SlowSqlWarnings": []}
+
+    def _require_rollback(self) -> None:
+        """Raise Refused if a test would change a table for good."""
+        assert self._dialect is not None
+        with self._dialect.transaction(keeps=False):
+            for table in self._tables:
+                layout = self._target_table(table).layout
+                if not layout.can_roll_back and not layout.is_view:
+                    raise Refused(f"the table {layout.name} has no transactions, so a test cannot be rolled back")
 
     def _allowed(self, address: SqlAddress) -> SqlAddress:
         """The address with the real paths of its files."""
