@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from tests.studio.administering import node_row
 from tests.studio.conftest import WAIT_MS, check_accessibility, click, press
 from tests.studio.operator_session import Person, person, until  # noqa: F401  (a fixture)
-from tests.system.scenarios.node_loss import NODES, works
+from tests.system.scenarios.node_loss import NODES, serves_documents
 
 BIG = [f"Big{number}" for number in range(5)]
 DATABASES = [*BIG, "Small1", "Small2", "Spade"]
@@ -40,7 +40,7 @@ def test_the_garden_shed(person: Person) -> None:  # noqa: F811
         person.open(other := lost % len(NODES) + 1)
         scenario.kill(lost)
         for database in DATABASES:
-            until(lambda database=database, lost=lost: works(scenario, database, f"x/{lost}"))
+            until(lambda database=database, lost=lost: serves_documents(scenario, database, f"x/{lost}"))
         until(lambda other=other, lost=lost: scenario.cluster(other).get("Leader") not in (None, "", "ABCDE"[lost - 1]))
         person.create(f"Extra{lost}", on="ABCDE"[other - 1])
         recover(lost)
@@ -53,7 +53,7 @@ def test_the_garden_shed(person: Person) -> None:  # noqa: F811
         expect(spade).to_contain_text(f"{tag} does not respond", timeout=2 * WAIT_MS)
     check_accessibility(page, "databases-broken")
     for database in BIG:
-        until(lambda database=database: works(scenario, database, "y/1"))
+        until(lambda database=database: serves_documents(scenario, database, "y/1"))
     person.create("ExtraThree", on="C")
     click(spade, "Spade")
     expect(page.get_by_role("main")).to_contain_text("This database is not on this node")

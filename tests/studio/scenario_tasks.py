@@ -77,7 +77,7 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     scenario.kill(lost)
     external_replication.fill(scenario, left, "more", 100, database)
     expect(task).to_contain_text(re.compile(f"active.*on node (?!{TAGS[lost - 1]})"))
-    until(lambda: external_replication.documents(scenario, target) == 101)
+    until(lambda: external_replication.documents_in_copy(scenario, target) == 101)
     scenario.start(lost)
 
     own_rules(me, (left, database), (target, COPY))
@@ -88,7 +88,7 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     check_accessibility(page, "tasks-broken")
     scenario.start(*targets)
     expect(task).to_contain_text(re.compile("active.*none"))
-    until(lambda: external_replication.documents(scenario, target) == 152)
+    until(lambda: external_replication.documents_in_copy(scenario, target) == 152)
 
 
 def own_rules(me: Person, source: tuple[int, str], target: tuple[int, str]) -> None:
@@ -131,17 +131,17 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
     def is_even() -> bool:
         return sorted(Counter(map(responsible, row(page, "on node").all())).values()) == [1, 2, 2]
 
-    def next_minute(node: int, minute: int) -> None:
+    def write_and_await_backup(node: int, minute: int) -> None:
         scenario.put(node, SPADE, "users/1", {"minute": minute, "@metadata": {"@collection": "Users"}})
-        until(lambda: len(task_failover.files(scenario)) > minute)
+        until(lambda: len(task_failover.backup_files(scenario)) > minute)
 
     expect(row(page, "first")).to_contain_text("active")
     until(is_even)
     check_accessibility(page, "tasks-full")
-    until(lambda: task_failover.files(scenario))
+    until(lambda: task_failover.backup_files(scenario))
     lost = responsible(row(page, "Nightly"))
     left = lost % 3 + 1
-    next_minute(lost, 1)
+    write_and_await_backup(lost, 1)
 
     me.enter(left, SPADE, "Tasks")
     for name in ("first", "second"):
@@ -150,8 +150,8 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
         me.save_task()
     scenario.kill(lost)
     expect(row(page, f"on node {TAGS[lost - 1]}")).to_have_count(0)
-    next_minute(left, 2)
-    assert [each.kind for each in task_failover.files(scenario)] == ["full", "incremental", "full"]
+    write_and_await_backup(left, 2)
+    assert [each.kind for each in task_failover.backup_files(scenario)] == ["full", "incremental", "full"]
     until(lambda: [each["users/1"]["minute"] for each in seen] == [2, 2])
     with closing(sqlite3.connect(table, timeout=30)) as sql:
         until(lambda: sql.execute("SELECT Minute FROM Users").fetchall() == [(2,)])

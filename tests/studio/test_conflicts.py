@@ -13,11 +13,20 @@ from pynori_core.documents import compare_vectors
 from tests.studio.administering import fill, main, menu, row
 from tests.studio.conftest import check_accessibility, click, confirm, press, write
 from tests.studio.operator_session import Person, person, until  # noqa: F401  (a fixture)
-from tests.system.scenarios.conflicts import CART_SCRIPT, TRIAL, cart, conflict_count, content, line, split, vector
+from tests.system.scenarios.conflicts import (
+    CART_SCRIPT,
+    TRIAL,
+    cart_content,
+    cart_item,
+    change_separately,
+    change_vector,
+    conflict_count,
+    put_cart,
+)
 from tests.system.scenarios.scenario import Scenario
 
 MILK, BREAD, EGGS = ("products/2134-B", "Milk"), ("products/9231-C", "Bread"), ("products/8412-B", "Eggs")
-MERGED = {"Name": "Oren Eini", "Items": [line(MILK, 2), line(BREAD, 1), line(EGGS, 2)]}
+MERGED = {"Name": "Oren Eini", "Items": [cart_item(MILK, 2), cart_item(BREAD, 1), cart_item(EGGS, 2)]}
 
 
 def test_conflicts(person: Person) -> None:  # noqa: F811
@@ -54,7 +63,7 @@ def by_hand(me: Person) -> None:
         me.change("users/1", "Users", Name=text)
         menu(page, "Databases")  # an open document is read again, and would get the status 409
 
-    split(scenario, TRIAL, lambda: rename(1, "John"), lambda: rename(2, "Doe"))
+    change_separately(scenario, TRIAL, lambda: rename(1, "John"), lambda: rename(2, "Doe"))
     on_both(lambda node: conflict_count(scenario, node) == 1)
     for node in (1, 2):
         me.enter(node, TRIAL, "Conflicts")
@@ -72,7 +81,8 @@ def by_hand(me: Person) -> None:
     expect(main(page)).to_contain_text("There are no conflicts")
     expect(page.get_by_role("link", name="Users 1")).to_be_visible()
     has_name(scenario, "users/1", "John Doe")
-    assert {compare_vectors(vector(scenario, 1, "users/1"), each["ChangeVector"]) for each in versions} == {"newer"}
+    merged_vector = change_vector(scenario, 1, "users/1")
+    assert {compare_vectors(merged_vector, version["ChangeVector"]) for version in versions} == {"newer"}
 
 
 def without_rules(me: Person) -> None:
@@ -90,9 +100,9 @@ def without_rules(me: Person) -> None:
         name(scenario, node, "Same", "users/2")
         scenario.delete(node, TRIAL, "users/3")
         scenario.delete(node, TRIAL, "users/4") if node == 1 else name(scenario, node, text, "users/4")
-        cart(scenario, node, items)
+        put_cart(scenario, node, items)
 
-    split(
+    change_separately(
         scenario,
         TRIAL,
         lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]),
@@ -142,7 +152,7 @@ def by_script(me: Person) -> None:
     check_accessibility(page, "script")
     assert conflict_count(scenario, 1) == 3
     press(page, "Save the script")
-    on_both(lambda node: content(scenario, node) == MERGED)
+    on_both(lambda node: cart_content(scenario, node) == MERGED)
 
     click(page, "New script")
     fill(page, Collection="Notes")
@@ -171,20 +181,20 @@ def by_rules(me: Person) -> None:
 
     def edit(node: int, text: str, items: list) -> None:
         name(scenario, node, text, "users/7")
-        cart(scenario, node, items)
+        put_cart(scenario, node, items)
 
-    split(
+    change_separately(
         scenario,
         TRIAL,
         lambda: edit(1, "John", [(MILK, 2), (BREAD, 1)]),
         lambda: edit(2, "Doe", [(MILK, 1), (EGGS, 2)]),
     )
     has_name(scenario, "users/7", "Doe")
-    on_both(lambda node: content(scenario, node) == MERGED)
-    until(lambda: vector(scenario, 1, "carts/1") == vector(scenario, 2, "carts/1"))
-    settled = vector(scenario, 1, "carts/1")
+    on_both(lambda node: cart_content(scenario, node) == MERGED)
+    until(lambda: change_vector(scenario, 1, "carts/1") == change_vector(scenario, 2, "carts/1"))
+    settled = change_vector(scenario, 1, "carts/1")
     me.enter(2, TRIAL, "Conflicts")
     expect(main(page)).to_contain_text("There are no conflicts")
     click(page, "Resolved")
     expect(row(page, "users/7").first).to_be_visible()
-    assert [vector(scenario, node, "carts/1") for node in (1, 2)] == [settled] * 2
+    assert [change_vector(scenario, node, "carts/1") for node in (1, 2)] == [settled] * 2

@@ -1,4 +1,4 @@
-"""One client program for many tests, because its start takes longer than most of its scenarios."""
+"""Keeps one client program running for many tests, because its start takes longer than most of its scenarios."""
 
 import subprocess
 from collections.abc import Callable, Iterator

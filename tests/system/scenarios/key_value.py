@@ -17,10 +17,15 @@ from pynori.drill.key_history import violations
 from pynori.rpc import methods
 from pynori.rpc.messages import ClusterView, GetRequest, PutRequest, ShardInfo
 from pynori.rpc.status import RpcError
+from tests.servers import ROOT
 from tests.system.kv_service.nodes import KeyValueScenario, working
-from tests.system.scenarios.scenario import ROOT
 
-NAMED = ("kv_requests_total", "kv_request_duration_ms", "lsm_compaction_duration_ms", "raft_leader_changes_total")
+REQUIRED_METRICS = (
+    "kv_requests_total",
+    "kv_request_duration_ms",
+    "lsm_compaction_duration_ms",
+    "raft_leader_changes_total",
+)
 OPERATIONS = ("put", "get", "delete")
 
 
@@ -57,18 +62,24 @@ def serve_on_one_node(scenario: QuickStart) -> None:
     scenario.start(1)
     scenario.expect_at_most("the start", time.monotonic() - began, 3, "s")
     scenario.expect(
-        "its directory", True, {"System", "Shards"} <= {each.name for each in scenario.directory(1).iterdir()}
+        "its directory", True, {"System", "Shards"} <= {path.name for path in scenario.directory(1).iterdir()}
     )
+
     scenario.step("health and metrics")
     scenario.expect("/health/quick", "OK", scenario.text(1, "/health/quick"))
     health = scenario.health(1)
-    told = [health[name] for name in ("status", "node_id", "total_shards", "active_shards")]
-    scenario.expect("/health", ["healthy", "node0", 1024, 1], told)
-    scenario.expect("shard 0 is led here", [(0, True)], [(each["id"], each["is_leader"]) for each in health["shards"]])
+    reported = [health[name] for name in ("status", "node_id", "total_shards", "active_shards")]
+    scenario.expect("/health", ["healthy", "node0", 1024, 1], reported)
+    scenario.expect(
+        "shard 0 is led here", [(0, True)], [(shard["id"], shard["is_leader"]) for shard in health["shards"]]
+    )
     text = scenario.text(1, "/metrics")
-    scenario.expect("named metrics that are missing", [], [name for name in NAMED if f"# TYPE {name} " not in text])
+    scenario.expect(
+        "named metrics that are missing", [], [name for name in REQUIRED_METRICS if f"# TYPE {name} " not in text]
+    )
+
     scenario.step("a generic client puts, gets and deletes")
-    before = _counts(scenario)
+    before = _request_counts(scenario)
     with grpc.insecure_channel(scenario.rpc_address(1), [("grpc.enable_http_proxy", 0)]) as channel:
         put, get, delete = (channel.unary_unary(f"/norikv.v1.Kv/{name}") for name in ("Put", "Get", "Delete"))
         key = b"\x0a\x05hello"  # field 1
@@ -76,29 +87,37 @@ def serve_on_one_node(scenario: QuickStart) -> None:
         scenario.expect("the get", b"\x0a\x05world", get(key, timeout=20)[:7])
         scenario.expect("the delete has found it", b"\x08\x01", delete(key, timeout=20)[:2])
     scenario.expect(
-        "the counts have moved by", [1] * 6, [new - old for new, old in zip(_counts(scenario), before, strict=True)]
+        "the counts have moved by",
+        [1] * 6,
+        [new - old for new, old in zip(_request_counts(scenario), before, strict=True)],
     )
     scenario.expect("active shards", 2, scenario.health(1)["active_shards"])
+
     scenario.step("it is killed, and starts again")
     scenario.put_all([1], {b"hello": b"again"})
     scenario.kill(1)
     scenario.start(1)
     scenario.expect("the key", {b"hello": b"again"}, scenario.get_all([1], [b"hello"]))
     scenario.expect("active shards", 2, scenario.health(1)["active_shards"])
+
     scenario.step("a second server names what is in its way")
-    line, blocked = (
-        scenario.serve_command(1),
-        scenario.link.with_name("pynori") / "data",
-    )  # root may write to any real folder
-    for words, named in (
-        ([*line[:-1], str(scenario.directory(2))], scenario.url(1).rpartition(":")[2]),
-        ([*scenario.serve_command(2), "--rpc-addr", line[4]], f"RpcAddress: port {line[4].rpartition(':')[2]}"),
-        ([*scenario.serve_command(2)[:-1], str(blocked)], str(blocked)),
-    ):
-        done = subprocess.run(
-            words, cwd=ROOT, env=os.environ | scenario.environments[1], capture_output=True, text=True, timeout=60
-        )
-        scenario.expect(f"it ends [{done.stderr.strip()}]", (78, True), (done.returncode, named in done.stderr))
+    running_command = scenario.serve_command(1)
+    second_command = scenario.serve_command(2)
+    http_port = scenario.url(1).rpartition(":")[2]
+    rpc_port = scenario.rpc_address(1).rpartition(":")[2]
+    # Root may write to any real folder, so this one is below a file.
+    impossible_directory = scenario.link.with_name("pynori") / "data"
+    # The last word of a command is its data directory.
+    expected_errors = (
+        ([*running_command[:-1], str(scenario.directory(2))], http_port),
+        ([*second_command, "--rpc-addr", scenario.rpc_address(1)], f"RpcAddress: port {rpc_port}"),
+        ([*second_command[:-1], str(impossible_directory)], str(impossible_directory)),
+    )
+    environment = os.environ | scenario.environments[1]
+    for command, error in expected_errors:
+        result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60)
+        scenario.expect(f"it ends [{result.stderr.strip()}]", (78, True), (result.returncode, error in result.stderr))
+
     scenario.step("the same node has the Studio and documents")
     scenario.expect("the Studio", True, "<html" in scenario.text(1, "/studio"))
     scenario.create(1, "Shop")
@@ -106,12 +125,14 @@ def serve_on_one_node(scenario: QuickStart) -> None:
     scenario.expect("a document", "Ada", scenario.field(1, "Shop", "users/1", "Name"))
 
 
-def _counts(scenario: KeyValueScenario) -> list[float]:
+def _request_counts(scenario: KeyValueScenario) -> list[float]:
+    """Return the request counter of each operation, and then the sample count of each one's duration."""
     names = ("kv_requests_total", "kv_request_duration_ms_count")
     return [scenario.metric(1, name, operation=operation) for name in names for operation in OPERATIONS]
 
 
 def with_relays(name: str, quiet: bool) -> KeyValueScenario:
+    """Return a scenario whose nodes reach each other through relays, so that they can be cut off."""
     return KeyValueScenario(name, quiet, has_relays=True)
 
 
@@ -122,11 +143,12 @@ def serve_on_a_cluster(scenario: KeyValueScenario) -> None:
     values = {b"key-%d" % number: b"%d" % number for number in range(10_000)}
     values |= {_keys_of(shard, 1)[0]: b"" for shard in set(range(1024)) - {shard_of(key, 1024) for key in values}}
     scenario.put_all([1, 2, 3], values)
-    scenario.wait("each leads a third of the shards", lambda: all(330 < led < 352 for led in _led(scenario)))
+    scenario.wait("each leads a third of the shards", lambda: all(330 < led < 352 for led in _leader_counts(scenario)))
     _kill_one(scenario, values)
     _cut_one_off(scenario)
     _snapshot_and_restore(scenario)
     _add_with_zones(scenario, values)
+
     scenario.step("1,024 idle shards cost next to nothing")
     scenario.expect("shards in use", 1024, len(scenario.shards(1)["Shards"]))
     time.sleep(5)
@@ -140,8 +162,10 @@ def serve_on_a_cluster(scenario: KeyValueScenario) -> None:
 
 
 def _kill_one(scenario: KeyValueScenario, values: dict[bytes, bytes]) -> None:
+    """Kill node 3 during writes, and expect the others to take over its shards. The new keys are added to `values`."""
     scenario.step("node 3 is killed during writes")
-    views, led = scenario.watch_cluster(1), _led(scenario)[2]
+    views = scenario.watch_cluster(1)
+    led_by_node_3 = _leader_counts(scenario)[2]
     scenario.wait("the first view", lambda: views)
     changes = [scenario.metric(node, "raft_leader_changes_total", group="shards") for node in (1, 2)]
     confirmed: list[tuple[float, bytes]] = []
@@ -159,23 +183,24 @@ def _kill_one(scenario: KeyValueScenario, values: dict[bytes, bytes]) -> None:
     scenario.expect(
         "its roles",
         ["follower", "suspect", "failed"],
-        [role for role, _ in groupby(_role(each, "node3") for each in views)],
+        [role for role, _ in groupby(_role(view, "node3") for view in views)],
     )
-    scenario.wait("the others lead all shards", lambda: sum(_led(scenario)) == 1024)
+    scenario.wait("the others lead all shards", lambda: sum(_leader_counts(scenario)) == 1024)
     scenario.expect("no write has failed", None, writing.exception() if writing.done() else None)
     writing.cancel()
     scenario.expect_at_most("the longest pause", max(b - a for (a, _), (b, _) in pairwise(confirmed)), 5, "s")
     scenario.wait("the last view is the truth", lambda: _leaders(views[-1]) == _true_leaders(scenario))
     scenario.expect("epochs rise", True, all(a.epoch < b.epoch for a, b in pairwise(views)))
     rises = [scenario.metric(n, "raft_leader_changes_total", group="shards") - changes[n - 1] for n in (1, 2)]
-    scenario.expect("raft_leader_changes_total has risen by", [led, led], rises)
+    scenario.expect("raft_leader_changes_total has risen by", [led_by_node_3] * 2, rises)
     values |= {key: key for _, key in list(confirmed)}
     scenario.expect("every confirmed put is there", True, scenario.get_all([1, 2], values) == values)
     scenario.form(3)
-    scenario.wait("it leads a third again", lambda: all(330 < led < 352 for led in _led(scenario)), 60)
+    scenario.wait("it leads a third again", lambda: all(330 < led < 352 for led in _leader_counts(scenario)), 60)
 
 
 def _cut_one_off(scenario: KeyValueScenario) -> None:
+    """Isolate node 3, and expect it to serve only stale reads while the history of all clients stays linearizable."""
     scenario.step("node 3 is cut off while clients call all three")
     with working(scenario, (1, 2, 3), seed=17) as clients:
         scenario.wait("clients are served", lambda: len(clients.history) > 200)
@@ -198,15 +223,17 @@ def _cut_one_off(scenario: KeyValueScenario) -> None:
         scenario.cuts.clear()
         stale = [GetRequest(key, "stale_ok") for key in written]
         scenario.wait(
-            "it catches up", lambda: all(each.value for each in scenario.call_all([3], methods.GET, stale)), 60
+            "it catches up", lambda: all(response.value for response in scenario.call_all([3], methods.GET, stale)), 60
         )
         scenario.wait("it is healthy", lambda: scenario.health(3)["status"] == "healthy")
     scenario.expect(f"what is not linearizable in {len(clients.history)} operations", [], violations(clients.history))
 
 
 def _snapshot_and_restore(scenario: KeyValueScenario) -> None:
+    """Take a snapshot of one shard during writes, and expect it to restore to one moment of those writes."""
     scenario.step("a snapshot of shard 17 during writes, restored on a fresh cluster")
-    keys, written = _keys_of(17, 20), [0]
+    keys = _keys_of(17, 20)
+    written = [0]  # the number of the last confirmed write
 
     async def write() -> None:
         for number in count(1):
@@ -233,6 +260,7 @@ def _snapshot_and_restore(scenario: KeyValueScenario) -> None:
 
 
 def _add_with_zones(scenario: KeyValueScenario, values: dict[bytes, bytes]) -> None:
+    """Give the nodes zones and add a fourth node, and expect replicas and leaders to be spread evenly."""
     scenario.step("the nodes get zones, and a fourth one joins")
     zones = {"node1": "a", "node2": "b", "node3": "c", "node4": "a"}
     scenario.words |= {
@@ -248,7 +276,7 @@ def _add_with_zones(scenario: KeyValueScenario, values: dict[bytes, bytes]) -> N
         def is_balanced() -> bool:
             shards = scenario.shards(2)
             time.sleep(0.5)
-            return [each["Replicas"] for each in shards["Nodes"] if each["Zone"] == "a"] == [512, 512]
+            return [node["Replicas"] for node in shards["Nodes"] if node["Zone"] == "a"] == [512, 512]
 
         scenario.wait("the two nodes of zone a share its replicas", is_balanced, 180)
     scenario.expect("calls that have failed meanwhile", [], [name for name in clients.counts if "failed" in name])
@@ -256,36 +284,42 @@ def _add_with_zones(scenario: KeyValueScenario, values: dict[bytes, bytes]) -> N
     scenario.wait(
         "the watch shows every shard in three zones",
         lambda: all(
-            sorted(zones[each.node_id] for each in shard.replicas) == ["a", "b", "c"] for shard in views[-1].shards
+            sorted(zones[replica.node_id] for replica in shard.replicas) == ["a", "b", "c"]
+            for shard in views[-1].shards
         ),
     )
-    scenario.expect("and the zones", zones, {each.id: each.zone for each in views[-1].nodes})
+    scenario.expect("and the zones", zones, {node.id: node.zone for node in views[-1].nodes})
     scenario.expect("every put is there", True, scenario.get_all([1, 2, 3, 4], values) == values)
-    scenario.wait("each leads a quarter", lambda: all(250 < led < 262 for led in _led(scenario)), 60)
+    scenario.wait("each leads a quarter", lambda: all(250 < led < 262 for led in _leader_counts(scenario)), 60)
 
 
 def _keys_of(shard: int, wanted: int) -> list[bytes]:
+    """Return `wanted` keys that belong to a shard."""
     keys = (b"of-%d" % number for number in count())
     return list(islice((key for key in keys if shard_of(key, 1024) == shard), wanted))
 
 
-def _led(scenario: KeyValueScenario) -> list[int]:
+def _leader_counts(scenario: KeyValueScenario) -> list[int]:
+    """Return how many shards each running node leads."""
     return [scenario.health(node)["leader_shards"] for node in scenario.running]
 
 
 def _role(view: ClusterView, node: str) -> str:
-    return next(each.role for each in view.nodes if each.id == node)
+    return next(entry.role for entry in view.nodes if entry.id == node)
 
 
 def _leaders(view: ClusterView) -> dict[int, str]:
-    return {shard.id: each.node_id for shard in view.shards for each in shard.replicas if each.leader}
+    """Return the leader of each shard according to a view of the cluster."""
+    return {shard.id: replica.node_id for shard in view.shards for replica in shard.replicas if replica.leader}
 
 
 def _true_leaders(scenario: KeyValueScenario) -> dict[int, str]:
-    found = ((node, shard) for node in scenario.running for shard in scenario.health(node)["shards"])
-    return {shard["id"]: f"node{node}" for node, shard in found if shard["is_leader"]}
+    """Return the leader of each shard according to the nodes themselves."""
+    replicas = ((node, shard) for node in scenario.running for shard in scenario.health(node)["shards"])
+    return {shard["id"]: f"node{node}" for node, shard in replicas if shard["is_leader"]}
 
 
 def _cpu_s(scenario: KeyValueScenario, node: int) -> float:
+    """Return the CPU time that a node has used, in seconds."""
     fields = Path(f"/proc/{scenario.process_id(node)}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

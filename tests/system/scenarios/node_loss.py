@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from pynori.cluster.model.topology import quorum
 from tests.system.scenarios.scenario import Refused, Scenario
 
 NODES = (1, 2, 3, 4, 5)
@@ -16,7 +17,7 @@ def lose_one_of_five_nodes(scenario: Scenario) -> None:
     """Eight databases on five nodes stay available while any one node is down."""
     scenario.step("five nodes, eight databases")
     scenario.start(*NODES)
-    scenario.create(1, "Big0", 1)  # the first act of all makes a cluster
+    scenario.create(1, "Big0", 1)  # the first database turns the node into a cluster
     scenario.join(1, 2, 3, 4, 5)
     for number in range(1, 5):
         scenario.create(1, f"Big{number}", 3)
@@ -25,39 +26,49 @@ def lose_one_of_five_nodes(scenario: Scenario) -> None:
     scenario.create(1, "Spade", 2, ["B", "A"])
     scenario.wait("node 3 knows Spade's order", lambda: scenario.group(3, "Spade")["Member"] == ["B", "A"])
     databases = ["Big1", "Big2", "Big3", "Big4", "Small1", "Small2", "Spade"]
+
     scenario.step("each node in turn")
     for lost in NODES:
         scenario.kill(lost)
         for db in databases:
             scenario.wait(
-                f"without node {lost}, {db} reads and writes", lambda d=db, n=lost: works(scenario, d, f"x/{n}")
+                f"without node {lost}, {db} reads and writes",
+                lambda d=db, n=lost: serves_documents(scenario, d, f"x/{n}"),
             )
-        scenario.wait(f"without node {lost} the cluster decides", lambda n=lost: decides(scenario, f"Extra{n}"))
+        scenario.wait(f"without node {lost} the cluster decides", lambda n=lost: changes_cluster(scenario, f"Extra{n}"))
         scenario.start(lost)
-        scenario.wait("all is green", lambda: all(
-            not roles["Rehab"] and not roles["Promotable"]
-            for roles in (scenario.group(node, db) for node in NODES for db in databases)))  # fmt: skip
+        scenario.wait("all is green", lambda: all_are_members(scenario, databases))
+
     scenario.step("A and B together")
     scenario.kill(1, 2)
-    scenario.expect("Spade cannot be reached", False, works(scenario, "Spade", "y/1"))
+    scenario.expect("Spade cannot be reached", False, serves_documents(scenario, "Spade", "y/1"))
     nodes = scenario.group(3, "Spade")
     scenario.expect("and its nodes are told", ["A", "B"], sorted(nodes["Member"] + nodes["Rehab"]))
     for db in databases[:4]:
-        scenario.wait(f"{db} works", lambda d=db: works(scenario, d, "y/1"))
-    scenario.wait("three of five decide", lambda: decides(scenario, "ExtraThree"))
+        scenario.wait(f"{db} works", lambda d=db: serves_documents(scenario, d, "y/1"))
+    scenario.wait("three of five decide", lambda: changes_cluster(scenario, "ExtraThree"))
+
     scenario.step("both come back")
     scenario.start(1, 2)
-    scenario.wait("Spade works", lambda: works(scenario, "Spade", "y/2"))
+    scenario.wait("Spade works", lambda: serves_documents(scenario, "Spade", "y/2"))
     for db in databases:
         holders = ["ABCDE".index(tag) + 1 for tag in scenario.group(3, db)["Member"]]
         for lost in NODES:
             for node in holders:
-                scenario.wait(f"{db} has x/{lost} on node {node}",
-                           lambda n=node, d=db, i=lost: scenario.field(n, d, f"x/{i}", "n") == 1)  # fmt: skip
+                scenario.wait(
+                    f"{db} has x/{lost} on node {node}",
+                    lambda n=node, d=db, i=lost: scenario.field(n, d, f"x/{i}", "n") == 1,
+                )
 
 
-def works(scenario: Scenario, db: str, id: str) -> bool:
-    """A document can be written to and read from some node that runs."""
+def all_are_members(scenario: Scenario, databases: list[str]) -> bool:
+    """Return whether every node reports that these databases have no instance that is catching up."""
+    groups = (scenario.group(node, db) for node in NODES for db in databases)
+    return not any(roles["Rehab"] or roles["Promotable"] for roles in groups)
+
+
+def serves_documents(scenario: Scenario, db: str, id: str) -> bool:
+    """Return whether some running node can write a document to the database and read it back."""
     for node in scenario.running:
         try:
             scenario.put(node, db, id, {"n": 1})
@@ -67,7 +78,8 @@ def works(scenario: Scenario, db: str, id: str) -> bool:
     return False
 
 
-def decides(scenario: Scenario, db: str) -> bool:
+def changes_cluster(scenario: Scenario, db: str) -> bool:
+    """Return whether the cluster can agree on a change, which is to create the database `db`."""
     try:
         scenario.create(scenario.running[0], db, 1)
     except Refused as refused:
@@ -78,10 +90,9 @@ def decides(scenario: Scenario, db: str) -> bool:
 def keep_and_lose_majorities(scenario: Scenario) -> None:
     """Cluster changes need a majority of the members, to which watchers do not count."""
     scenario.step("how many make a majority")
-    from pynori.cluster.model.topology import quorum
-
     table = {2: 2, 3: 2, 4: 3, 5: 3, 7: 4, 9: 5, 15: 8, 21: 11, 51: 26}
-    scenario.expect("the table", table, {count: quorum(count) for count in table})
+    scenario.expect("the majority by the number of members", table, {count: quorum(count) for count in table})
+
     scenario.step("five members and three watchers")
     scenario.start(*range(1, 9))
     scenario.create(1, "First")
@@ -92,19 +103,22 @@ def keep_and_lose_majorities(scenario: Scenario) -> None:
     scenario.create(1, "Watched", 2, ["G", "H"])
     scenario.put(7, "Watched", "x/1", {"n": 1})
     scenario.wait("a database on watchers works", lambda: scenario.field(8, "Watched", "x/1", "n") == 1)
+
     scenario.step("members are killed")
     scenario.kill(1, 2)
-    scenario.wait("three of five members decide", lambda: decides(scenario, "WithThree"))
+    scenario.wait("three of five members decide", lambda: changes_cluster(scenario, "WithThree"))
     scenario.kill(3)
     scenario.wait("nobody leads", lambda: not scenario.cluster(4)["Leader"])
     scenario.expect_rejection("a decision with five nodes alive", lambda: scenario.create(4, "WithTwo"), "majority")
     scenario.put(7, "Watched", "x/2", {"n": 2})
     scenario.wait("databases go on", lambda: scenario.field(8, "Watched", "x/2", "n") == 2)
+
     scenario.step("one comes back")
     scenario.start(1)
-    scenario.wait("decisions again", lambda: decides(scenario, "Again"))
+    scenario.wait("decisions again", lambda: changes_cluster(scenario, "Again"))
     scenario.start(2, 3)
     scenario.wait("a member leads", lambda: scenario.cluster(1)["Leader"] in "ABCDE" and scenario.cluster(1)["Leader"])
+
     scenario.step("roles change")
     scenario.ask(1, "POST", "/admin/cluster/demote?nodeTag=E")
     scenario.wait("E watches", lambda: "E" in scenario.cluster(1)["Topology"]["Watchers"])

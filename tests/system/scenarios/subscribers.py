@@ -1,4 +1,4 @@
-"""A worker of the official Python client, which nobody touches while nodes come and go."""
+"""A subscription worker of the official Python client, which must reconnect by itself while nodes fail and return."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from tests.system.scenarios.scenario import Scenario
 
 
 class Subscriber:
-    """`seen` has the last delivered version of each document."""
+    """Creates a subscription and consumes it until the scenario ends. `mentor` is the tag of the node to serve it.
+
+    `seen` has the last delivered version of each document, by id.
+    """
 
     def __init__(self, scenario: Scenario, database: str, name: str, query: str, mentor: str | None = None) -> None:
         self.seen: dict[str, dict[str, Any]] = {}
@@ -24,6 +27,6 @@ class Subscriber:
             name, SubscriptionOpeningStrategy.WAIT_FOR_FREE, time_to_wait_before_connection_retry=timedelta(seconds=0.3)
         )
         self._worker = self._store.subscriptions.get_subscription_worker(options, dict)
-        self._worker.run(lambda batch: self.seen.update({each.key: each.raw_result for each in batch.items}))
+        self._worker.run(lambda batch: self.seen.update({item.key: item.raw_result for item in batch.items}))
         scenario.closers.callback(self._store.close)
         scenario.closers.callback(self._worker.close)

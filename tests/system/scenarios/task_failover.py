@@ -19,7 +19,7 @@ from tests.system.scenarios.scenario import Scenario
 from tests.system.scenarios.subscribers import Subscriber
 
 SPADE = "Spade"
-MINUTE_S = 10  # what the story calls a minute
+MINUTE_S = 10  # the interval between backups, which stands for a minute of a real schedule
 
 
 def fail_over_tasks(scenario: Scenario) -> None:
@@ -33,43 +33,49 @@ def fail_over_tasks(scenario: Scenario) -> None:
     scenario.command(1, "backup", "schedule", SPADE, scenario.backups, "--incremental", f"*/{MINUTE_S} * * * * *")
     for name, delay in (("Copy", None), ("Late", f"00:00:{MINUTE_S}")):
         scenario.create(1, name, 1, ["C"])
-        string = {"Type": "Raven", "Name": name, "Database": name, "TopologyDiscoveryUrls": [scenario.url(3)]}
-        scenario.ask(1, "PUT", f"/databases/{SPADE}/admin/connection-strings", string)
+        connection = {"Type": "Raven", "Name": name, "Database": name, "TopologyDiscoveryUrls": [scenario.url(3)]}
+        scenario.ask(1, "PUT", f"/databases/{SPADE}/admin/connection-strings", connection)
         watcher = {"Watcher": {"ConnectionStringName": name, "DelayReplicationFor": delay}}
         scenario.ask(1, "POST", f"/databases/{SPADE}/admin/tasks/external-replication", watcher)
     subscribers = [Subscriber(scenario, SPADE, name, "from @all_docs") for name in ("one", "two")]
     report = Report(scenario, SPADE, "minute")
+
     scenario.step("the work is spread")
-    scenario.expect("tasks of each member", Counter("AABBCC"), workers(scenario, 1))
-    scenario.wait("a first backup", lambda: files(scenario))
-    next_minute(scenario, 1)
+    scenario.expect("tasks of each member", Counter("AABBCC"), tasks_by_node(scenario, 1))
+    scenario.wait("a first backup", lambda: backup_files(scenario))
+    write_and_await_backup(scenario, 1)
+
     scenario.step("the backup's node is killed just before its minute")
     scenario.wait("the minute is near", lambda: datetime.now(UTC).second % MINUTE_S == MINUTE_S - 1)
     scenario.kill(1)
-    next_minute(scenario, 2)
-    next_minute(scenario, 3)
-    scenario.expect("the backups", ["full", "incremental"] * 2, [each.kind for each in files(scenario)])
-    minutes = [int(each.time.timestamp()) // MINUTE_S for each in files(scenario)]
+    write_and_await_backup(scenario, 2)
+    write_and_await_backup(scenario, 3)
+    scenario.expect("the backups", ["full", "incremental"] * 2, [file.kind for file in backup_files(scenario)])
+    minutes = [int(file.time.timestamp()) // MINUTE_S for file in backup_files(scenario)]
     scenario.expect(
         "minutes from each to the next", [1, 1, 1], [later - earlier for earlier, later in pairwise(minutes)]
     )
-    scenario.wait("the others have all tasks", lambda: set(workers(scenario, 2)) == {"B", "C"})
+    scenario.wait("the others have all tasks", lambda: set(tasks_by_node(scenario, 2)) == {"B", "C"})
+
     scenario.step("the workers go on, also the one whose node is dead")
     scenario.wait(
-        "each has the last change", lambda: [each.seen["users/1"]["minute"] for each in subscribers] == [3] * 2
+        "each has the last change",
+        lambda: [subscriber.seen["users/1"]["minute"] for subscriber in subscribers] == [3] * 2,
     )
     scenario.wait("so has the table, though A had the ETL task", lambda: report.rows() == {"users/1": 3})
+
     scenario.step("the node comes back")
     scenario.start(1)
-    scenario.wait("the tasks are even again", lambda: workers(scenario, 2) == Counter("AABBCC"), 60)
+    scenario.wait("the tasks are even again", lambda: tasks_by_node(scenario, 2) == Counter("AABBCC"), 60)
     scenario.wait(
-        "it begins with a full backup", lambda: [each.node_tag for each in chains(scenario)] == ["A", "B", "A"]
+        "it begins with a full backup", lambda: [chain.node_tag for chain in backup_chains(scenario)] == ["A", "B", "A"]
     )
     recover_from_deletion(scenario)
     scenario.expect("no restored copy has written into the table", {}, report.rows())
 
 
 def recover_from_deletion(scenario: Scenario) -> None:
+    """Delete a document, see the replicas lose it, and restore each of its versions from the backups."""
     scenario.step("a replica is no backup")
     for name in ("Copy", "Late"):
         scenario.wait(
@@ -79,29 +85,32 @@ def recover_from_deletion(scenario: Scenario) -> None:
     scenario.wait("the replica loses the document", lambda: scenario.get(3, "Copy", "users/1") is None)
     scenario.expect("the delayed one still has it", 3, scenario.field(3, "Late", "users/1", "minute"))
     scenario.wait("until its delay is over", lambda: scenario.get(3, "Late", "users/1") is None)
-    for minute, file in enumerate(files(scenario)[:4]):
+    for minute, file in enumerate(backup_files(scenario)[:4]):
         scenario.restore(2, scenario.backups / file.path, f"Minute{minute}")
         scenario.expect(
             f"the state of minute {minute}", minute, scenario.field(2, f"Minute{minute}", "users/1", "minute")
         )
 
 
-def next_minute(scenario: Scenario, minute: int) -> None:
+def write_and_await_backup(scenario: Scenario, minute: int) -> None:
+    """Store the number of a minute in a document, and wait for that minute's backup."""
     scenario.put(2, SPADE, "users/1", {"minute": minute})
-    scenario.wait(f"the backup of minute {minute}", lambda: len(files(scenario)) > minute)
+    scenario.wait(f"the backup of minute {minute}", lambda: len(backup_files(scenario)) > minute)
 
 
-def workers(scenario: Scenario, node: int) -> Counter[Any]:
+def tasks_by_node(scenario: Scenario, node: int) -> Counter[Any]:
+    """Return how many tasks each node is responsible for, by tag, as `node` reports it."""
     tasks = scenario.ask(node, "GET", f"/databases/{SPADE}/tasks")["OngoingTasks"]
     return Counter(task["ResponsibleNode"]["NodeTag"] for task in tasks)
 
 
-def chains(scenario: Scenario) -> list[names.Chain]:
+def backup_chains(scenario: Scenario) -> list[names.Chain]:
+    """Return the backups so far, grouped into a full one and the incremental ones that follow it."""
     return names.chains(Folder(scenario.backups).files())
 
 
-def files(scenario: Scenario) -> list[names.BackupFile]:
-    return [file for chain in chains(scenario) for file in chain.files]
+def backup_files(scenario: Scenario) -> list[names.BackupFile]:
+    return [file for chain in backup_chains(scenario) for file in chain.files]
 
 
 def check_backup_checklist(scenario: Scenario) -> None:
@@ -110,24 +119,28 @@ def check_backup_checklist(scenario: Scenario) -> None:
     scenario.create(1, SPADE)
     backup = partial(scenario.command, 1, "backup")
 
-    def is_missing(words: str) -> None:
+    def expect_complaint(words: str) -> None:
         scenario.expect(f"the check says '{words}'", True, words in backup("status", "--check", code=7))
 
     scenario.step("nothing is scheduled")
-    is_missing("Spade: no backup is scheduled")
+    expect_complaint("Spade: no backup is scheduled")
+
     scenario.step("snapshots are scheduled, and none is made")
     backup("schedule", "*", scenario.backups, "--snapshot", "--full", "0 0 29 2 *")
-    is_missing("has made no backup yet")
+    expect_complaint("has made no backup yet")
+
     scenario.step("the destination fails")
     scenario.backups.touch()
     backup("now", SPADE, code=1)
-    is_missing("is in the way")
+    expect_complaint("is in the way")
     scenario.expect("health", "degraded", scenario.ask(1, "GET", "/health")["status"])
+
     scenario.step("done")
     scenario.backups.unlink()
     backup("now", SPADE)
     scenario.expect("the check names the snapshot", True, ".pynori-snapshot" in backup("status", "--check"))
     scenario.expect("health", "healthy", scenario.ask(1, "GET", "/health")["status"])
+
     scenario.step("somebody switches the task off")
     backup("disable", "*")
-    is_missing("no backup is scheduled")
+    expect_complaint("no backup is scheduled")
