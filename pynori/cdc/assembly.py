@@ -30,7 +30,7 @@ class Assembly:
     def __init__(self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False) -> None:
         """is_repeat: another instance may have applied these changes already."""
         self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
-        self.doubtful: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
+        self.to_refresh: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
         self.contested: set[tuple[MappedTable, Key]] = set()  # tables and documents where a new row has met another
         # For each table, a document with an item that may be the row which a change has not found.
         self.unrecognized: dict[MappedTable, str] = {}
@@ -50,7 +50,7 @@ class Assembly:
             except RowFailed:  # no document can have its id
                 return
         if change.is_delete and not table.is_unique and change.keys is None:
-            self.doubtful.add((table.root, keys[0]))  # another row may have taken the key
+            self.to_refresh.add((table.root, keys[0]))  # another row may have taken the key
         if table.parent is None:
             (self._delete_root if change.is_delete else self._put_root)(change, keys)
         else:
@@ -65,7 +65,7 @@ class Assembly:
             raise RowFailed("a document id cannot end with '/' or '|'")
         draft = self._space.get(id)
         if draft.change_vector is None:
-            self.doubtful.add((root, key))
+            self.to_refresh.add((root, key))
         if draft.body is None:
             draft.id = id
             return draft, ""
@@ -89,7 +89,7 @@ class Assembly:
             draft.body["@metadata"] = {"@collection": table.collection}
             may_lack_items = bool(table.children) and not change.is_new and not change.is_load
             if may_lack_items and not any(member.source.has_row_security for member in table.walk()):
-                self.doubtful.add((table, keys[0]))
+                self.to_refresh.add((table, keys[0]))
         else:
             self._note_contest(change, keys)
             if change.is_load:
@@ -116,7 +116,7 @@ class Assembly:
                 draft.deleted, draft.is_changed = {"@metadata": {"@collection": table.collection}}, True
             return
         if _may_be_relocation(change) and _has_additions(table, draft.body):
-            return  # it is in doubt, so it goes when the source turns out to have no row for it
+            return  # it is read again, and deleted when the source turns out to have no row for it
         if on_delete.patch and not change.is_move:
             self._space.patch(draft, on_delete.patch, _deleted_row(change, draft.body), encode(draft.body))
         if draft.body is not None and (change.is_move or not on_delete.ignore_deletes):
@@ -263,7 +263,7 @@ class Assembly:
         if not is_needed or all(column in values for column in table.read_columns):
             return values
         if (current := self._fetch(table, keys)) is None:
-            self.doubtful.add((table.root, keys[0]))
+            self.to_refresh.add((table.root, keys[0]))
         return (current or {}) | values
 
     def _new_item(self, draft: Draft, table: MappedTable, keys: Keys, values: Values) -> Body:

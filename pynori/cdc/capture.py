@@ -319,4 +319,4 @@ class Capture:
                 if failure.key is None:
                     writer.failures[id] = failure
                 else:
-                    writer.doubt(by_collection[failure.collection], failure.key)
+                    writer.schedule_refresh(by_collection[failure.collection], failure.key)

@@ -1,4 +1,4 @@
-"""Reads rows from the tables themselves: the initial load, and single documents whose content is in doubt."""
+"""Reads rows from the tables themselves: the initial load, and single documents that may be out of date."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class Loader:
         return bool(valid_keys(self._session, root, [key])) and self.fetch(root, (key,)) is not None
 
     def refresh(self) -> None:
-        """Read some of the documents in doubt from the source again, with all their rows."""
+        """Read some of the documents that are due for a refresh from the source again, with all their rows."""
         writer = self._writer
         taken = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
         for root in self._roots:

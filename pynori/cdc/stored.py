@@ -90,7 +90,9 @@ def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
             writer.commit(batch)
 
 
-def doubt_conflicts(writer: Writer, roots: Sequence[MappedTable], has_row: Callable[[MappedTable, Key], bool]) -> None:
+def refresh_conflicts(
+    writer: Writer, roots: Sequence[MappedTable], has_row: Callable[[MappedTable, Key], bool]
+) -> None:
     """Have the source decide the conflicts among the task's documents, as they arise when a member returns."""
     shared = {root for root in roots if writer.is_shared(root)}
     database, after = writer.database, ""
@@ -102,12 +104,12 @@ def doubt_conflicts(writer: Writer, roots: Sequence[MappedTable], has_row: Calla
             bodies = [decode(each.json) for each in database.conflicts(id) if each.json is not None]
             for root, body in itertools.product(roots, bodies):
                 if id.startswith(orphans_prefix(root)):
-                    writer.doubt(root, tuple(body["@metadata"][PLACE][1][0]))
+                    writer.schedule_refresh(root, tuple(body["@metadata"][PLACE][1][0]))
                     batch.delete(id)
                 elif _is_of(root, body) and (key := key_of_document(root, body["@metadata"].get("@id", id), body)):
                     is_own = root not in shared or has_row(root, key)
                     if is_own:
-                        writer.doubt(root, key)
+                        writer.schedule_refresh(root, key)
         if len(batch) or lower(state_id(writer.state.configuration_name)) in map(lower, ids):
             writer.commit(batch)
 

@@ -25,7 +25,7 @@ from pynori.cdc.loading import Loader
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values
 from pynori.cdc.setup import plan_setup
 from pynori.cdc.slots import Names, Slot, format_lsn, parse_lsn, read_slot
-from pynori.cdc.stored import doubt_conflicts, truncate
+from pynori.cdc.stored import refresh_conflicts, truncate
 from pynori.cdc.undo import undo_harmful
 from pynori.cdc.visibility import Visibility
 from pynori.cdc.writer import Writer
@@ -285,7 +285,7 @@ class Stream:
         is_check_due = now_ms - self._checked_ms >= limits.CDC_CHECK_PERIOD_MS
         before, self._conflict_count = self._conflict_count, writer.database.conflict_count
         if self._conflict_count and (is_check_due or self._conflict_count != before):
-            doubt_conflicts(writer, self._roots, self._loader.has_row)
+            refresh_conflicts(writer, self._roots, self._loader.has_row)
         while writer.state.refreshing and self._visibility.is_complete():
             self._loader.refresh()
         self._repair()

@@ -72,9 +72,6 @@ class Workspace:
             raise RowFailed(str(error)) from None
         return draft
 
-    def drafts(self) -> list[Draft]:
-        return list(self._drafts.values())
-
     def content(self, draft: Draft, name: str) -> Content | None:
         if name in draft.attachments:
             return draft.attachments[name]

@@ -116,7 +116,7 @@ class Writer:
                     # A transaction that has begun gets as much room again.
                     if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES * (2 if _is_within(changes, end) else 1):
                         break
-                self._note_doubts(assembly, changes[start:end])
+                self._schedule_refreshes(assembly, changes[start:end])
                 self._note_contests(assembly, changes[start:end])
                 for table, id in assembly.unrecognized.items():
                     self.warn_of_unrecognized(table, id)
@@ -168,7 +168,7 @@ class Writer:
         if self._has_too_many_failures:
             raise TooManyFailures
 
-    def doubt(self, root: MappedTable, key: Key) -> None:
+    def schedule_refresh(self, root: MappedTable, key: Key) -> None:
         """Have a document read from the source again."""
         if (root.collection, key) not in self.state.refreshing:
             self.state.refreshing.append((root.collection, key))
@@ -184,14 +184,14 @@ class Writer:
     def _has_too_many_failures(self) -> bool:
         return len(self.failures) > self.surroundings.failures_max
 
-    def _note_doubts(self, assembly: Assembly, changes: Sequence[Change]) -> None:
+    def _schedule_refreshes(self, assembly: Assembly, changes: Sequence[Change]) -> None:
         """A later change of a failed document may have removed the cause."""
-        doubtful = {(root.collection, key) for root, key in assembly.doubtful}
+        to_refresh = {(root.collection, key) for root, key in assembly.to_refresh}
         for change in changes if self.failures else ():
             key = None if change.position is None else _root_key(change)
             if key is not None and document_id(change.table.collection, key) in self.failures:
-                doubtful.add((change.table.collection, key))
-        self.state.refreshing += sorted(doubtful.difference(self.state.refreshing))
+                to_refresh.add((change.table.collection, key))
+        self.state.refreshing += sorted(to_refresh.difference(self.state.refreshing))
 
     def _note_contests(self, assembly: Assembly, changes: Sequence[Change]) -> None:
         self.reduced_tables.update(change.table for change in changes if change.is_delete)

@@ -318,7 +318,3 @@ cdef inline int blittable_decimal(const BlittableValue* value, int64_t* mantissa
 
 cdef inline bint blittable_is_number(const BlittableValue* value) noexcept nogil:
     return BLITTABLE_INTEGER <= value.type <= BLITTABLE_NUMBER_TEXT
-
-
-cdef inline bint blittable_is_bool(const BlittableValue* value) noexcept nogil:
-    return value.type == BLITTABLE_TRUE or value.type == BLITTABLE_FALSE

@@ -60,16 +60,6 @@ cdef inline bint bits_has(const IdBits* bits, uint64_t id) noexcept nogil:
     return position < bits.bits and (bits.words[position >> 6] >> (position & 63)) & 1
 
 
-cdef inline bint bits_set(IdBits* bits, uint64_t id) noexcept nogil:
-    """True when it was not set before; ids outside are taken as set."""
-    cdef uint64_t position = id - bits.first
-    cdef uint64_t mask = <uint64_t>1 << (position & 63)
-    if position >= bits.bits or bits.words[position >> 6] & mask:
-        return False
-    bits.words[position >> 6] |= mask
-    return True
-
-
 cdef inline bint bits_clear(IdBits* bits, uint64_t id) noexcept nogil:
     """True when it was set."""
     cdef uint64_t position = id - bits.first

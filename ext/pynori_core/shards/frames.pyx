@@ -80,7 +80,7 @@ cdef class Frames(Files):
             memcpy(at + 4, bytes_of(entry), len(entry))
             at += 4 + len(entry)
         follower.next = index + 1
-        follower.told = min64(group.commit, index)
+        follower.sent_commit = min64(group.commit, index)
         return 0
 
     cdef int send_append_ack(self, Peer leader, uint32_t shard, uint64_t term, uint64_t match_index) except -1:
@@ -92,7 +92,7 @@ cdef class Frames(Files):
         """Send the commit index. With a round, the follower confirms the term."""
         cdef Group group = follower.group
         cdef HeartbeatRecord heartbeat = HeartbeatRecord(term=group.term, commit=group.commit, round=round)
-        follower.told = min64(group.commit, follower.next - 1)
+        follower.sent_commit = min64(group.commit, follower.next - 1)
         self.emit(follower.peer, HEARTBEAT, group.shard, &heartbeat, sizeof(heartbeat), 0)
         return 0
 
@@ -129,7 +129,7 @@ cdef class Frames(Files):
             followers, peer.owed = peer.owed, []
             for follower in followers:
                 follower.is_owed = False
-                if not follower.is_retired and follower.told < min64(follower.group.commit, follower.next - 1):
+                if not follower.is_retired and follower.sent_commit < min64(follower.group.commit, follower.next - 1):
                     self.send_heartbeat(follower, 0)
         return self.transmit(peer)
 

@@ -145,7 +145,7 @@ cdef class Follower:
     cdef readonly Group group
     cdef readonly Peer peer
     cdef public uint64_t match, next
-    cdef uint64_t told                      # the highest commit index that it was sent
+    cdef uint64_t sent_commit               # the highest commit index that it was sent
     cdef uint64_t confirmed                 # the last round in which it confirmed the term
     cdef public bint is_voter
     cdef public bint is_paused              # a probe or a snapshot is on its way
