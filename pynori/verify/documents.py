@@ -198,7 +198,7 @@ class DocumentComparison(OutgoingComparison):
             for heads in self._target.head_pages(command["Id"]):
                 ids = [head.id for head in heads if lower(head.id) not in written]
                 with closing(self.database.snapshot()) as snapshot:
-                    ids = [id for id in ids if not self._target.has_own_copy(snapshot, id)]
+                    ids = list(self._target.deleted_among(snapshot, command["Id"], ids))
                 findings = self.compare_strays(self.strays_among(ids)) if ids else {}
                 yield from (id for id in ids if id not in findings or findings[id].obstacle)
 

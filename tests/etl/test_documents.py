@@ -205,7 +205,7 @@ def test_a_script_that_would_read_its_own_output_is_stopped(db):
 
 def test_a_parent_does_not_delete_the_copies_of_documents_below_its_id(db, target):
     script = """
-        if (getMetadata(this)['@collection'] == 'Orders') loadToOrders(this);
+        if (getMetadata(this)['@collection'] == 'Orders') { loadToOrders(this); loadToLines({}) }
         else { loadToCustomers(this); for (const draft of this.Drafts) loadToOrders({ draft }) }"""
 
     def target_ids():
@@ -215,8 +215,14 @@ def test_a_parent_does_not_delete_the_copies_of_documents_below_its_id(db, targe
     db.put("c/1/orders/a", "Orders")
     db.put("c/1", "Customers", Drafts=[1, 2])
     feed(db, target, script, ("Customers", "Orders"))
-    assert target_ids() == ["c/1", "c/1/orders/1", "c/1/orders/2", "c/1/orders/a"]
+    of_order = ["c/1/orders/a", "c/1/orders/a/lines/1"]
+    assert target_ids() == ["c/1", "c/1/orders/1", "c/1/orders/2", *of_order]
     db.put("c/1", "Customers", Drafts=[3])
-    assert target_ids() == ["c/1", "c/1/orders/1", "c/1/orders/a"]
+    assert target_ids() == ["c/1", "c/1/orders/1", *of_order]
     db.delete("c/1")
-    assert target_ids() == ["c/1/orders/a"]
+    assert target_ids() == of_order
+
+    db.put("c/2/orders/1", "Orders")
+    db.put("c/2", "Customers", Drafts=[1])
+    assert target_ids() == [*of_order, "c/2/orders/1", "c/2/orders/1/lines/1"]
+    assert "would overwrite the copy of the document 'c/2/orders/1'" in db.failures()["c/2"]

@@ -621,7 +621,9 @@ def test_a_key_that_its_column_rounds_does_not_cascade(db, request, kind):
         assert "Round the value" in db.failures()["a"]
 
 
-@pytest.mark.parametrize(("id_type", "id"), [("int", "7"), ("decimal(20)", "7"), ("date", "2024-03-01")])
+@pytest.mark.parametrize(
+    ("id_type", "id"), [("int", "7"), ("double", "1e3"), ("date", "2024-03-01"), ("date", "2024/3/1")]
+)
 def test_an_id_that_only_begins_like_a_stored_one_deletes_nothing(db, mariadb, id_type, id):
     mariadb.execute(f"CREATE TABLE t (id {id_type} PRIMARY KEY, n int)")
     db.put(id, n=1)

@@ -30,8 +30,9 @@ IDS_PER_STATEMENT: Final = 500  # where each is a parameter
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 _WITH_ZONE: Final = re.compile(r"(?i)(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d)?)(\.\d+)? ?(Z|[-+]\d\d(?::?\d\d)?)")
 _MYSQL_NUMBER_TYPE: Final = re.compile(r"(?:tiny|small|medium|big)?int|decimal|float|double|bit|year")
-_NUMBER: Final = re.compile(r"[-+]?[0-9]+(?:\.[0-9]+)?")
-_DATE_OR_TIME: Final = re.compile(r"(?:[0-9]{4}-[0-9]{2}-[0-9]{2})?[T ]?(?:[0-9]{2}:[0-9:.]+)?")
+# Strings that MySQL reads to their end.
+_NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?")
+_DATE_OR_TIME: Final = re.compile(r"[0-9]+(?:[-+/.:T ][0-9]+)*Z?")
 _WITHOUT_ZONE: Final = ("timestamp without time zone", "date")  # PostgreSQL drops the offset of their values
 
 
@@ -227,7 +228,7 @@ class Dialect(ABC):
         """
         fields = self.columns_of(relation, rows[0])
         # A collation can take two spellings of a key for equal.
-        spelled = {column for column in key if "char" in column.type or "text" in column.type}
+        spelled = {column for column in key if _is_text(column)}
         spelled = {column for column in spelled if not layout.attributes[column.name].is_automatic}
         columns = [column for column in fields if column not in key or column in spelled]
         assignments = [*map(self._equation, columns), *self._resets(layout, absent)]
@@ -489,15 +490,26 @@ class MySql(Dialect):
         column = relation.id_column
         exact = f"CAST(LOWER(CONVERT({self._name(column)} USING utf8mb4)) AS BINARY)"
         for condition, part in super()._matching(relation, ids):
-            if "char" in column.type or "text" in column.type:
+            if _is_text(column):
                 stored = [id.rstrip(" ") for id in part] if column.type.startswith("char") else part
                 yield f"{condition} AND {exact} IN ({', '.join(['LOWER(%s)'] * len(part))})", [*part, *stored]
-            elif _MYSQL_NUMBER_TYPE.match(column.type):
-                yield condition, [Decimal(id) if _NUMBER.fullmatch(id) else None for id in part]
-            elif column.type.startswith(("date", "time")):
-                yield condition, [id if _DATE_OR_TIME.fullmatch(id) else None for id in part]
             else:
-                yield condition, part
+                yield condition, [self._comparable_id(column, id) for id in part]
+
+    def _comparable_id(self, column: Column, id: str) -> str | Decimal | None:
+        """Return an id as a parameter, or None, which equals nothing, if the column's type cannot read all of it."""
+        if _MYSQL_NUMBER_TYPE.match(column.type):
+            return Decimal(id) if _NUMBER.fullmatch(id) else None
+        if column.type.startswith(("date", "time")):
+            return id if _DATE_OR_TIME.fullmatch(id) else None
+        return id
+
+    def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:
+        """A row is not inserted if its id would never find it again."""
+        column = relation.id_column
+        if not _is_text(column) and any(self._comparable_id(column, id) is None for id in values[0]):
+            raise Refused(f"the id does not fit the column '{column.name}' of {relation.quoted}, a {column.type}")
+        super()._insert(relation, columns, values, skips)
 
     def _value(self, value: Any, column: Column) -> Any:
         """A timestamp is stored in UTC, since these types take no offset."""
@@ -546,6 +558,10 @@ DIALECTS: dict[Kind, Callable[[SqlAddress, str], Dialect]] = {
     "mysql": MySql,
     "sqlite": Sqlite,
 }
+
+
+def _is_text(column: Column) -> bool:
+    return "char" in column.type or "text" in column.type
 
 
 def _unwrapped(value: Any) -> Any:

@@ -64,8 +64,8 @@ class DocumentTarget(HalvingTarget):
         self.extensions = self._commands.extensions
         self._name = str(setting.string.get("Database"))
         self._urls = [without_users(url) for url in setting.string.get("TopologyDiscoveryUrls") or ()]
-        source = Source(setting.database, setting.transform.collections)
-        self._copied_collections = {key_of(name) for name in setting.transform.loaded() if source.has(name)}
+        self._source = Source(setting.database, setting.transform.collections)
+        self._copied_collections = {key_of(name) for name in setting.transform.loaded() if self._source.has(name)}
         self._client: HttpClient | None = None
         self._accepted: Sequence[Entry] = ()  # the last entry of this batch that has put a document
 
@@ -154,7 +154,7 @@ class DocumentTarget(HalvingTarget):
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
                     self._send(snapshot, texts, attached, entries)
                     size_bytes = 0
-                for command in self._sparing_other_copies(snapshot, self._commands_of(snapshot, entry, is_test=False)):
+                for command in self._commands_to_send(snapshot, entry):
                     if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(texts) == limits.BATCH_COMMANDS_MAX // 2:
                         self._send(snapshot, texts, attached, entries)
                         size_bytes = 0
@@ -175,10 +175,9 @@ class DocumentTarget(HalvingTarget):
                 command["SizeInBytes"] = content.size_bytes
         return {"Commands": commands, "DebugOutput": self._commands.script.output}
 
-    def has_own_copy(self, snapshot: DocumentSnapshot, id: str) -> bool:
-        """Return whether an id is that of a source document which the script may copy under the same id."""
-        document = snapshot.get(id) if is_possible_id(id) else None
-        return document is not None and key_of(document.collection) in self._copied_collections
+    def deleted_among(self, snapshot: DocumentSnapshot, prefix: str, ids: Sequence[str]) -> Sequence[str]:
+        """Return those ids of the target below a prefix that the task removes when it deletes by that prefix."""
+        return self._loaded_among(snapshot, prefix, ids) if self._reads_below(snapshot, prefix) else ids
 
     def head_pages(self, prefix: str) -> Iterator[list[Head]]:
         """Yield the id and the collection of each document of the target with this prefix. Raises: Unavailable."""
@@ -198,22 +197,39 @@ class DocumentTarget(HalvingTarget):
             query["startAfter"] = heads[-1].id
             yield heads
 
-    def _sparing_other_copies(self, snapshot: DocumentSnapshot, commands: Iterator[Command]) -> Iterator[Command]:
-        """Replace a deletion by prefix with deletions by id, if it would reach the copy of another source document.
+    def _commands_to_send(self, snapshot: DocumentSnapshot, entry: Entry) -> Iterator[Command]:
+        """Yield the commands of an entry, changed so that they leave alone what other source documents have loaded.
 
         The objects that `customers/1` loads to Orders have the same prefix as the document `customers/1/orders/7`.
         """
-        for command in commands:
-            if command.get("IdPrefixed") and self._has_copies_below(snapshot, command["Id"]):
-                ids = (head.id for heads in self.head_pages(command["Id"]) for head in heads)
-                yield from (delete_command(id) for id in ids if not self.has_own_copy(snapshot, id))
+        change, _ = entry
+        for command in self._commands_of(snapshot, entry, is_test=False):
+            id = command["Id"]
+            if command.get("IdPrefixed") and self._reads_below(snapshot, id):
+                for heads in self.head_pages(id):
+                    yield from map(delete_command, self._loaded_among(snapshot, id, [head.id for head in heads]))
+            elif command["Type"] == "PUT" and id != change.id and self._has_own_copy(snapshot, id):
+                raise Refused(
+                    f"a loaded object would overwrite the copy of the document '{id}'. "
+                    "Give the script a 'DocumentIdPostfix'."
+                )
             else:
                 yield command
 
-    def _has_copies_below(self, snapshot: DocumentSnapshot, prefix: str) -> bool:
-        if not self._copied_collections or not is_possible_id(prefix):
-            return False
-        return any(key_of(document.collection) in self._copied_collections for document in snapshot.by_prefix(prefix))
+    def _reads_below(self, snapshot: DocumentSnapshot, prefix: str) -> bool:
+        """Return whether the script reads some document whose id has this prefix."""
+        documents = snapshot.by_prefix(prefix) if is_possible_id(prefix) else ()
+        return any(self._source.has(document.collection) for document in documents)
+
+    def _loaded_among(self, snapshot: DocumentSnapshot, prefix: str, ids: Sequence[str]) -> list[str]:
+        """Return the ids that the owner of a prefix may have generated."""
+        directly_below = (id for id in ids if id.count("/") == prefix.count("/"))
+        return [id for id in directly_below if not self._has_own_copy(snapshot, id)]
+
+    def _has_own_copy(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Return whether an id is that of a source document which the script may copy under the same id."""
+        document = snapshot.get(id) if self._copied_collections and is_possible_id(id) else None
+        return document is not None and key_of(document.collection) in self._copied_collections
 
     def _accepts_again(self) -> bool:
         if not self._accepted:
