@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 import msgspec
-from pynori_core.documents import Batch, guid
+from pynori_core.documents import Batch, DocumentSnapshot, guid
 
 from pynori import limits
 from pynori.cdc.mapping import Body, RowFailed, decode, encode
@@ -160,7 +161,9 @@ class Workspace:
             new_ids = NewIds(number, database.node_tag, guid())
             given = document_input(document, draft.id, script.arguments, new_ids=new_ids)
             try:
-                (outcome,) = call_all(database.scripts, program, [given], self._load, database.value_of)
+                with closing(database.snapshot()) as snapshot:
+                    load = partial(self._load, snapshot)
+                    (outcome,) = call_all(database.scripts, program, [given], load, database.value_of)
             except (JavaScriptError, msgspec.DecodeError) as error:
                 raise RowFailed(f"the script failed: {error}") from None
             if isinstance(outcome, JavaScriptError):
@@ -170,12 +173,13 @@ class Workspace:
                 return outcome
         raise RowFailed("the ids that the script generates are taken")
 
-    def _load(self, name: str) -> bytes | None:
+    @with_our_errors
+    def _load(self, snapshot: DocumentSnapshot, name: str) -> bytes | None:
         if name.startswith(QUESTION):
-            with closing(self.database.snapshot()) as snapshot:
-                return answer(snapshot, name, ANSWERS)
-        with suppress(BadRequest, DocumentConflict):  # no document has such an id, or none can be chosen
+            return answer(snapshot, name, ANSWERS)
+        with suppress(BadRequest):  # no document has such an id
             if (draft := self._drafts.get(key(name))) is not None:
                 return None if draft.body is None else encode(draft.body)
-            return None if (stored := self.database.get(name)) is None else stored.json
+            stored = snapshot.get(name)
+            return None if stored is None else stored.json
         return None

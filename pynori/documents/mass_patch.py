@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from pynori_core.base import EngineError
 from pynori_core.bulk import put_changed
-from pynori_core.documents import Batch, CommandResult, StoredDocument, guid
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, guid
 
 from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript, patch_realm
 from pynori.documents.script_reads import ScriptReads
@@ -65,35 +65,44 @@ class MassPatch:
     def prepare(self, ids: Sequence[str]) -> PatchedPart:
         """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents, read or made. Blocks."""
         try:
-            documents = self._read(ids)
+            snapshot = self._database.snapshot()
+        except EngineError:
+            return PatchedPart(ids)
+        with closing(snapshot):
+            return self._prepare(snapshot, ids)
+
+    def _prepare(self, snapshot: DocumentSnapshot, ids: Sequence[str]) -> PatchedPart:
+        try:
+            documents = self._read(snapshot, ids)
         except EngineError:
             return PatchedPart(ids)
         if self._pause:
             self._pause -= 1
             return PatchedPart(ids[: len(documents)])
         found, texts = tuple(filter(None, documents)), list[bytes]()
-        batch = self._batch(found, texts)
+        view = PreparedView()
+        view.read_from(snapshot)
+        batch = self._batch(view, found, texts)
         if batch is None:
             self._pause = SCRIPT_MANY_PAUSE_BATCHES
         elif len(texts) < len(found):
             del documents[documents.index(found[len(texts)]) :]
         return PatchedPart(ids[: len(documents)], documents, batch)
 
-    def _read(self, ids: Sequence[str]) -> list[StoredDocument | None]:
+    def _read(self, snapshot: DocumentSnapshot, ids: Sequence[str]) -> list[StoredDocument | None]:
         documents = []
         size_bytes = 0
-        with closing(self._database.snapshot()) as snapshot:
-            for id in ids:
-                documents.append(found := snapshot.get(id, conflict_raises=True))
-                size_bytes += 0 if found is None else len(found.json)
-                if size_bytes > PREPARE_GROUP_SIZE_BYTES_MAX:
-                    break
+        for id in ids:
+            document = snapshot.get(id, conflict_raises=True)
+            documents.append(document)
+            size_bytes += 0 if document is None else len(document.json)
+            if size_bytes > PREPARE_GROUP_SIZE_BYTES_MAX:
+                break
         return documents
 
-    def _batch(self, documents: tuple[StoredDocument, ...], texts: list[bytes]) -> Batch | None:
+    def _batch(self, view: PreparedView, documents: tuple[StoredDocument, ...], texts: list[bytes]) -> Batch | None:
         """texts: gets the new JSON of the first documents, as many as the batch stands for."""
         texts += [b""] * len(documents) if self._script.paths else self._plain.run([each.json for each in documents])
-        view = PreparedView(self._database)
         if not self._complete(documents, texts, view):
             return None
         if view.rested_on and any(key(each.id) in view.rested_on for each in documents):
@@ -124,7 +133,7 @@ class MassPatch:
                 document_input(documents[place].json, documents[place].id, script.arguments, (), script.paths, new_ids)
                 for place in group
             ]
-            load = ScriptReads(database, view).load
+            load = ScriptReads(view).load
             outcomes = call_all(database.scripts, self._program, inputs, load, database.value_of)
             for place, outcome in zip(group, outcomes, strict=True):
                 if isinstance(outcome, JavaScriptError) or outcome.writes:

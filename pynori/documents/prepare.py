@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
 
 from pynori_core.base import EngineError
@@ -104,7 +105,7 @@ class Preparer:
         work_for(self._database.name)
         try:
             while self._waiting:
-                view = PreparedView(self._database)
+                view = PreparedView()
                 group, batch = await self._prepare_group(view)
                 if writing is not None:
                     await writing
@@ -172,7 +173,7 @@ class Preparer:
             self._waiting.popleft()
             if request.future.done():  # nobody waits any more
                 continue
-            above = PreparedView(self._database, view)
+            above = PreparedView(view)
             try:
                 await self._prepare(request, above)
                 await gil.run(request.is_large, partial(append, batch, request))
@@ -230,7 +231,7 @@ class Preparer:
                         raise refusal
                     self.repeated += 1
                 request.clear()
-                await self._prepare(request, PreparedView(self._database))
+                await self._prepare(request, PreparedView())
                 batch = await gil.run(request.is_large, partial(batch_of, [request]))
                 try:
                     await self._settle(request, await self._database.submit(batch) if len(batch) else [])
@@ -258,24 +259,29 @@ class Preparer:
 
     async def _prepare(self, request: PatchRequest, view: PreparedView) -> None:
         """Turn the commands of a request into simple ones. Raises PynoriError."""
-        turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
         try:
-            for command in request.commands:
-                if self._clock.monotonic_ms() > turn_ms:
-                    await asyncio.sleep(0)
-                    turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
-                if isinstance(command, PatchCommand):
-                    request.results.append(await self._patcher.run(request, view, command))
-                elif isinstance(command, CheckCommand):
-                    request.results.append(len(request.simple))
-                    request.simple.append(command)
-                elif isinstance(command, Receipt):
-                    request.simple.append(command.after(len(request.simple), request.results, request.written))
-                else:
-                    request.results.append(write(request, view, command))
+            with closing(self._database.snapshot()) as snapshot:
+                view.read_from(snapshot)
+                await self._prepare_commands(request, view)
             if request.simple:
                 request.simple += view.checks()
         except EngineError as error:
             raise from_engine(error) from error
         finally:
             request.rested_on = view.rested_on
+
+    async def _prepare_commands(self, request: PatchRequest, view: PreparedView) -> None:
+        turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
+        for command in request.commands:
+            if self._clock.monotonic_ms() > turn_ms:
+                await asyncio.sleep(0)
+                turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
+            if isinstance(command, PatchCommand):
+                request.results.append(await self._patcher.run(request, view, command))
+            elif isinstance(command, CheckCommand):
+                request.results.append(len(request.simple))
+                request.simple.append(command)
+            elif isinstance(command, Receipt):
+                request.simple.append(command.after(len(request.simple), request.results, request.written))
+            else:
+                request.results.append(write(request, view, command))

@@ -124,7 +124,7 @@ class Patcher:
         result = PatchResult(command.id if found is None else found.id, CREATED if found is None else PATCHED)
         result.original = None if found is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
-        reads = ScriptReads(self._database, view)
+        reads = ScriptReads(view)
         if isinstance(script, PatchScript) and found and found.id == command.id and (made := run_steps(script, found)):
             result.document = made
         elif isinstance(script, PatchScript):

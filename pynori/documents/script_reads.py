@@ -7,7 +7,6 @@ and changes it gets a guard of its own. One that only reads it gets none: increm
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from functools import partial
 from typing import Any
 
@@ -16,7 +15,7 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.counters import CounterAction, counter_command, counter_value, operations_of
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.script_extensions import ANSWERS, answer
-from pynori.documents.view import PreparedDatabase, PreparedView, key
+from pynori.documents.view import PreparedView, key
 from pynori.js.bridge import QUESTION
 from pynori.text.filters import lower
 
@@ -24,10 +23,9 @@ from pynori.text.filters import lower
 class ScriptReads:
     """The reads of one script."""
 
-    __slots__ = ("_counters", "_database", "_view")
+    __slots__ = ("_counters", "_view")
 
-    def __init__(self, database: PreparedDatabase, view: PreparedView) -> None:
-        self._database = database
+    def __init__(self, view: PreparedView) -> None:
         self._view = view
         self._counters: dict[tuple[bytes, str], int | None] = {}  # as the script has seen them, until they are guarded
 
@@ -35,9 +33,8 @@ class ScriptReads:
         """A document by its id, or the answer to a question."""
         if not name.startswith(QUESTION):
             return self._view.load(name)
-        with closing(self._database.snapshot()) as snapshot:
-            stored = {topic: partial(self._stored, read) for topic, read in ANSWERS.items()}
-            return answer(snapshot, name, stored | {"counter": self._counter})
+        stored = {topic: partial(self._stored, read) for topic, read in ANSWERS.items()}
+        return answer(self._view.snapshot, name, stored | {"counter": self._counter})
 
     def guards(self, command: ExtensionCommand) -> Iterator[ExtensionCommand]:
         """What has to stand before a command that the script has ordered."""

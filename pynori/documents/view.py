@@ -1,7 +1,8 @@
 """The database with changes that are prepared and not written yet.
 
 A `PreparedView` lies over the database, or over another view. It notes what is read through it, so that a write can
-state the change vectors that it expects.
+state the change vectors that it expects. All its reads come from one snapshot: a script that writes nothing, or that
+throws, is never checked by the writer, and must still not see part of a transaction.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, Stored
 
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand
-from pynori.errors import InvalidArgument, PynoriError
+from pynori.errors import InvalidArgument, PynoriError, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 
@@ -57,10 +58,10 @@ class ViewedDocument:
 class PreparedView:
     """The database with changes that are not written yet."""
 
-    __slots__ = ("_below", "_changed", "_database", "_extensions", "missed_unwritten", "rested_on", "saw_unwritten")
+    __slots__ = ("_below", "_changed", "_extensions", "_snapshot", "missed_unwritten", "rested_on", "saw_unwritten")
 
-    def __init__(self, database: PreparedDatabase, below: PreparedView | None = None) -> None:
-        self._database = database
+    def __init__(self, below: PreparedView | None = None) -> None:
+        self._snapshot: DocumentSnapshot | None = None
         self._below = below
         self._changed: dict[bytes, ViewedDocument | None] = {}  # by the key of the id; None: deleted
         self._extensions: dict[bytes, list[ExtensionCommand | None]] = {}  # by key; None: the document is deleted
@@ -68,6 +69,15 @@ class PreparedView:
         self.rested_on: dict[bytes, tuple[str, str]] = {}
         self.saw_unwritten = False  # a document came with changes of other requests
         self.missed_unwritten = False  # what a document carries was read without their changes
+
+    def read_from(self, snapshot: DocumentSnapshot) -> None:
+        """Give the view its snapshot, which the caller closes. A view that only collects changes needs none."""
+        self._snapshot = snapshot
+
+    @property
+    def snapshot(self) -> DocumentSnapshot:
+        assert self._snapshot is not None
+        return self._snapshot
 
     def find(self, id: str) -> ViewedDocument | None:
         """The document of an id, with all changes. The request expects it to be the same when it is written."""
@@ -78,7 +88,10 @@ class PreparedView:
                 self.saw_unwritten |= view is not self
                 return view._changed[found_by]
             view = view._below
-        stored = self._database.get(id)
+        try:
+            stored = self.snapshot.get(id, conflict_raises=True)
+        except EngineError as error:
+            raise from_engine(error) from error
         if can_be_stored(id):
             self.rested_on.setdefault(found_by, (id, "" if stored is None else stored.change_vector))
         if stored is None:

@@ -74,7 +74,7 @@ def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.Monkey
             """The database, writing only when it is told to."""
 
             id, name, node_tag = database.id, database.name, database.node_tag
-            get, head = database.get, database.head
+            get, head, snapshot = database.get, database.head, database.snapshot
             last_etag = 0
 
             def submit(self, batch: object) -> asyncio.Future[object]:

@@ -11,6 +11,7 @@ import pytest
 
 from pynori.documents.counters import CounterAction, counter_command
 from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.requests import Patcher
 from tests.http.test_attachments import DB, batch, metadata
 from tests.http.test_changes import watching
 
@@ -228,5 +229,28 @@ def test_patches_of_one_group_see_all_of_each_other(posts, read: str, write: str
         script = PatchScript(f"this.seen = [...this.seen ?? [], {read}]; {write}")
         await asyncio.gather(*(database.prepare([PatchCommand("a", script)]) for _ in range(6)))
         assert json.loads(database.get("a").json)["seen"] == list(range(6))
+
+    posts(steps)
+
+
+@pytest.mark.parametrize(
+    "read", ["counter('b', 'fans')", "Object.values(counterRaw('b', 'fans'))[0]", "load('b') ? 2 : 0"]
+)
+def test_a_script_sees_nothing_that_was_committed_after_its_document_was_read(posts, monkeypatch, read: str) -> None:
+    async def steps(api: Any) -> None:
+        database = api.server.databases.find("db").database
+        call = Patcher._call
+
+        async def call_after_a_commit(*arguments: Any) -> Any:
+            monkeypatch.setattr(Patcher, "_call", call)
+            anonymous = {"@metadata": {"@collection": "Posts"}}
+            await batch(api, {"Type": "PUT", "Id": "a", "Document": anonymous}, {"Type": "DELETE", "Id": "b"})
+            return await call(*arguments)
+
+        monkeypatch.setattr(Patcher, "_call", call_after_a_commit)
+        script = PatchScript(f"if (this.By && ({read}) !== 2) throw new Error('the author is missing')")
+        (result,) = await database.prepare([PatchCommand("a", script)])
+        assert result.status == "NotModified"
+        assert database.get("b") is None
 
     posts(steps)
