@@ -200,7 +200,7 @@ class Operations(Protocol):
         """Patch or delete what the body of a query finds; returns how many documents that was."""
 
     def configuration(self, field: str) -> dict[str, Any] | None:
-        """`Expiration` or `Revisions` of a database record."""
+        """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""
 
     def configure(self, field: str, value: dict[str, Any]) -> None: ...
     def index_state(self, name: str) -> dict[str, Any]:

@@ -8,6 +8,7 @@ import click
 
 from pynori.api.backend import Backend
 from pynori.cli import exit_codes
+from pynori.cli.copy_configuration import copy_configurations, describe_omissions
 from pynori.cli.keys import given_key, key_of, key_option, with_keys
 from pynori.cli.place import database_at
 from pynori.cli.server import with_tls
@@ -33,7 +34,8 @@ def command(source: str, target: str, in_the_clear: bool) -> None:
     pynori copy shop http://127.0.0.1:8080/Shop          a folder to a server
     pynori copy http://127.0.0.1:8080/Shop shop-again    and back
 
-    SOURCE can stay in use. TARGET gets the state that SOURCE has when the copy ends.
+    SOURCE can stay in use. TARGET gets the state that SOURCE has when the copy ends, and its configuration of
+    expiration, refresh, archival, revisions and time series. The command prints what it leaves out.
     """
     if in_the_clear and given_key("--target-key-file"):
         raise click.UsageError("--in-the-clear and --target-key-file cannot be used together")
@@ -56,7 +58,10 @@ def command(source: str, target: str, in_the_clear: bool) -> None:
             error.add_note(f"{target} is not complete. Delete it, and copy again.")
             raise
         count = sum(count for name, count in copy.collections().items() if name != "@hilo")
+        notes = copy_configurations(origin.backend, copy.backend) + describe_omissions(origin.backend)
     say(f"Copied to {target}. Documents: {count:,}. Indexes: {index_count}.")
+    for note in notes:
+        say(note)
     if refusals:
         end(exit_codes.PARTLY_DONE, "\n".join(refusals))
 

@@ -114,6 +114,14 @@ class ServerBackend(Backend):
         call = Call("GET", with_query("/databases", name=self.name))
         return is_secure(self.server_url()) and bool(self.router.send(call)[0].json()["IsEncrypted"])
 
+    def record(self) -> dict[str, Any]:
+        """Return the database record. On a secured server, this needs administrator rights."""
+        return dict(self._send("GET", "/admin/record").json())
+
+    def detailed_statistics(self) -> dict[str, Any]:
+        """Return the server's statistics of the database, with the counts of identities and compare-exchange values."""
+        return dict(self._send("GET", "/stats/detailed").json())
+
     # ---- reads
 
     def _call_for(self, question: Question) -> Call:

@@ -33,6 +33,17 @@ from pynori.errors import (
 )
 from pynori.runtime.scheduling import threads
 
+# The part of a configuration's route before `/config`, by its field in the database record.
+CONFIGURATION_PATHS = {
+    "Expiration": "expiration",
+    "Refresh": "refresh",
+    "DataArchival": "data-archival",
+    "Revisions": "revisions",
+    "RevisionsForConflicts": "revisions/conflicts",
+    "RevisionsBin": "revisions/bin-cleaner",
+    "TimeSeries": "timeseries",
+}
+
 
 class ServerOperations:
     """Runs the operations of a database over HTTP. `changed` is called after each write."""
@@ -95,11 +106,11 @@ class ServerOperations:
         return count
 
     def configuration(self, field: str) -> dict[str, Any] | None:
-        reply = self._send("GET", f"/{field.lower()}/config")
+        reply = self._send("GET", f"/{CONFIGURATION_PATHS[field]}/config")
         return None if reply.status == 404 else dict(reply.json())
 
     def configure(self, field: str, value: dict[str, Any]) -> None:
-        self._send("POST", f"/admin/{field.lower()}/config", value)
+        self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
 
     def index_state(self, name: str) -> dict[str, Any]:
         replies = [self._send("GET", f"/indexes/{each}", name=name) for each in ("stats", "errors")]
