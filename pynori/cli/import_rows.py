@@ -174,7 +174,7 @@ def _import_dump(source: Source, database: str | None, url: str, create: bool, g
     options = dumps.options_json(given, given.get("collection"))
     with dumps.watched(source.packed(), source.size_bytes) as file:
         if database is None:
-            with dumps.folder_at(given, create) as folder:
+            with _suggesting_create(create), dumps.folder_at(given, create) as folder:
                 folder.import_dump(file, DumpOptions.from_json(options), counted := DumpResult())
             result = counted.to_json()
         else:
@@ -192,7 +192,7 @@ def _import_rows(
     if database is None:
         from pynori.server.services.imports import LocalTarget
 
-        with dumps.folder_at(given, create) as folder:
+        with _suggesting_create(create), dumps.folder_at(given, create) as folder:
             run = ImportRun(
                 LocalTarget(folder.database, folder.on_loop), file, folder.database.name, collection, id_field
             )
@@ -219,8 +219,19 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
         except RequestFailed as error:
             if error.status != 409:
                 raise
-    with server_at(node_with(url, database), timeout_ms) as client:
+    with _suggesting_create(create), server_at(node_with(url, database), timeout_ms) as client:
         yield client
+
+
+@contextmanager
+def _suggesting_create(create: bool) -> Iterator[None]:
+    """Add a hint to the message that ends the program when the database is not found."""
+    try:
+        yield
+    except SystemExit as ending:
+        if ending.code == exit_codes.NOT_FOUND and not create:
+            say("To import into a new database, add --create.")
+        raise
 
 
 class ImportRun:

@@ -116,7 +116,7 @@ class _Run:
             self._count_replaced()
             growth = self._target.facts().document_count - documents_before
             if documents_before and not self._confirmed_count and growth < self._counts.stored - self._extension_count:
-                note(f"The database has grown by {growth} documents: a row replaces the document that has its id.")
+                note(f"Some rows replaced existing documents. The database has grown by {growth} documents.")
 
     def _store_segment(self, rows: Sequence[Row]) -> None:
         counts, state = self._counts, self._state

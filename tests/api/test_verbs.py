@@ -4,15 +4,19 @@ import csv
 import io
 import json
 import random
+from datetime import timedelta
 from pathlib import Path
 
 import pyarrow.parquet
+import pytest
 from click.testing import CliRunner, Result
 
 import pynori
 from pynori.cli import exit_codes
 from pynori.cli.main import cli
 from pynori.client.http import HttpClient
+from pynori.errors import DuplicateValue
+from pynori.parts.assembly import CONFIGURATIONS
 
 PHOTO = "attachments?id=rows/1-A&name=photo"
 BY_N = "from row in docs.Rows select new { row.n }"
@@ -75,3 +79,63 @@ def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
     run("copy", tmp_path / "back", f"{url}-again")
     with HttpClient(server) as client:
         assert client.request("GET", f"/databases/{name}-again/{PHOTO}") == content
+
+
+def configurations_of(place: Path | str) -> dict[str, object]:
+    with pynori.open(place) as db:
+        return {field: db.backend.operations.configuration(field) for field in CONFIGURATIONS}
+
+
+def test_a_copy_follows_the_rules_of_its_source(tmp_path: Path, url: str) -> None:
+    """Every configuration goes to a server and back, and copying adds no revision."""
+    with pynori.open(tmp_path / "db") as db:
+        users = db.collection("Users", unique=["name"])
+        users.keep_revisions(5)
+        users.put({"name": "Ada"}, id="users/ada", ttl=timedelta(hours=1))
+        users.update("users/ada", age=36)
+        for field in ("Refresh", "DataArchival", "RevisionsBin"):
+            db.backend.operations.configure(field, {"Disabled": False})
+        db.backend.operations.configure("RevisionsForConflicts", {"MinimumRevisionsToKeep": 7})
+        db.backend.operations.configure("TimeSeries", {"NamedValues": {"Users": {"Pulse": ["Rate"]}}})
+    configurations = configurations_of(tmp_path / "db")
+    assert None not in configurations.values()
+    for source, target in ((tmp_path / "db", url), (url, tmp_path / "back")):
+        output = run("copy", source, target).output
+        assert "Configuration copied: revisions" in output and "not copied" not in output.lower()
+        assert configurations_of(target) == configurations
+    for place in (tmp_path / "back", url):
+        with pynori.open(place) as db:
+            users = db.collection("Users")
+            users.update("users/ada", age=37)
+            assert [revision.value.get("age") for revision in users.revisions("users/ada")] == [37, 36, None]
+            with pytest.raises(DuplicateValue):
+                users.put({"name": "Ada"})
+            users.put({"name": "Bob", "@metadata": {"@expires": "2001-01-01T00:00:00Z"}}, id="users/bob")
+            assert users.get("users/bob") is None
+
+
+def test_a_copy_says_what_it_leaves_out(tmp_path: Path, url: str) -> None:
+    """A configuration of the target stays, and the others are still copied."""
+    server, _, name = url.rpartition("/")
+    with HttpClient(server) as client:
+        client.call("PUT", f"/databases/{name}/cmpxchg?key=lock&index=0", {"Object": 1})
+    run("subscription", "create", url, "all", "from Rows")
+    with pynori.open(url) as db:
+        db.collection("Rows").keep_revisions(5)
+        db.collection("Rows").put({"n": 1}, ttl=timedelta(hours=1))
+    with pynori.open(tmp_path / "db") as db:
+        db.backend.operations.configure("Expiration", {"Disabled": True})
+    own = configurations_of(tmp_path / "db")["Expiration"]
+    assert run("copy", url, tmp_path / "db").output.splitlines()[1:] == [
+        "Configuration copied: revisions.",
+        "Configuration not copied (expiration): the target keeps its own, which is different",
+        "Not copied: compare-exchange values, subscriptions.",
+    ]
+    assert configurations_of(tmp_path / "db")["Expiration"] == own
+
+
+def test_an_import_into_a_missing_database_suggests_create(tmp_path: Path, url: str) -> None:
+    (tmp_path / "rows.csv").write_text("name,n\nAda,1\n")
+    for place in (("--folder", tmp_path / "none"), ("--url", url.rpartition("/")[0], "--database", "None")):
+        result = run("import", tmp_path / "rows.csv", "--collection", "Rows", *place, code=exit_codes.NOT_FOUND)
+        assert "add --create" in result.output
