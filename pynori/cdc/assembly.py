@@ -25,18 +25,25 @@ Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source ha
 
 
 class Assembly:
-    """Its methods raise RowFailed."""
+    """Applies the changes of one commit to a workspace. Its methods raise RowFailed.
+
+    An item is the object that an embedded row becomes. A stand-in is the document of `@cdc-orphans` that holds the
+    embedded rows of a missing parent. `keys` are the keys of a row's ancestors, root first, and then its own.
+    """
 
     def __init__(self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False) -> None:
         """is_repeat: another instance may have applied these changes already."""
         self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
         self.to_refresh: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
-        self.contested: set[tuple[MappedTable, Key]] = set()  # tables and documents where a new row has met another
+        # The tables, with the keys of documents, in which an insert met an existing row with the same key.
+        self.contested: set[tuple[MappedTable, Key]] = set()
         # For each table, a document with an item that may be the row which a change has not found.
         self.unrecognized: dict[MappedTable, str] = {}
-        # By the id of an array, a map or an item: it, and the approximate keys that it had when a row was first missed.
+        # For each array, map or item, by its `id()`: the object itself, and the approximate keys that it held when a
+        # row was first missed in it.
         self._approximate_keys: dict[int, tuple[object, set[object]]] = {}
-        self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}  # by the id of an array or map: it, and its items
+        # For each array or map, by its `id()`: the object itself, and its items by `_slot`.
+        self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}
 
     def apply(self, change: Change) -> None:
         table = change.table
@@ -59,7 +66,7 @@ class Assembly:
     # ---- documents
 
     def _document(self, root: MappedTable, key: Key) -> tuple[Draft, str]:
-        """With the reason why it is not the row's, if it is not."""
+        """Return the draft for a root row's id, and the reason why that document is not the row's, or "" if it is."""
         id = document_id(root.collection, key)
         if not can_be_stored(id):
             raise RowFailed("a document id cannot end with '/' or '|'")
@@ -98,7 +105,10 @@ class Assembly:
         self._finish(draft, table, keys, values, old_json)
 
     def _clear_embedded(self, draft: Draft, body: Body, root: MappedTable) -> None:
-        """They are loaded again. What their scripts have added up goes too."""
+        """Empty the embedded rows of a document before they are loaded again.
+
+        If they have scripts, the document's other properties go too, since they may hold totals of those scripts.
+        """
         if any(table.definition.patch for table in root.walk() if table is not root):
             for name in body.keys() - {"@metadata", *(child.name for child in root.children)}:
                 del body[name]
@@ -126,7 +136,7 @@ class Assembly:
     # ---- items
 
     def _as_stored(self, table: MappedTable, keys: Keys) -> Keys:
-        """Spell the keys of a row's ancestors as these do. That of a missing one gets its shortest spelling."""
+        """Return the keys with each ancestor's key spelt as it is stored, or in its shortest form if it is missing."""
         stored: Keys = ()
         for ancestor, key in zip(table.chain[:-1], keys, strict=False):
             if ancestor.has_free_scale and not self._exists(ancestor, (*stored, key)):
@@ -145,14 +155,14 @@ class Assembly:
         """The document that holds the embedded rows of this row, and their parent within it, if there is one."""
         if table.parent is None:
             draft, obstacle = self._document(table, keys[0])
-            found = None if obstacle else draft.body
+            container = None if obstacle else draft.body
         else:
             draft, parent = self._parent(table.parent, keys[:-1])
-            found = None if parent is None else self._item(parent, table, keys)
-            if found is None and parent is not None:
+            container = None if parent is None else self._item(parent, table, keys)
+            if container is None and parent is not None:
                 self._note_missing_item(draft, parent, table, keys)
-        if found is not None:
-            return draft, found
+        if container is not None:
+            return draft, container
         draft = self._space.get(orphans_id(table, keys))
         return draft, draft.body
 
@@ -202,6 +212,7 @@ class Assembly:
                 draft.delete()
 
     def _find(self, table: MappedTable, above: MappedTable, keys: Keys) -> tuple[Draft, Body | None, Body | None]:
+        """Return the draft that would hold an embedded row, its parent there and its item. The last two may be None."""
         draft, parent = self._parent(above, keys[:-1])
         return draft, parent, None if parent is None else self._item(parent, table, keys)
 
@@ -237,12 +248,13 @@ class Assembly:
         draft.is_changed = True
 
     def _occupant(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
-        """The item that has the place of this row. It may be another row's."""
+        """Return the item in the slot where this row belongs. It may be the item of another row."""
         if table.definition.type == "Value":
             return next(iter(table.items(parent)), None)
         return self._index(parent, table, keys[:-1]).get(_slot(table, keys[-1]))
 
     def _index(self, parent: Body, table: MappedTable, parent_keys: Keys) -> dict[str, Body]:
+        """Return a parent's items of a table by `_slot`, creating the array or map if the parent lacks it."""
         if type(value := parent.get(table.name)) is not type(table.empty()):
             value = parent[table.name] = table.empty()
         if id(value) not in self._indexes:
@@ -250,14 +262,14 @@ class Assembly:
             self._indexes[id(value)] = value, by_slot
         return self._indexes[id(value)][1]
 
-    # ---- both
+    # ---- documents and items alike
 
     def _note_contest(self, change: Change, keys: Keys) -> None:
         if change.is_new and not change.table.is_unique:
             self.contested.add((change.table, keys[0]))
 
     def _completed(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
-        """The values of a change, with those that it lacks unless the document has them."""
+        """Return the values of a change, with missing columns read from the source unless the document has them."""
         table, values = change.table, change.values
         is_needed = is_new or change.is_incomplete or change.is_move or "$row" in table.definition.patch
         if not is_needed or all(column in values for column in table.read_columns):
@@ -267,6 +279,7 @@ class Assembly:
         return (current or {}) | values
 
     def _new_item(self, draft: Draft, table: MappedTable, keys: Keys, values: Values) -> Body:
+        """Build the object for a new row, and move into it the embedded rows that have waited in its stand-in."""
         item = table.fields(values) | {child.name: child.empty() for child in table.children}
         if table.children and (orphans := self._space.get(orphans_id(table, keys))).body is not None:
             item |= {name: value for name, value in orphans.body.items() if name != "@metadata"} | table.fields(values)
@@ -277,9 +290,11 @@ class Assembly:
     def _orphan(
         self, draft: Draft, item: Body, table: MappedTable, keys: Keys, dropped: frozenset[MappedTable]
     ) -> None:
-        """Keep the embedded rows of an item that goes."""
+        """Move the embedded rows of a deleted row to a stand-in, except those of the `dropped` tables."""
         for child in table.children:
-            is_dropped = all(each in dropped for each in child.walk()) or child.definition.on_delete.ignore_deletes
+            is_dropped = (
+                all(descendant in dropped for descendant in child.walk()) or child.definition.on_delete.ignore_deletes
+            )
             if child.items(item) and not is_dropped:
                 orphans = self._space.get(orphans_id(table, keys))
                 orphans.body, orphans.is_changed = orphans.body or _stand_in(table, keys), True
@@ -287,22 +302,24 @@ class Assembly:
                 self._carry(draft, orphans, f"{attachment_prefix(table, keys)}{child.name}/")
 
     def _carry(self, source: Draft, target: Draft, prefix: str) -> None:
+        """Copy the attachments whose names have a prefix from one draft to another."""
         target.attachments |= {name: self._space.content(source, name) for name in source.attachment_names(prefix)}
 
     def _finish(self, draft: Draft, table: MappedTable, keys: Keys, values: Values, old_json: bytes) -> None:
+        """Write the attachments of a row that has been put, and run its table's script."""
         draft.is_changed = True
-        for each in table.attachments:
-            if each.column in values:
-                value = values[each.column]
-                content = None if value is None else table.content(each.column, value)
-                draft.attachments[attachment_prefix(table, keys) + each.name] = content
+        for attachment in table.attachments:
+            if attachment.column in values:
+                value = values[attachment.column]
+                content = None if value is None else table.content(attachment.column, value)
+                draft.attachments[attachment_prefix(table, keys) + attachment.name] = content
         if table.definition.patch:
             self._space.patch(draft, table.definition.patch, table.row_json(values), old_json)
             self._indexes.clear()  # the document consists of new objects
 
 
 def orphans_prefix(root: MappedTable, key: Key | None = None) -> str:
-    """Of the ids of all stand-ins of a collection, or of one document."""
+    """Return the prefix of the ids of all stand-ins of a collection, or of those for one document."""
     prefix = orphans_prefix_of(root.collection)
     return prefix if key is None else f"{prefix}{_hash(normal_key(root, key))}/"
 
@@ -312,7 +329,7 @@ def orphans_prefix_of(collection: str) -> str:
 
 
 def orphans_id(table: MappedTable, keys: Keys) -> str:
-    place = [(each.name, normal_key(each, key)) for each, key in zip(table.chain, keys, strict=True)]
+    place = [(member.name, normal_key(member, key)) for member, key in zip(table.chain, keys, strict=True)]
     return orphans_prefix(table.root, keys[0]) + _hash(place)
 
 
@@ -321,6 +338,7 @@ def _hash(value: object) -> str:
 
 
 def normal_key(table: MappedTable, key: Key) -> Key:
+    """Return the one spelling that a key shares with all keys that PostgreSQL takes for equal."""
     if table.has_free_scale:
         return _shortest(table, key)
     return tuple(map(lower, key)) if table.is_caseless else key
@@ -341,6 +359,7 @@ def _is_same(table: MappedTable, item: Body, keys: Keys) -> bool:
 
 
 def _slot(table: MappedTable, key: Key) -> str:
+    """Return the name under which an item is found among its siblings. Two items cannot share one."""
     name = ("," if table.definition.type == "Map" else "\0").join(key)
     return name if table.definition.case_sensitive_keys else lower(name)
 
@@ -351,11 +370,14 @@ def _stand_in(table: MappedTable, keys: Keys) -> Body:
 
 
 def attachment_prefix(table: MappedTable, keys: Keys) -> str:
-    return "".join(f"{document_id(each.name, key)}/" for each, key in zip(table.chain[1:], keys[1:], strict=True))
+    return "".join(f"{document_id(member.name, key)}/" for member, key in zip(table.chain[1:], keys[1:], strict=True))
 
 
 def _may_be_relocation(change: Change) -> bool:
-    """A row that goes to another partition or inheriting table with its key arrives as a delete and an insert."""
+    """Return whether a delete may be the first half of a move between the tables that hold a source table's rows.
+
+    A row that goes to another partition or inheriting table with its key arrives as a delete and an insert.
+    """
     table = change.table
     is_plain_delete = change.keys is None and not change.is_move and not table.definition.on_delete.patch
     return is_plain_delete and not table.is_unique and len(table.source.members) > 1
@@ -368,8 +390,11 @@ def _has_additions(root: MappedTable, body: Body) -> bool:
 
 
 def _deleted_row(change: Change, item: Body) -> bytes:
-    """PostgreSQL may send only the key, and nothing for TRUNCATE. The stored item has the mapped columns."""
+    """Return the `$row` for the script of a deletion, completed from the mapped columns of the stored item.
+
+    PostgreSQL may send only the key, and sends nothing for TRUNCATE.
+    """
     table = change.table
     sent = decode(table.row_json({name: value for name, value in change.values.items() if value is not None}))
-    stored = {each.column: item.get(each.name) for each in table.definition.columns if each.type == "Default"}
+    stored = {column.column: item.get(column.name) for column in table.definition.columns if column.type == "Default"}
     return encode(dict.fromkeys(table.types) | stored | sent)

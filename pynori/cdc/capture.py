@@ -43,13 +43,15 @@ _INVALID_BYTES = ("22021", "22P05")
 
 @dataclass(frozen=True, slots=True)
 class Plan:
+    """What one run of a CDC sink has to do, as the cluster has recorded it."""
+
     name: str  # of the state document
     sink: Sink
     address: SqlAddress
     names: Names
-    generation: int
-    is_reset: bool  # it has run in another generation
-    has_run: bool  # in this generation, on any member
+    generation: int  # counts up when the task is reset
+    is_reset: bool  # the task has run in another generation
+    has_run: bool  # the task has run in this generation, on any member
     discards: int = 0  # how often a user has discarded its failures
 
 
@@ -60,7 +62,7 @@ class Capture:
         self._sparing = validity.Sparing(plan.sink.skip_initial_load, plan.discards)
 
     async def run(self) -> None:
-        """Until it is cancelled. Raises: TooManyFailures, PynoriError."""
+        """Run the capture in its thread until this call is cancelled. Raises: TooManyFailures, PynoriError."""
         ended: concurrent.futures.Future[None] = concurrent.futures.Future()
         ended.set_running_or_notify_cancel()
         threading.Thread(target=self._work, args=[ended], name="pynori-cdc", daemon=True).start()
@@ -150,6 +152,7 @@ class Capture:
         raise SourceChanged
 
     def _free_slot(self, session: Session) -> Slot | None:
+        """Wait until no process reads the task's slot, and return the slot, or None if there is none."""
         name = self._plan.names.slot
         for _ in range(_RELEASE_TRIES):
             slot = slots.read_slot(session, name)
@@ -164,7 +167,10 @@ class Capture:
         self, session: Session, replication: Session, slot: Slot | None, before: State | None,
         roots: Sequence[MappedTable], loader: Loader,
     ) -> None:  # fmt: skip
-        """A new task, or one that is reset, or a member that has not received the state."""
+        """Create the state and plan the load of all tables.
+
+        This is for a new task, one that is reset, and a member that has not received the state.
+        """
         plan, writer = self._plan, self._writer
         writer.call(writer.surroundings.register_slot())
         self._set_up(session, plan_setup(session, roots, plan.names.publication))
@@ -226,6 +232,7 @@ class Capture:
     def _resume(
         self, session: Session, replication: Session, state: State, roots: Sequence[MappedTable], loader: Loader
     ) -> None:
+        """Go on from a stored state, and plan a new load of the collections that cannot be kept."""
         plan, writer = self._plan, self._writer
         writer.call(writer.surroundings.register_slot())
         writer.state, stored = state, state.json()
@@ -293,7 +300,7 @@ class Capture:
         return current
 
     def _set_up(self, session: Session, setup: Setup) -> None:
-        """The cluster knows of each alteration before it is made."""
+        """Run the steps that prepare the source, after recording their alterations in the cluster."""
         writer = self._writer
         if alterations := [step.alteration for step in setup.steps if step.alteration is not None]:
             oids = {alteration.oid for alteration in writer.surroundings.alterations()}
@@ -311,7 +318,7 @@ class Capture:
             del writer.failures[id]
 
     def _retry_failures(self, roots: Sequence[MappedTable]) -> None:
-        """Their documents are read again before the stream goes on. Until then the state remembers them."""
+        """Schedule the failed documents to be read again before the stream goes on. The state lists them meanwhile."""
         writer, by_collection = self._writer, {root.collection: root for root in roots}
         failures, writer.failures = writer.failures, {}
         for id, failure in failures.items():

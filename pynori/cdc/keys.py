@@ -125,7 +125,10 @@ def spellings(number: str) -> list[str]:
 
 
 def _scale(key: KeyType) -> int:
-    """The modifier has it in 11 bits with a sign. A negative scale prints no fraction."""
+    """Return the scale of a `numeric` column, or 0 if it is negative, since that prints no fraction.
+
+    The type modifier holds the scale in its low 11 bits, with a sign.
+    """
     bits = (key.modifier - _MODIFIER_OFFSET) & 0x7FF
     return bits if bits < 0x400 else 0
 

@@ -22,15 +22,25 @@ from pynori.sql.postgresql import Session
 # Row-level security would hide rows from a load that replication sends. Turned off, it makes such a read an error.
 READ_SETTINGS = "SET row_security = off; SET statement_timeout = 0"
 ROW_SECURITY_ADVICE = "Give the task's user BYPASSRLS, or connect as a user to whom no policy applies."
-# The column is as old as the snapshot, and the function tells of the present.
+# This finds a table that was rewritten after the snapshot: `relfilenode` is read from the snapshot, while
+# pg_relation_filenode() returns the current value.
 _REWRITTEN = """
 SELECT oid FROM pg_class WHERE oid = ANY(ARRAY(SELECT json_array_elements_text($1)::oid))
 AND relfilenode <> COALESCE(pg_relation_filenode(oid), 0) LIMIT 1
 """
-_PLAIN_BATCH_COUNT = 3  # plain rows are so cheap that the hand-over of a commit would outweigh those of one batch
+# Plain rows (see plain.py) are read this many batches at a time. They are so cheap to convert that handing a commit to
+# the event loop would cost more than one batch of them.
+_PLAIN_BATCH_COUNT = 3
 
 
 class Loader:
+    """Reads rows from the source's tables and writes them through a Writer.
+
+    A reload ends with a sweep, which deletes the leftovers: the documents that the load has not written. A collection
+    is shared if another CDC sink fills it too, and is then never swept. `sparing` records the warning that a collection
+    may be stale.
+    """
+
     def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable], sparing: Sparing) -> None:
         self._session, self._writer, self._roots = session, writer, roots
         self._sparing = sparing
@@ -68,6 +78,7 @@ class Loader:
             writer.commit()
 
     def fetch(self, table: MappedTable, keys: Keys) -> Values | None:
+        """Read the current values of one row from the source, or return None if it has no such row."""
         parts: dict[str, tuple[str, list[str]]] = {}  # by column: an expression of it, and its possible values
         for level, key in enumerate(keys):
             for column, expression, part in zip(table.places[level], table.compared(level), key, strict=True):
@@ -91,22 +102,22 @@ class Loader:
                     writer.failures.pop(document_id(root.collection, key), None)
                 self._refresh(root, keys)
         done = set(taken)
-        writer.state.refreshing = [each for each in writer.state.refreshing if each not in done]
+        writer.state.refreshing = [document for document in writer.state.refreshing if document not in done]
         writer.commit()
 
     def _refresh(self, root: MappedTable, keys: list[Key]) -> None:
         keys = valid_keys(self._session, root, keys)
         if not keys:
             return
-        found: set[Key | None] = set()
+        keys_with_rows: set[Key | None] = set()
         for table in root.walk():
             for piece in self._read(table, among(self._session, table, keys)):
                 changes = _changes(table, piece)
-                found.update(root.key(each.values, root.places[0]) for each in changes if table is root)
+                keys_with_rows.update(root.key(change.values, root.places[0]) for change in changes if table is root)
                 self._writer.write(changes)
             if table is root:
                 dropped = frozenset(root.walk())
-                gone = self._without_rows(root, [key for key in keys if key not in found])
+                gone = self._without_rows(root, [key for key in keys if key not in keys_with_rows])
                 self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in gone])
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
 
@@ -125,13 +136,20 @@ class Loader:
         return [key for key in keys if key in absent]
 
     def _lock(self, table: MappedTable) -> None:
-        """A table that was rewritten after the snapshot looks empty in it. The next run goes on in a newer one."""
+        """Take a share lock on a table with an empty SELECT, and raise SourceChanged if it was rewritten meanwhile.
+
+        A table that was rewritten after the snapshot looks empty in it. The next run goes on in a newer snapshot.
+        """
         self._session.query(table.select(table.place_columns, "true") + " LIMIT 0", patient=True)
         if self._session.value(_REWRITTEN, json_text([member.oid for member in table.source.members])):
             raise SourceChanged
 
     def _begin(self, root: MappedTable, collection: CollectionState, progress: TableState) -> None:
-        """A load knows the documents that it has not written by their etags, which hold on one instance only."""
+        """Prepare the load of a root table: note where a reload starts, and delete the stand-ins of earlier loads.
+
+        `collection.sweep` is the database's id and its last etag at that start. Documents that are still no newer at
+        the end are leftovers. Etags hold on one instance only, so on another one the reload starts again.
+        """
         database = self._writer.database
         if collection.is_reload and (collection.sweep is None or collection.sweep[0] != database.id):
             collection.sweep, progress.last_key_values = (database.id, database.last_etag), None
@@ -139,6 +157,7 @@ class Loader:
             delete_all(self._writer, [orphans_prefix(root)])
 
     def _sweep(self, root: MappedTable, etag: int) -> None:
+        """Delete the documents that a reload has not written since `etag`. In a shared collection, only warn."""
         writer, dropped = self._writer, frozenset(root.walk())
         if not writer.is_shared(root):
             for keys in self._leftovers(root, etag):
@@ -147,21 +166,27 @@ class Loader:
             self._sparing.note(writer, root, f"a reload has kept the documents without a row, since {SHARED}")
 
     def _etag_of_earlier_documents(self, root: MappedTable, progress: TableState) -> int | None:
-        """None: the collection is empty, or the load has written some of its documents already."""
+        """Return the etag up to which documents are older than this load.
+
+        Return None if the collection is empty, or if the load has written some of its documents already.
+        """
         database = self._writer.database
         if progress.last_key_values is None and count_documents(database, f"{root.collection}/", 1):
             return database.last_etag
         return None
 
     def _warn_of_leftovers(self, root: MappedTable, etag: int) -> None:
-        """A first load deletes nothing, since the documents that it finds are not the task's."""
+        """Warn of documents for which a first load has found no row. They are not the task's, so they stay."""
         if root.definition.on_delete.ignore_deletes or self._writer.is_shared(root):
             return
         if count := sum(map(len, self._leftovers(root, etag))):
             self._sparing.note(self._writer, root, f"the first load has found no row for {count} of its documents")
 
     def _warn_of_former_keys(self, root: MappedTable, etag: int) -> None:
-        """Such documents are never deleted, since they may also be the application's."""
+        """Warn of documents whose ids seem to come from an earlier mapping of the key.
+
+        They are never deleted, since they may also be the application's.
+        """
         if self._writer.is_shared(root):
             return
         pages = documents(self._writer.database, f"{root.collection}/", etag)
@@ -181,7 +206,10 @@ class Loader:
             yield [key for key in keys if key]
 
     def _read(self, table: MappedTable, condition: str, batch_count: int = 1) -> Iterator[Piece]:
-        """In the order of their places, so that a document is written once for each embedded table."""
+        """Read the rows that meet a condition in pieces, each of which is a list of columns.
+
+        The rows are sorted by their keys, root first, so that a document is written once for each embedded table.
+        """
         parents = [f"{sql_names([column])} IS NOT NULL" for place in table.places[:-1] for column in place]
         statement = table.select(table.read_columns, " AND ".join([condition, *parents]))
         statement += f" ORDER BY {sql_names(table.place_columns)}"
@@ -189,13 +217,14 @@ class Loader:
         return self._session.copy(statement, width, rows_max, limits.CDC_BATCH_SIZE_BYTES)
 
     def _load_table(self, table: MappedTable, progress: TableState) -> None:
-        """The next piece is read and converted while the last one is committed."""
+        """Load a table from where `progress` stands. The next piece is converted while the last one is committed."""
         writer, condition = self._writer, "true"
         progress.key_columns = table.place_columns
         if progress.last_key_values is not None:
             last = ", ".join(map(self._session.literal, progress.last_key_values))
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
         is_plain = plain.is_plain(table)
+        # The commit under way, its piece, and the key that `progress` had before that piece.
         running: tuple[Future[int], Piece, list[str] | None] | None = None
         for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):
             batch = plain.new_documents(table, piece) if is_plain and table.parent is None else None
@@ -215,6 +244,7 @@ class Loader:
     def _settle(
         self, table: MappedTable, progress: TableState, running: tuple[Future[int], Piece, list[str] | None] | None
     ) -> None:
+        """Wait for the commit of a plain piece. If it is refused, write the piece again by the general path."""
         if running is not None:
             commit, piece, before = running
             try:
@@ -267,6 +297,7 @@ def _changes(table: MappedTable, piece: Piece) -> list[Change]:
 
 
 def _advance(table: MappedTable, progress: TableState, piece: Piece, count: int) -> None:
+    """Record the key of the last of `count` rows of a piece as the point after which the load resumes."""
     last = [piece[table.read_columns.index(column)][count - 1] for column in table.place_columns]
     if None not in last:
         progress.last_key_values = [value or "" for value in last]

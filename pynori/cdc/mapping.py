@@ -45,16 +45,19 @@ class Change:
     values: Values  # may lack columns
     keys: Keys | None = None  # None: they follow from the values
     is_delete: bool = False
-    is_load: bool = False  # the embedded rows of its document follow
+    is_load: bool = False  # the row comes from a load, so the embedded rows of its document follow
     is_move: bool = False  # one half of an update that has changed the place
     is_new: bool = False  # the row did not have this place before
     is_incomplete: bool = False  # what `values` lacks may have changed
     dropped: frozenset[MappedTable] = frozenset()  # tables whose rows go together with this one
-    position: Any = None  # its producer's
+    position: Any = None  # where the change is in the replication stream; None for a row read from a table
 
 
 class MappedTable:
-    """Raises OperationFailed if the source does not fit the definition."""
+    """A root or embedded table of the definition, with its columns and types in the source.
+
+    Creating one raises OperationFailed if the source does not fit the definition.
+    """
 
     def __init__(
         self, definition: Table, parent: MappedTable | None, sources: Mapping[tuple[str, str], SourceTable],
@@ -64,6 +67,7 @@ class MappedTable:
             raise OperationFailed(f"the source has no table '{'.'.join(definition.source)}'")
         self.definition, self.parent, self.source = definition, parent, sources[definition.source]
         self.root: MappedTable = self if parent is None else parent.root
+        # The tables from the root down to this one. A level is an index into this list.
         self.chain: list[MappedTable] = [self] if parent is None else [*parent.chain, self]
         self.name = definition.property_name
         self.path: str = definition.collection_name if parent is None else f"{parent.path}.{self.name}"
@@ -75,30 +79,38 @@ class MappedTable:
         self.used_columns = list(dict.fromkeys([*self.place_columns, *(c.column for c in definition.columns), *linked]))
         self._check_columns()
         self.read_columns = list(self.types) if "$row" in definition.patch else self.used_columns
-        self.attachments = [each for each in definition.columns if each.type == "Attachment"]
+        self.attachments = [declared for declared in definition.columns if declared.type == "Attachment"]
         self.properties = [(c.column, c.name, self._converter(c)) for c in definition.columns if c.type != "Attachment"]
-        names = {each.column: each.name for each in definition.columns if each.type == "Default"}
+        names = {declared.column: declared.name for declared in definition.columns if declared.type == "Default"}
         self._key_properties = [names[column] for column in definition.primary_key_columns]
-        self.is_caseless = all(self.types[each].name in _CASELESS_TYPES for each in definition.primary_key_columns)
+        # Whether keys that differ only in case belong to the same row.
+        self.is_caseless = all(
+            self.types[declared].name in _CASELESS_TYPES for declared in definition.primary_key_columns
+        )
         unique_keys = self.source.unique_keys if len(self.source.published_members) == 1 else ()
+        # Whether the source guarantees that no two rows have the same place.
         self.is_unique = any(set(key) <= set(self.place_columns) for key in unique_keys)
-        self._key_types = {each.name: KeyType(types[each.type_oid], each.modifier) for each in self.source.columns}
-        # For each column of its own key, whether it is a `numeric` that prints equal values in several ways.
+        self._key_types = {
+            declared.name: KeyType(types[declared.type_oid], declared.modifier) for declared in self.source.columns
+        }
+        # For each column of its own key, whether it has a free scale: it is a `numeric` that prints equal values in
+        # several ways, such as 1.0 and 1.00.
         self.free_scales = [self._key_types[column].has_free_scale for column in definition.primary_key_columns]
         self._own_key_types = [self._key_types[column] for column in definition.primary_key_columns]
         self._may_be_respelt = any(key_type.may_be_respelt for key_type in self._own_key_types)
         self.has_free_scale = any(self.free_scales)
         self.has_free_ancestor = any(ancestor.has_free_scale for ancestor in self.chain[:-1])
-        self.casts: dict[int, Casts] = {}  # by the level of an ancestor whose key it prints differently
+        # The casts that spell join columns as an ancestor's key, by the level of each ancestor that needs them.
+        self.casts: dict[int, Casts] = {}
         for level, ancestor in enumerate(self.chain[:-1]):
             if any(casts := self._casts_to(ancestor, self.places[level])):
                 self.casts[level] = casts
         self._inherited_parts = self._find_inherited_parts()
-        self.link_casts: dict[str, Casts] = {}  # the same by the property of a link
-        self.children = [MappedTable(each, self, sources, types) for each in definition.embedded_tables]
+        self.link_casts: dict[str, Casts] = {}  # the same for linked tables, by the link's property
+        self.children = [MappedTable(declared, self, sources, types) for declared in definition.embedded_tables]
 
     def walk(self) -> Iterator[MappedTable]:
-        """Parents first."""
+        """Yield this table and all that are embedded in it, parents first."""
         yield self
         for child in self.children:
             yield from child.walk()
@@ -113,12 +125,12 @@ class MappedTable:
                 self.link_casts[link.property_name] = casts
 
     def digest(self) -> str:
-        """Of what the stored documents depend on, apart from scripts."""
+        """Return a hash of the mapping and the columns on which the stored documents depend, apart from scripts."""
         shape = [
             (
                 table.path, table.source.oid, table.places, table.definition.type, table.definition.case_sensitive_keys,
                 table.definition.columns, table.definition.linked_tables,
-                [(each.number, each.type_oid) for each in table.source.columns if each.name in table.used_columns],
+                [(used.number, used.type_oid) for used in table.source.columns if used.name in table.used_columns],
             )
             for table in self.walk()
         ]  # fmt: skip
@@ -127,15 +139,15 @@ class MappedTable:
     # ---- from a row
 
     def keys(self, values: Values) -> Keys | None:
-        """None: the row refers to no parent. Raises: RowFailed."""
-        found = [self.key(values, place) for place in self.places]
+        """Return the place of a row, or None if it refers to no parent. Raises: RowFailed."""
+        keys = [self.key(values, place) for place in self.places]
         for level, casts in self.casts.items():
-            found[level] = _cast(found[level], casts)
-        if None in found[:-1]:
+            keys[level] = _cast(keys[level], casts)
+        if None in keys[:-1]:
             return None
-        if found[-1] is None:
+        if keys[-1] is None:
             raise RowFailed("its primary key has a NULL")
-        return tuple(filter(None, found))
+        return tuple(filter(None, keys))
 
     def root_key(self, values: Values) -> Key | None:
         """Return the key of the document to which a row belongs, or None if it refers to no parent."""
@@ -190,10 +202,11 @@ class MappedTable:
         return tuple(map(KeyType.respelt, self._own_key_types, key)) if self._may_be_respelt else key
 
     def approximate_key(self, key: Key) -> tuple[str | None, ...]:
+        """Return what is left of a key after a client has saved it with less precision, such as a double's."""
         return tuple(map(KeyType.approximate, self._own_key_types, key))
 
     def approximate_key_of(self, item: Body, ancestor_keys: Keys) -> tuple[str | None, ...] | None:
-        """Return None if a client has saved the item so that it could be any row."""
+        """Return the approximate key of a stored item, or None if a client has saved it so that it could be any row."""
         approximate = self.approximate_key(self.key_of(item, ancestor_keys))
         is_unknown = None in approximate or None in self._key_values(item, ancestor_keys)
         return None if is_unknown else approximate
@@ -218,7 +231,7 @@ class MappedTable:
         value = parent.get(self.name)
         if self.definition.type == "Map" and isinstance(value, dict):
             value = list(value.values())
-        return [each for each in (value if isinstance(value, list) else [value]) if isinstance(each, dict)]
+        return [item for item in (value if isinstance(value, list) else [value]) if isinstance(item, dict)]
 
     # ---- SQL
 
@@ -232,7 +245,7 @@ class MappedTable:
         return [column if cast is None else cast.sql(column) for column, cast in zip(columns, casts, strict=True)]
 
     def printed(self, column: str, key_part: str) -> list[str]:
-        """Return the values that a part of a key may be made from, for PostgreSQL. Raises: ValueError."""
+        """Return the SQL literals of a column from which a part of a key may have been made. Raises: ValueError."""
         return literals_of(self.types[column], key_part)
 
     def _casts_to(self, parent: MappedTable, columns: Sequence[str]) -> Casts:
@@ -251,9 +264,10 @@ class MappedTable:
         }
 
     def _parent_places(self) -> list[tuple[str, ...]]:
-        """Join columns end with the key of the parent. They may begin with those of all further ancestors.
+        """Return, for each ancestor from the root down, the columns of this table that refer to its key.
 
-        If they do not, the table has the columns by which its parent refers to these.
+        `JoinColumns` list either the keys of all ancestors, root first, or only the parent's key. In the second case,
+        this table must refer to the further ancestors by the same column names as its parent does.
         """
         if self.parent is None:
             return []
@@ -298,8 +312,8 @@ class MappedTable:
 
 
 def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:
-    """Raises: OperationFailed."""
-    sources = read_tables(session, {each.source for table in tables for each in table.walk()})
+    """Bind the root tables of a definition to the source's catalog. Raises: OperationFailed."""
+    sources = read_tables(session, {member.source for table in tables for member in table.walk()})
     types = column_types(session, (column.type_oid for source in sources.values() for column in source.columns))
     roots = [MappedTable(table, None, sources, types) for table in tables]
     by_collection = {root.collection.lower(): root for root in roots}

@@ -44,7 +44,7 @@ def count_documents(database: Database, prefix: str, count_max: int) -> int:
 
 
 def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
-    """None: the document is not made from a row, since its id does not follow from its properties."""
+    """Return the key of the row from which a document was made, or None if its id does not fit its properties."""
     if lower(id[: len(root.collection) + 1]) != lower(root.collection) + "/":
         return None
     key = key_in_id(root, id)
@@ -101,7 +101,7 @@ def refresh_conflicts(
     ):
         after, batch = ids[-1], Batch()
         for id in ids:
-            bodies = [decode(each.json) for each in database.conflicts(id) if each.json is not None]
+            bodies = [decode(version.json) for version in database.conflicts(id) if version.json is not None]
             for root, body in itertools.product(roots, bodies):
                 if id.startswith(orphans_prefix(root)):
                     writer.schedule_refresh(root, tuple(body["@metadata"][PLACE][1][0]))
@@ -118,15 +118,15 @@ def refresh_conflicts(
 def _page(
     database: Database, prefix: str, after: str, etag_max: int | None
 ) -> tuple[list[tuple[str, Body]], str | None]:
-    """With the id after which the next page begins; None: there is none."""
+    """Return one page of `documents`, and the id after which the next begins, or None after the last page."""
     page, size_bytes = [], 0
     with closing(database.snapshot()) as snapshot:
-        for count, each in enumerate(snapshot.by_prefix(prefix, start_after=after), 1):
-            if etag_max is None or each.etag <= etag_max:
-                page.append((each.id, decode(each.json)))
-                size_bytes += each.size_bytes
+        for count, document in enumerate(snapshot.by_prefix(prefix, start_after=after), 1):
+            if etag_max is None or document.etag <= etag_max:
+                page.append((document.id, decode(document.json)))
+                size_bytes += document.size_bytes
             if count >= limits.CDC_BATCH_ROWS_MAX or size_bytes >= limits.CDC_BATCH_SIZE_BYTES:
-                return page, each.id
+                return page, document.id
     return page, None
 
 
@@ -135,7 +135,7 @@ def _is_of(root: MappedTable, body: Body) -> bool:
 
 
 def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
-    """Of the table's rows in a document."""
+    """Yield the `Keys` of each row of a table that a document or a stand-in holds."""
     keys: Keys
     if id.startswith(ORPHANS):
         path, stored = body["@metadata"][PLACE]
@@ -146,7 +146,7 @@ def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
         keys = (key,)
     else:
         return
-    found = [(keys, body)]
-    for each in table.chain[len(keys) :]:
-        found = [((*above, each.key_of(item, above)), item) for above, parent in found for item in each.items(parent)]
-    yield from (keys for keys, _ in found)
+    rows = [(keys, body)]
+    for member in table.chain[len(keys) :]:
+        rows = [((*above, member.key_of(item, above)), item) for above, parent in rows for item in member.items(parent)]
+    yield from (keys for keys, _ in rows)

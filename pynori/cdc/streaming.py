@@ -33,7 +33,9 @@ from pynori.errors import OperationFailed, SqlFailed
 from pynori.sql.connections import SILENCE_SECONDS
 from pynori.sql.postgresql import Session
 
-Position = tuple[int, int, int]  # the end of a transaction; the commit of the next, and a count of its changes
+# A position in the stream: the LSN at which the last whole transaction ends, the commit LSN of the next transaction,
+# and how many changes of that one come before the position.
+Position = tuple[int, int, int]
 _BUSY_TICK_MS, _IDLE_TICK_MS = 200, 2_000
 
 
@@ -53,6 +55,11 @@ class Activity:
 
 
 class Stream:
+    """Reads the messages of a replication connection, and writes their changes in batches.
+
+    Changes wait in `_changes` until they are flushed. Between messages, a tick confirms the slot and checks the source.
+    """
+
     def __init__(
         self, session: Session, replication: Session, names: Names, roots: Sequence[MappedTable], writer: Writer,
         loader: Loader, activity: Activity, sparing: validity.Sparing,
@@ -67,29 +74,35 @@ class Stream:
         for table in (table for root in roots for table in root.walk()):
             for member in table.source.published_members:
                 self._tables.setdefault(member.oid, []).append(table)
+        # For each root table, the LSN of its load. Earlier transactions are in the loaded rows already.
         self._since = {root: parse_lsn(writer.state.collections[root.collection].since_lsn) for root in roots}
         self._columns: dict[int, list[str]] = {}  # by oid, of the rows that follow
         self._incomplete: dict[int, set[MappedTable]] = {}  # by oid, the tables that need more than those columns
         self._described = (0, 0, 0)  # the oid of the last relation, and the commit and count at which it came
-        self._partitions: list[tuple[MappedTable, pgoutput.Relation]] = []  # if a row follows, and not a TRUNCATE
-        self._mark = ""  # of the transaction that is arriving
+        # The partitions that were just described. They are checked if a row follows, but not for a TRUNCATE.
+        self._partitions: list[tuple[MappedTable, pgoutput.Relation]] = []
+        self._mark = ""  # identifies the transaction that is arriving
         assert isinstance(writer.state.history, History)
         self._history = writer.state.history
         # The commit and the mark of the last applied transaction, and of the whole ones that wait.
         self._transactions = [(parse_lsn(self._history.commit_lsn), self._history.transaction)]
+        # The commit LSN of a transaction that an earlier run applied in part, and how many of its changes to skip.
         self._skipped = parse_lsn(writer.state.partial[0]), writer.state.partial[1]
         self._end_lsn = parse_lsn(writer.state.last_lsn)  # of the last whole transaction
         self._commit_lsn = self._count = 0  # of the transaction that is arriving; 0: none
         self._committed_at = 0.0
         self._changes: list[Change] = []
-        self._whole_count = self._size_bytes = 0  # the changes of whole transactions come first
-        self._unconfirmed: deque[tuple[int, int]] = deque()  # etag, position
+        # `_whole_count` is how many of the waiting changes, from the first on, belong to whole transactions.
+        self._whole_count = self._size_bytes = 0
+        # The etag and the LSN of each commit that the slot has not been told of, oldest first.
+        self._unconfirmed: deque[tuple[int, int]] = deque()
+        # Another instance of the database may have applied the changes before `_repeat_lsn` already.
         self._confirmed_lsn = self._repeat_lsn = 0
         self._heard_ms = self._sent_ms = self._written_ms = self._checked_ms = self._now_ms()
         self._tick_ms, self._conflict_count = self._now_ms() + _BUSY_TICK_MS, 0
 
     def run(self) -> None:
-        """Until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
+        """Follow the stream until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
         writer = self._writer
         self._duplicates.search_all()
         self._activity.duplicate_warnings = self._duplicates.warnings()
@@ -147,7 +160,10 @@ class Stream:
             self._count += 1
 
     def _take_relation(self, relation: pgoutput.Relation) -> None:
-        """The catalog shows only the present. These messages show a change that has been reverted since."""
+        """Note the columns of the rows that follow, and check them against the mapping.
+
+        The catalog shows only the present, while these messages also show a change that has been reverted since.
+        """
         oid, names = relation.oid, [name for name, _ in relation.columns]
         before, self._described = self._described, (oid, self._commit_lsn, self._count)
         tables = self._tables.get(oid, [])
@@ -175,7 +191,7 @@ class Stream:
             is_incomplete = table in self._incomplete[oid]
             if is_incomplete and not set(table.place_columns) <= set(columns):
                 raise OperationFailed(f"earlier changes of '{table.source.title}' lack a key column. Reset the task.")
-            is_move = bool(old and new and any(old.get(each) != new.get(each) for each in table.place_columns))
+            is_move = bool(old and new and any(old.get(column) != new.get(column) for column in table.place_columns))
             if old is not None and (new is None or is_move):
                 self._changes.append(Change(table, old, is_delete=True, is_move=is_move, position=position))
             if new is not None:
@@ -198,18 +214,24 @@ class Stream:
                 truncate(self._writer, root, oids)
 
     def _current(self, tables: Iterable[MappedTable]) -> list[MappedTable]:
-        """Those whose load has not seen the transaction that is arriving."""
+        """Return those of the tables whose load has not seen the transaction that is arriving."""
         return [table for table in tables if self._commit_lsn >= self._since[table.root]]
 
     def _note_transaction(self) -> None:
-        """Of several transactions after the last waiting change, only the latest can be the last applied one."""
+        """Add the transaction that has just ended to those that the state may name as the last applied one.
+
+        Of several transactions after the last waiting change, only the latest can be the last applied one.
+        """
         last_change_lsn = self._changes[-1].position[1] if self._changes else 0
         if self._transactions[-1][0] > last_change_lsn:
             self._transactions.pop()
         self._transactions.append((self._commit_lsn, self._mark))
 
     def _fetch(self, table: MappedTable, keys: Keys) -> Values | None:
-        """Without a row, its document is read again later."""
+        """Read a row from the source, or return None while queries do not see all streamed transactions yet.
+
+        After None, the row's document is read again later.
+        """
         return self._loader.fetch(table, keys) if self._visibility.is_complete() else None
 
     # ---- commits
@@ -230,6 +252,7 @@ class Stream:
         self._history.commit_lsn = format_lsn(applied_lsn)
 
     def _flush(self, count: int) -> None:
+        """Write the first `count` waiting changes."""
         if count:
             writer = self._writer
             writer.is_repeat = self._changes[0].position[0] < self._repeat_lsn
@@ -237,12 +260,12 @@ class Stream:
             del self._changes[:count]
             del self._transactions[:-1]
             self._whole_count = 0
-            self._size_bytes = sum(len(value or "") for each in self._changes for value in each.values.values())
+            self._size_bytes = sum(len(value or "") for change in self._changes for value in change.values.values())
             self._activity.lag_seconds = max(0.0, writer.clock.now().timestamp() - self._committed_at)
             self._tick_ms = min(self._tick_ms, self._now_ms() + _BUSY_TICK_MS)
 
     def _keep_up(self) -> None:
-        """Pass WAL that has nothing for this task."""
+        """Write the whole transactions that wait, and move the state past WAL that has nothing for this task."""
         self._flush(self._whole_count)
         if not self._changes and not self._commit_lsn and self._end_lsn > parse_lsn(self._writer.state.last_lsn):
             self._advance(0)
@@ -259,6 +282,7 @@ class Stream:
             self._confirm(always=True)
 
     def _confirm(self, *, always: bool) -> None:
+        """Confirm the slot up to what all members have. always: send a status even if that has not advanced."""
         before = self._confirmed_lsn
         if self._unconfirmed:
             etag = self._writer.call(self._writer.surroundings.replicated_etag())
@@ -317,7 +341,10 @@ class Stream:
     # ---- what makes the documents stale
 
     def _check_source(self) -> None:
-        """Replication does not tell of migrations, nor of a table that is dropped or no longer published."""
+        """Raise SourceChanged if the tables or the publication have changed.
+
+        Replication does not tell of migrations, nor of a table that is dropped or no longer published.
+        """
         session, writer, publication = self._session, self._writer, self._names.publication
         undo_harmful(session, publication, writer.surroundings.alterations())
         known = {table.definition.source: table.source for tables in self._tables.values() for table in tables}
@@ -363,7 +390,10 @@ class Stream:
         self._writer.commit()
 
     def _warn_of_unrecognized(self, table: MappedTable, document_id: str) -> None:
-        """The commit that follows stores the warning. Reading the document again would drop what others have added."""
+        """Warn that a document has an item whose key a client has changed. The next commit stores the warning.
+
+        The document is not read again, since that would drop what others have added to it.
+        """
         state = self._writer.state
         if not self._sparing.is_noted(state, table.root):
             reason = (
@@ -374,6 +404,7 @@ class Stream:
             self._activity.staleness_warnings = self._sparing.warnings(state)
 
     def _reload(self, table: MappedTable, reason: str) -> NoReturn:
+        """End the run so that the next one reloads a table's collection, or fail if only a reset may do that."""
         self._flush(self._whole_count)
         reason = f"table '{table.source.title}': {reason}"
         if self._sparing.applies_to(table.root):

@@ -31,10 +31,15 @@ class Sparing:
     discards: int  # how often a user has discarded the task's failures
 
     def applies_to(self, root: MappedTable) -> bool:
-        """With a patch of an embedded table, a load removes the properties that are not mapped."""
+        """Return whether a reload of a root table could lose data.
+
+        A skipped initial load allows documents without a row. With a patch of an embedded table, a load removes the
+        properties that are not mapped.
+        """
         return self.skips_initial_load or any(table.definition.patch for table in root.walk() if table is not root)
 
     def note(self, writer: Writer, root: MappedTable, reason: str) -> None:
+        """Log and store the warning that a collection may be stale. It holds until `discards` changes."""
         log.warn("cdc", f"the collection '{root.collection}' may be stale: {reason}", db=writer.database.name)
         writer.state.collections[root.collection].staleness = self.discards, reason
 
@@ -43,7 +48,7 @@ class Sparing:
         return staleness is not msgspec.UNSET and staleness[0] == self.discards
 
     def warnings(self, state: State) -> tuple[str, ...]:
-        """Return one for each collection that may be stale."""
+        """Return a warning for each collection that may be stale."""
         return tuple(
             f"the collection '{name}' may be stale ({collection.staleness[1]})"
             for name, collection in state.collections.items()
@@ -79,7 +84,10 @@ def invalidate(writer: Writer, root: MappedTable, reason: str) -> None:
 
 
 def _why_stale_in_version_1_0(writer: Writer, table: MappedTable) -> str:
-    """Whoever writes a state without fingerprints reads no inheriting tables, and compares keys as they print."""
+    """Return why a table that a state of version 1.0 describes has to be loaded again, or "".
+
+    Whoever writes a state without fingerprints reads no inheriting tables, and compares keys as they print.
+    """
     if len(table.source.published_members) > 1:
         return "the rows of the tables that inherit from it are missing"
     has_orphans = table.has_free_scale and count_documents(writer.database, orphans_prefix(table.root), 1)

@@ -39,7 +39,7 @@ class Draft:
     stored_attachments: dict[str, str] = field(default_factory=dict)  # names, by their lower case
     attachments: dict[str, Content | None] = field(default_factory=dict)  # to be written; None: deleted
     is_changed: bool = False
-    deleted: Body | None = None  # what it was when it was last deleted
+    deleted: Body | None = None  # the body that the document had when it was last deleted
 
     def delete(self) -> None:
         self.deleted, self.body, self.is_changed = self.body or self.deleted, None, True
@@ -51,7 +51,10 @@ class Draft:
 
 
 class Workspace:
-    """Its methods block. After RowFailed it is in an unknown state."""
+    """Caches documents as drafts and builds the batch that writes them.
+
+    Its methods block. After RowFailed it is in an unknown state.
+    """
 
     def __init__(self, database: Database, *, is_test: bool = False) -> None:
         """is_test: it is never written."""
@@ -60,15 +63,16 @@ class Workspace:
         self.output: list[str] = []
         self._is_test = is_test
         self._drafts: dict[bytes, Draft] = {}
+        # The commands of scripts on extensions, such as counters and time series.
         self._orders: list[ExtensionCommand] = []
-        self._last_number = 0  # in ids that scripts have completed
+        self._last_number = 0  # the last number that a script gave to an id such as `users/`
 
     def get(self, id: str) -> Draft:
-        """Of the versions of a conflict it takes the latest that is not a deletion."""
+        """Return the draft of a document. Of a conflict, it holds the latest version that is not a deletion."""
         try:
-            found_by = key(id)
-            if (draft := self._drafts.get(found_by)) is None:
-                draft = self._drafts[found_by] = self._read(id)
+            id_key = key(id)
+            if (draft := self._drafts.get(id_key)) is None:
+                draft = self._drafts[id_key] = self._read(id)
         except BadRequest as error:
             raise RowFailed(str(error)) from None
         return draft
@@ -77,10 +81,10 @@ class Workspace:
         if name in draft.attachments:
             return draft.attachments[name]
         with closing(self.database.snapshot()) as snapshot:
-            if (found := find_attachment(snapshot, draft.id, name)) is None:
+            if (attachment := find_attachment(snapshot, draft.id, name)) is None:
                 return None
-            self.size_bytes += found.content.size_bytes
-            return read_content(snapshot, found.content), found.content_type
+            self.size_bytes += attachment.content.size_bytes
+            return read_content(snapshot, attachment.content), attachment.content_type
 
     def patch(self, draft: Draft, source: str, row: bytes, old: bytes) -> None:
         """Run a script on a document."""
@@ -104,16 +108,18 @@ class Workspace:
 
     @with_our_errors
     def batch(self, *, leaves_tombstones: bool) -> Batch:
-        """All changes but for the `uploads` and `orders`.
+        """Return a batch with all changes except the new attachments, which `uploads` gives.
 
-        leaves_tombstones: also for documents that were never stored here. Another instance may have them.
+        leaves_tombstones: leave one also for a document that was never stored here, since another instance may have it.
         """
         batch = Batch()
         for draft in self._drafts.values():
             if not draft.is_changed:
                 continue
+            # "" means that the document is not stored. None means that the write checks nothing.
             expected = draft.change_vector
             if draft.deleted is not None and expected == "" and draft.body is None and leaves_tombstones:
+                # Put the document first, so that the deletion below leaves a tombstone.
                 batch.put(draft.id, encode(draft.deleted), "")
                 expected = None
             if (draft.deleted is not None or draft.body is None) and expected != "":
@@ -124,9 +130,10 @@ class Workspace:
             for name, content in draft.attachments.items():
                 if content is None and lower(name) in draft.stored_attachments:
                     delete_attachment(draft.id, name).add(batch)
-        for order in self._orders:
-            if self.get(order.id).deleted is None or self.get(order.id).body is not None:
-                order.add(batch)
+        for command in self._orders:
+            # Commands on a document that ends up deleted are dropped.
+            if self.get(command.id).deleted is None or self.get(command.id).body is not None:
+                command.add(batch)
         return batch
 
     def uploads(self) -> Iterator[tuple[str, str, Content]]:
@@ -154,16 +161,18 @@ class Workspace:
         return draft
 
     def _call(self, draft: Draft, script: PatchScript) -> ScriptOutcome:
+        """Run a script on a draft, and run it again with other numbers if an id that it generates is taken."""
         database = self.database
         program, document = script.program(patch_realm(database.id)), encode(draft.body)
         for attempt in range(limits.IDENTITY_TRIES_MAX):
+            # Skip twice as far after each attempt that met a taken id.
             number = max(database.last_etag, self._last_number) + 2**attempt
             new_ids = NewIds(number, database.node_tag, guid())
-            given = document_input(document, draft.id, script.arguments, new_ids=new_ids)
+            script_input = document_input(document, draft.id, script.arguments, new_ids=new_ids)
             try:
                 with closing(database.snapshot()) as snapshot:
                     load = partial(self._load, snapshot)
-                    (outcome,) = call_all(database.scripts, program, [given], load, database.value_of)
+                    (outcome,) = call_all(database.scripts, program, [script_input], load, database.value_of)
             except (JavaScriptError, msgspec.DecodeError) as error:
                 raise RowFailed(f"the script failed: {error}") from None
             if isinstance(outcome, JavaScriptError):
@@ -175,6 +184,7 @@ class Workspace:
 
     @with_our_errors
     def _load(self, snapshot: DocumentSnapshot, name: str) -> bytes | None:
+        """Answer a script's request for a document or its extensions. A draft wins over the stored document."""
         if name.startswith(QUESTION):
             return answer(snapshot, name, ANSWERS)
         with suppress(BadRequest):  # no document has such an id

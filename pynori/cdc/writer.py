@@ -34,7 +34,8 @@ from pynori.sql.postgresql import Interrupt, Interrupted
 from pynori.text.filters import lower
 
 Result = TypeVar("Result")
-REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist)  # of what a commit contains
+# The errors by which the database refuses the contents of a commit.
+REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist)
 _ERROR_LENGTH_MAX = 500  # characters; the cluster stores them
 
 
@@ -53,7 +54,7 @@ class Surroundings(Protocol):
     """The server's side of a task. The coroutines run on its event loop, and raise PynoriError."""
 
     failures_max: int
-    is_working: bool | None  # the run has got somewhere
+    is_working: bool | None  # whether the run has made progress
 
     async def confirm_responsible(self) -> None:
         """Return if no other node has taken over the task."""
@@ -81,7 +82,7 @@ class Writer:
     def __init__(
         self, database: Database, clock: Clock, surroundings: Surroundings, failures: dict[str, FailedRow]
     ) -> None:
-        """Make it on the event loop."""
+        """Create the writer. This must be called on the event loop, to which it hands its commits."""
         self.database, self.clock, self.surroundings, self.failures = database, clock, surroundings, failures
         self.interrupt = Interrupt()
         self.state = State("")
@@ -99,8 +100,9 @@ class Writer:
         self._reported, self._reported_ms = dict(failures), 0.0
 
     def write(self, changes: Sequence[Change], advance: Callable[[int], None] = lambda count: None) -> None:
-        """Apply changes in as few commits as they allow. advance: puts into the state that so many are done.
+        """Apply changes in as few commits as they allow, keeping the source's transactions whole where possible.
 
+        advance: is called before each commit with the number of changes done, to record that in the state.
         Raises: TooManyFailures, and the errors of the database.
         """
         start, count, tries, may_split = 0, len(changes), 0, False
@@ -130,7 +132,8 @@ class Writer:
                 if tries > limits.CDC_WHOLE_TRIES_MAX + limits.CDC_COMMIT_TRIES_MAX:
                     raise
             except (RowFailed, *REFUSALS) as error:
-                # The workspace is spoilt. Those before the failed row go first, and halving finds a refused one.
+                # The workspace is now unusable. After RowFailed, retry with the changes before the failed row. A
+                # refused commit does not name the row, so halve the changes until it stands alone.
                 count = end - start if isinstance(error, RowFailed) else (end - start) // 2
                 may_split = True
                 if count == 0:
@@ -155,7 +158,10 @@ class Writer:
         self.after_commit()
 
     def report(self) -> None:
-        """Tell the cluster what is new. A failure goes only after the commit that has its document, or notes it."""
+        """Report failures and progress to the cluster.
+
+        A failure is removed there only after the commit that writes its document or schedules its refresh.
+        """
         self._report(dict(self.failures))
 
     def _report(self, failures: dict[str, FailedRow]) -> None:
@@ -185,7 +191,10 @@ class Writer:
         return len(self.failures) > self.surroundings.failures_max
 
     def _schedule_refreshes(self, assembly: Assembly, changes: Sequence[Change]) -> None:
-        """A later change of a failed document may have removed the cause."""
+        """Schedule the refreshes that the assembly asks for, and those of failed documents that have changed again.
+
+        A later change may have removed the cause of the failure.
+        """
         to_refresh = {(root.collection, key) for root, key in assembly.to_refresh}
         for change in changes if self.failures else ():
             key = None if change.position is None else _root_key(change)
@@ -194,6 +203,7 @@ class Writer:
         self.state.refreshing += sorted(to_refresh.difference(self.state.refreshing))
 
     def _note_contests(self, assembly: Assembly, changes: Sequence[Change]) -> None:
+        """Record where the next search for duplicate keys has to look."""
         self.reduced_tables.update(change.table for change in changes if change.is_delete)
         for table, key in assembly.contested:
             keys = self.contested_keys.setdefault(table, set())
@@ -248,7 +258,10 @@ def _is_within(changes: Sequence[Change], end: int) -> bool:
 
 
 def _end_of_commit(changes: Sequence[Change], start: int, count: int, may_split: bool) -> int:
-    """Where about `count` changes end with a transaction. may_split: the first one, if it has more."""
+    """Return the index at which a commit of about `count` changes ends, at the end of a source transaction.
+
+    may_split: if the first transaction has more changes than that, end within it.
+    """
     wanted = min(start + count, len(changes))
     if end := next((end for end in range(wanted, start, -1) if not _is_within(changes, end)), 0):
         return end

@@ -109,12 +109,13 @@ class Database:
         self.name = name
         self.options = options
         self.node_tag = options.node_tag
-        self.id_tag = options.node_tag  # ends the ids that it makes or gives ranges for
+        self.id_tag = options.node_tag  # the end of the ids that it generates or gives HiLo ranges for
         self.id = format_database_id(store.database_id)
         self._directory = directory
         self._store = store
         self._reader = DocumentReader(store)
-        # For answers in one piece. It raises the engine's errors: TooLarge for what has to be streamed.
+        # A reader for responses that are sent in one piece. It raises the engine's errors, such as TooLarge for a
+        # result that has to be streamed.
         self.bounded = DocumentReader(store, size_bytes_max=limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
         self._writer = writer or DocumentWriter(store)
         self._growth_refused: str | None = self._writer.growth_refused
@@ -129,11 +130,12 @@ class Database:
         self._snapshots: SharedWeakSet[DocumentSnapshot] = SharedWeakSet()
         self._clock = clock
         self._scripts = options.scripts or Scripts()
-        self._patches = self._new_patches() if self._owns_store else None  # a program imports it when it patches
+        # An embedding program, which owns the store, creates this on its first patch to save the import.
+        self._patches = self._new_patches() if self._owns_store else None
         # Held while a thread parses a large body for it, so that processors are left for other databases.
         self.parsing = asyncio.Semaphore(max(1, processors() // 2))
-        self.series_configuration = Configuration()  # as it was told; replaced, never changed
-        self.value_changes = 0  # how often compare-exchange values have changed while it was open, as it was told
+        self.series_configuration = Configuration()  # set from outside; replaced, never changed in place
+        self.value_changes = 0  # how many changes of compare-exchange values it has been told of since it was opened
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit)
         self.tombstones.start()
@@ -248,7 +250,7 @@ class Database:
         `cancel`. An error before `before_switch` leaves the database open, a later one leaves it closed. Its own files
         are good in both cases. `after_copy` may put off the switch.
         """
-        made = functools.partial(
+        start_compaction = functools.partial(
             Compaction, self._store, str(target), self.options.node_tag,
             allow_unsafe_filesystem=self.options.allow_unsafe_filesystem,
         )  # fmt: skip
@@ -256,7 +258,7 @@ class Database:
         self.tombstones.hold("compaction", 0)
         try:
             await self.tombstones.purge()  # drops nothing; a purge that is on its way ends before it
-            compaction: Compaction = await _in_thread(made)
+            compaction: Compaction = await _in_thread(start_compaction)
         except BaseException:
             self.tombstones.release("compaction")
             raise
@@ -300,7 +302,7 @@ class Database:
 
     @with_our_errors
     def position(self, name: str) -> int:
-        """The number that `Batch.set_position` noted last under a name; 0: none. It says how far one has read."""
+        """Return the number that `Batch.set_position` last stored under a name, such as a reader's etag, or 0."""
         return self._store.position(name)
 
     @property
@@ -368,20 +370,20 @@ class Database:
         Holds one snapshot until it is exhausted or closed.
         """
         if prefix is not None:
-            made = DocumentStream.by_prefix(self._store, prefix, matches, exclude, start_after, start, page_size)
+            stream = DocumentStream.by_prefix(self._store, prefix, matches, exclude, start_after, start, page_size)
         elif collection is not None:
-            made = DocumentStream.of_collection(self._store, collection, start, page_size)
+            stream = DocumentStream.of_collection(self._store, collection, start, page_size)
         else:
-            made = DocumentStream.recent(self._store, start, page_size)
-        self._streams.add(made)
-        return made
+            stream = DocumentStream.recent(self._store, start, page_size)
+        self._streams.add(stream)
+        return stream
 
     @with_our_errors
     def items_since(self, etag: int, *, count: int = PAGE_SIZE_MAX) -> Iterator[StreamItem]:
         """The item stream: documents and tombstones with a higher etag, in etag order, on one snapshot."""
-        made = DocumentStream.items_since(self._store, etag, count)
-        self._streams.add(made)
-        return made
+        stream = DocumentStream.items_since(self._store, etag, count)
+        self._streams.add(stream)
+        return stream
 
     @with_our_errors
     def heads_since(self, etag: int, count: int) -> list[StreamItem]:
@@ -391,10 +393,10 @@ class Database:
 
     @with_our_errors
     def snapshot(self) -> DocumentSnapshot:
-        """One moment of the database, for reads that belong together. Close it soon."""
-        made = DocumentSnapshot(self._store)
-        self._snapshots.add(made)
-        return made
+        """Return a snapshot, for reads that belong together. Close it soon."""
+        snapshot = DocumentSnapshot(self._store)
+        self._snapshots.add(snapshot)
+        return snapshot
 
     @with_our_errors
     def extension_count(self, kind: Kind) -> int:
@@ -404,7 +406,7 @@ class Database:
 
     @with_our_errors
     def noted_total(self, id: str) -> int:
-        """A total that the writer keeps in a note."""
+        """Return a running total that the engine's writer keeps in a note, which is an internal row with this id."""
         with closing(DocumentSnapshot(self._store)) as snapshot:
             return noted_count(snapshot, id)
 
@@ -439,10 +441,10 @@ class Database:
     def failure(self) -> PynoriError | None:
         """Why nothing can be written since a sync has failed; None while all is well, and once it is closed."""
         try:
-            found = self._store.failure
+            error = self._store.failure
         except EngineError:
             return None
-        return None if found is None else from_engine(found)
+        return None if error is None else from_engine(error)
 
     @with_our_errors
     def write_counts(self) -> tuple[int, int]:
@@ -491,7 +493,10 @@ class Database:
 
     @property
     def size_refused(self) -> str | None:
-        """The same for the database's own limit. It lets pass what another instance or the cluster has accepted."""
+        """The reason why the database has reached its own size limit, or None.
+
+        Unlike `growth_refused`, it does not stop writes that another instance or the cluster has accepted.
+        """
         return self._size_refused
 
     @size_refused.setter
@@ -513,7 +518,7 @@ class Database:
 
     @with_our_errors
     def limit_ages(self, ticks: int) -> None:
-        """Revisions do not age beyond this time. 0: no limit."""
+        """Set the latest time, in ticks, by which the age of revisions is judged. 0 means no limit."""
         self._writer.limit_ages(ticks)
 
     @with_our_errors
@@ -523,6 +528,7 @@ class Database:
 
     @with_our_errors
     def end_ids_with(self, tag: str) -> None:
+        """Set the tag with which generated ids end."""
         self._writer.end_ids_with(tag.encode())
         self.id_tag = tag
 
@@ -595,7 +601,7 @@ class Database:
         return future
 
     def extend(self, *commands: ExtensionCommand) -> asyncio.Future[list[CommandResult]]:
-        """Change what documents carry, as one transaction."""
+        """Change attachments, counters, time series or revisions in one transaction."""
         batch = Batch()
         try:
             for command in commands:
@@ -627,7 +633,7 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
         finally:
-            self._dispatcher.wake()  # also after a failure of which nobody knows what it left
+            self._dispatcher.wake()  # also after a failure, which may have committed something
 
     # ---- other instances
 
@@ -636,11 +642,14 @@ class Database:
         self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *, plain: bool = False,
         until: tuple[int, int] = (0, 0), frame_version: int = LATEST_FRAME_VERSION,
     ) -> Outgoing:  # fmt: skip
-        """Items behind the etag `since` for an instance whose change vector is `skip`, from one snapshot. Blocks.
+        """Read the items after the etag `since` for another instance, from one snapshot. Blocks.
 
-        Gives whole transactions, at least one, up to the bounds. It skips what the instance already has, and what the
-        instance makes itself: from the cluster-wide transaction `own` on. plain: it knows no extensions.
-        until: a time in ticks and an etag. A transaction that lies behind both waits, and so do all later ones.
+        It returns whole transactions, at least one, up to the bounds.
+
+        skip: the change vector of that instance. What it has already is left out.
+        own: the instance applies the cluster-wide transactions from this one on itself, so they are left out too.
+        plain: the instance knows no extensions.
+        until: a time in ticks and an etag. A transaction that is later than both waits, and so do all after it.
         frame_version: the latest version of frames that the instance reads.
         """
         return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until, frame_version)
@@ -685,7 +694,7 @@ class Database:
 
     @with_our_errors
     def conflicted(self, after: str, count: int) -> list[str]:
-        """Up to `count` ids in conflict behind `after`, in the order of the lower-cased ids."""
+        """Return up to `count` ids in conflict that follow `after`, in the order of the lower-cased ids."""
         return conflicted_ids(self._store, after, count)
 
     @with_our_errors

@@ -2,8 +2,11 @@
 
 The document Raven/Hilo/<tag> holds the state of a tag: {"Max": N} means that numbers up to N are given away. Users may
 read and write it like any document. So a range is taken by an optimistic put, which is repeated when somebody else was
-first. An import may bring an older one, or documents without it. So the same transaction notes N as a position of the
-database, the higher of both counts, and a range begins behind the documents that are there.
+first.
+
+An import may bring an older HiLo document, or documents without one. So the same transaction also stores N as a
+position of the database, and the higher of the two numbers counts. A range also begins after the ids of existing
+documents.
 """
 
 from __future__ import annotations
@@ -58,7 +61,8 @@ class HiloRanges:
     def __init__(self, database: HiloDatabase, clock: Clock) -> None:
         self._database = database
         self._clock = clock
-        # By lower-case tag: requests of this process take turns, so that only others' writes make a put fail.
+        # For each tag in lower case, a lock and the number of requests that use it. Requests of this process run one
+        # after another, so that only other writers can make a put fail.
         self._turns: dict[str, tuple[asyncio.Lock, int]] = {}
 
     async def next(
@@ -79,7 +83,7 @@ class HiloRanges:
         return HiloRange(tag + separator, high - size + 1, high, size, node_tag, wire_time(now))
 
     async def give_back(self, tag: str, end: int, last: int) -> None:
-        """Numbers from `last` + 1 to `end` were not used."""
+        """Take back the unused numbers from `last` + 1 to `end`, unless a later range has been given out."""
 
         def retreat(maximum: int) -> int | None:
             return last if maximum == end and 0 <= last < end else None
@@ -101,11 +105,11 @@ class HiloRanges:
                 self._turns[key] = (lock, users - 1)
 
     async def _change_in_turn(self, tag: str, step: Any) -> int:
-        """Put the Max that `step` makes of the current one; None leaves it. Returns the new Max."""
+        """Replace the tag's Max with `step(Max)`, unless that is None, and return the new Max."""
         id = ID_PREFIX + tag
         for _ in range(limits.HILO_TRIES_MAX):
-            found = self._database.get(id)
-            document = msgspec.json.decode(found.json) if found else {"@metadata": {"@collection": "@hilo"}}
+            stored = self._database.get(id)
+            document = msgspec.json.decode(stored.json) if stored else {"@metadata": {"@collection": "@hilo"}}
             maximum = document.get("Max")
             maximum = maximum if isinstance(maximum, int) and not isinstance(maximum, bool) else 0
             maximum = max(maximum, self._database.position(POSITION_PREFIX + tag))
@@ -114,8 +118,9 @@ class HiloRanges:
                 return maximum
             body = msgspec.json.encode({"Max": changed} | {key: document[key] for key in document if key != "Max"})
             batch = Batch()
-            if can_be_stored(id):  # of a tag that ends with a slash, the position alone is kept
-                batch.put(id, body, found.change_vector if found else "")
+            # A tag that ends with a slash cannot have a document, so only its position is kept.
+            if can_be_stored(id):
+                batch.put(id, body, stored.change_vector if stored else "")
             batch.set_position(POSITION_PREFIX + tag, changed)
             try:
                 await self._database.submit(batch)

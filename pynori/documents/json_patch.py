@@ -18,7 +18,7 @@ from pynori.limits import JSON_PATCH_COPIED_SIZE_BYTES_MAX, JSON_PATCH_OPERATION
 
 
 class PatchOperation(msgspec.Struct, frozen=True):
-    """One operation; pointers are taken apart."""
+    """One operation, with its JSON pointers split into their parts."""
 
     kind: str
     path: tuple[str, ...]
@@ -34,7 +34,8 @@ class JsonPatch:
     def __init__(self, operations: Sequence[PatchOperation], size_bytes: int = 0) -> None:
         """`size_bytes` is the size of the patch's text."""
         self.operations = operations
-        self.is_long = size_bytes > STREAM_CHUNK_SIZE_BYTES or any(each.kind == "copy" for each in operations)
+        # Whether applying it may take long enough to belong in a thread.
+        self.is_long = size_bytes > STREAM_CHUNK_SIZE_BYTES or any(operation.kind == "copy" for operation in operations)
 
     @classmethod
     def parse(cls, text: bytes) -> JsonPatch:
@@ -125,9 +126,9 @@ def apply_copy(document: Any, operation: PatchOperation) -> Any:
 
 
 def apply_test(document: Any, operation: PatchOperation) -> Any:
-    there, wanted = (closed(each).to_python()[""] for each in (resolve(document, operation.path), operation.value))
+    actual, wanted = (closed(value).to_python()[""] for value in (resolve(document, operation.path), operation.value))
     # True equals 1 in Python, not in JSON.
-    if there != wanted or isinstance(there, bool) != isinstance(wanted, bool):
+    if actual != wanted or isinstance(actual, bool) != isinstance(wanted, bool):
         raise InvalidArgument(
             f"the JSON patch test of '{spelt(operation.path)}' failed: the document has a different value"
         )
@@ -146,7 +147,7 @@ def opened(value: Any) -> Any:
 
 
 def closed(value: Any) -> Document:
-    """A copy in the engine's form, under the empty name."""
+    """Return a copy of a value in the engine's form, as the property "" of a document."""
     return Document.from_python({"": value})
 
 
@@ -199,7 +200,7 @@ def locate(document: Any, path: tuple[str, ...]) -> tuple[Any, Any]:
 
 
 def position(path: tuple[str, ...], end: int) -> int:
-    """The last part of the path as a position below `end`."""
+    """Parse the last part of a path as an array index below `end`. Raises InvalidArgument."""
     text = path[-1]
     if text.isascii() and text.isdigit() and (text == "0" or text[0] != "0") and len(text) < 10 and int(text) < end:
         return int(text)
@@ -211,4 +212,5 @@ def missing(path: tuple[str, ...]) -> InvalidArgument:
 
 
 def spelt(path: tuple[str, ...]) -> str:
+    """Return a path as a JSON pointer."""
     return "".join("/" + part.replace("~", "~0").replace("/", "~1") for part in path)

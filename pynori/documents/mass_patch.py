@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class PatchedPart:
-    """Some documents as they were read, and the batch that patches them; None: they go one by one."""
+    """Some documents as they were read, and the batch that patches them. Without a batch, they go one by one."""
 
     ids: Sequence[str]
     documents: Sequence[StoredDocument | None] = ()
@@ -38,7 +38,7 @@ class PatchedPart:
 
     def results(self, written: Sequence[CommandResult]) -> list[PatchResult]:
         """Id, status and change vector of each document. written: the results of the batch."""
-        vectors = {each.id: each.change_vector for each in written if each.kind == "PUT"}
+        vectors = {result.id: result.change_vector for result in written if result.kind == "PUT"}
         return [
             PatchResult(id, DOCUMENT_DOES_NOT_EXIST) if read is None
             else PatchResult(read.id, PATCHED, vectors[read.id]) if read.id in vectors
@@ -55,7 +55,7 @@ class MassPatch:
         self._script = script
         self._program = script.program(patch_realm(database.id))
         self._plain = PlainCalls(database.scripts, self._program, script.arguments)
-        self._pause = 0  # parts for which no batch is tried, since the last try was in vain
+        self._pause = 0  # how many more parts get no batch, because the last attempt at one failed
 
     @property
     def is_independent(self) -> bool:
@@ -63,7 +63,7 @@ class MassPatch:
         return (self._plain.is_simple or self._plain.is_proven) and not self._script.paths
 
     def prepare(self, ids: Sequence[str]) -> PatchedPart:
-        """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents, read or made. Blocks."""
+        """Prepare the patches of as many of the first ids as fit into PREPARE_GROUP_SIZE_BYTES_MAX. Blocks."""
         try:
             snapshot = self._database.snapshot()
         except EngineError:
@@ -79,14 +79,14 @@ class MassPatch:
         if self._pause:
             self._pause -= 1
             return PatchedPart(ids[: len(documents)])
-        found, texts = tuple(filter(None, documents)), list[bytes]()
+        existing, texts = tuple(filter(None, documents)), list[bytes]()
         view = PreparedView()
         view.read_from(snapshot)
-        batch = self._batch(view, found, texts)
+        batch = self._batch(view, existing, texts)
         if batch is None:
             self._pause = SCRIPT_MANY_PAUSE_BATCHES
-        elif len(texts) < len(found):
-            del documents[documents.index(found[len(texts)]) :]
+        elif len(texts) < len(existing):
+            del documents[documents.index(existing[len(texts)]) :]
         return PatchedPart(ids[: len(documents)], documents, batch)
 
     def _read(self, snapshot: DocumentSnapshot, ids: Sequence[str]) -> list[StoredDocument | None]:
@@ -101,11 +101,16 @@ class MassPatch:
         return documents
 
     def _batch(self, view: PreparedView, documents: tuple[StoredDocument, ...], texts: list[bytes]) -> Batch | None:
-        """texts: gets the new JSON of the first documents, as many as the batch stands for."""
-        texts += [b""] * len(documents) if self._script.paths else self._plain.run([each.json for each in documents])
+        """Return the batch that patches the first documents, or None if they have to go one by one.
+
+        texts: an empty list, which receives the new JSON of each document that the batch covers.
+        """
+        texts += (
+            [b""] * len(documents) if self._script.paths else self._plain.run([document.json for document in documents])
+        )
         if not self._complete(documents, texts, view):
             return None
-        if view.rested_on and any(key(each.id) in view.rested_on for each in documents):
+        if view.rested_on and any(key(document.id) in view.rested_on for document in documents):
             return None
         batch = Batch()
         try:
@@ -116,9 +121,10 @@ class MassPatch:
         return batch if put_changed(batch, documents, tuple(texts)) else None
 
     def _complete(self, documents: Sequence[StoredDocument], texts: list[bytes], view: PreparedView) -> bool:
-        """Make the calls whose texts are empty. They go in growing groups, so that a failing script ends soon.
+        """Run the script engine on the documents whose texts are still empty. Return False if a call fails or writes.
 
-        When the texts have grown too large, those from the next empty one on are dropped.
+        The calls go in growing groups, so that a failing script ends soon. When the texts have grown too large, those
+        from the next empty one on are dropped.
         """
         database, script = self._database, self._script
         new_ids = NewIds(1, database.node_tag, guid())

@@ -31,15 +31,16 @@ NOT_MODIFIED = "NotModified"
 SKIPPED = "Skipped"
 DOCUMENT_DOES_NOT_EXIST = "DocumentDoesNotExist"
 
-CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # among the flags of a document
+CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # matches the flags of a document that has extensions
 EMPTY_DOCUMENT = b"{}"
 
 
 class PatchScript(msgspec.Struct, frozen=True):
-    """A script and its arguments, a JSON object.
+    """A script and its arguments, which are a JSON object.
 
-    functions: declarations that it may use. names: of `this`, then of the documents whose ids stand at `paths`: the
-    aliases of a patch by query, `from Orders as o load o.Company as c update {...}`.
+    functions: declarations that the script may use.
+    names, paths: for a patch by query, such as `from Orders as o load o.Company as c update {...}`. `names` has the
+    alias of `this` and then those of the loaded documents, whose ids are found at `paths`.
     """
 
     source: str
@@ -121,10 +122,11 @@ class PatchResult:
     writes: Sequence[Write] = field(default=())
     loads: Sequence[str] = ()
     written: CommandResult | None = None
-    read: Callable[[str], StoredDocument | None] | None = None  # of the database that has written it
+    # Reads a document from the database that has written this one.
+    read: Callable[[str], StoredDocument | None] | None = None
 
     def complete(self, written: CommandResult, read: Callable[[str], StoredDocument | None] | None = None) -> None:
-        """Take over what the database gave the document when it, or something that it carries, was written."""
+        """Take over the id, change vector and date that the write of the document, or of an extension, gave it."""
         if self.status == NOT_MODIFIED:
             if written.change_vector == self.change_vector:
                 return
@@ -142,7 +144,7 @@ class PatchResult:
             return self.document
         is_large = len(self.document) > LOOP_BODY_SIZE_BYTES_MAX  # a read needs no GIL, and no parsing
         if self.read is not None and (is_large or CARRIES.search(self.written.flags)):
-            # The writer makes the lists of what it carries, and a session takes this for its metadata.
+            # The writer adds the lists of extensions to the metadata, and a client's session needs them.
             with suppress(PynoriError):
                 stored = self.read(self.id)
                 if stored is not None and stored.change_vector == self.change_vector:
@@ -171,5 +173,8 @@ def is_modified(before: bytes, after: bytes) -> bool:
 
 
 def patch_realm(database_id: str) -> str:
-    """The realm of a database's patches. By its name, a later database would find what the scripts have left."""
+    """Return the name of the JavaScript realm in which a database's patches run.
+
+    It has the database's id, since a later database with the same name must not see what earlier scripts have left.
+    """
     return f"patches/{database_id}"

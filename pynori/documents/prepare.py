@@ -70,13 +70,13 @@ class Preparer:
         self._running: asyncio.Task[None] | None = None
         self._closed = False
         self._on_its_way: PreparedView | None = None  # what the group that is being written changes
-        self.repeated = 0  # requests that were prepared again because a document had moved
+        self.repeated = 0  # how many requests were prepared again because a document had changed
         self.is_calm = asyncio.Event()
         self.is_calm.set()
 
     @property
     def long(self) -> int:
-        """Scripts that ran in a child process, since the database was opened."""
+        """How many scripts have run in a child process since the database was opened."""
         return self._patcher.long
 
     def submit(self, commands: Sequence[Command], job: Job | None = None) -> asyncio.Future[Results]:
@@ -173,6 +173,7 @@ class Preparer:
             self._waiting.popleft()
             if request.future.done():  # nobody waits any more
                 continue
+            # A layer for this request, which is merged into the group's view only if the request joins the group.
             above = PreparedView(view)
             try:
                 await self._prepare(request, above)
@@ -180,7 +181,8 @@ class Preparer:
             except BaseException as error:
                 depends = above.saw_unwritten or self._is_on_its_way(above)
                 if depends and isinstance(error, Exception):
-                    # It may have failed because of changes that are never written: it goes first when that is known.
+                    # It may have failed because of changes that are never written, so it is tried again first in the
+                    # next group.
                     request.clear()
                     self._waiting.appendleft(request)
                 else:
@@ -211,6 +213,7 @@ class Preparer:
         return view.missed_unwritten or (self._on_its_way is not None and self._on_its_way.meets(view))
 
     async def _run_each(self, group: list[PatchRequest], refusal: PynoriError) -> None:
+        """Prepare and write the requests of a refused group one by one."""
         self.is_calm.clear()
         try:
             for request in group:
@@ -250,8 +253,8 @@ class Preparer:
     def _has_moved(self, request: PatchRequest) -> bool:
         """Whether a document that the request has read has changed since."""
         for id, change_vector in request.rested_on.values():
-            found = self._database.head(id)
-            if ("" if found is None else found.change_vector) != change_vector:
+            head = self._database.head(id)
+            if ("" if head is None else head.change_vector) != change_vector:
                 return True
         return False
 

@@ -26,12 +26,14 @@ from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
 PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
-_ARRIVED = struct.pack("<I", 0x7FFF_FFFF)  # RECEIPTS_ARRIVED of the writer
+# The count that marks receipts from another instance: the writer's RECEIPTS_ARRIVED.
+_ARRIVED = struct.pack("<I", 0x7FFF_FFFF)
 _FORM = re.compile(r"([A-Za-z0-9]{1,4})\.([\w-]{22})\.([0-9a-f]{48})", re.ASCII)
 _IN_URL = str.maketrans("+/", "-_")
 _COUNT, _ENTRY = struct.Struct("<I"), struct.Struct("<24sI")
 _HEAD = struct.Struct("<QII")  # digest of the request, number of results, size of the outline
-_RESULT = struct.Struct("<IxxHHH28x")  # of a ResultHeader: its size, sizes of id and collection, entries of the vector
+# The fields of the engine's ResultHeader: its size, the sizes of id and collection, the entries of the vector.
+_RESULT = struct.Struct("<IxxHHH28x")
 _VECTOR_ENTRY_SIZE_BYTES, _VECTOR_ENTRIES_MAX = 28, 255
 
 
@@ -59,7 +61,7 @@ class RequestId:
 
     @property
     def etag(self) -> int:
-        """The last one that its instance had when the id was made."""
+        """The last etag that the named instance had when the id was made."""
         return int.from_bytes(self.name[:8], "big")
 
     def is_for(self, database_id: str) -> bool:
@@ -80,13 +82,18 @@ class _Patched(msgspec.Struct, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """The last command of a request. digest: of the request's body. keeps_documents: those that patches have made."""
+    """The last command of a request, which stores its results.
+
+    digest: a hash of the request's body.
+    keeps_documents: the stored results include the documents that patches have produced.
+    """
 
     name: bytes
     digest: int
     keeps_documents: bool = False
-    count: int = 0  # of the commands before it that the writer runs
-    outline: bytes = b""  # how their results make those of prepared commands; b"": one for one
+    count: int = 0  # how many commands before it the writer runs
+    # Encodes how the results of the request's commands follow from the writer's results. Empty if they are the same.
+    outline: bytes = b""
 
     def after(
         self, count: int, results: Sequence[PatchResult | int], written: Sequence[tuple[PatchResult, int]]
@@ -94,18 +101,19 @@ class Receipt:
         """The receipt of prepared commands. The arguments are those of a `PatchRequest`."""
         positions = {id(patch): position for patch, position in written}
         outline = [
-            each if isinstance(each, int) else _Patched(
-                each.id, each.status, each.change_vector, each.last_modified, each.collection,
-                each.document if self.keeps_documents else None, positions.get(id(each)),
+            result if isinstance(result, int) else _Patched(
+                result.id, result.status, result.change_vector, result.last_modified, result.collection,
+                result.document if self.keeps_documents else None, positions.get(id(result)),
             )
-            for each in results
+            for result in results
         ]  # fmt: skip
         return replace(self, count=count, outline=msgspec.msgpack.encode(outline))
 
     def add(self, batch: Batch) -> None:
         count, outline = (self.count, self.outline) if self.outline else (len(batch), b"")
         if len(outline) > RECEIPT_SIZE_BYTES_MAX:
-            _add_own(batch, self.name, 0, _HEAD.pack(self.digest, count + 1, 0))  # so results are missing
+            # A receipt that promises more results than it has tells the reader that they were too large to keep.
+            _add_own(batch, self.name, 0, _HEAD.pack(self.digest, count + 1, 0))
         else:
             _add_own(batch, self.name, count, _HEAD.pack(self.digest, count, len(outline)) + outline)
 
@@ -126,7 +134,7 @@ def voiding(name: bytes) -> Batch:
 
 @with_our_errors
 def _value(snapshot: DocumentSnapshot, key: bytes) -> bytes | None:
-    return next((value for found, value in backup_records(snapshot, False, key, 1) if found == key), None)
+    return next((value for record_key, value in backup_records(snapshot, False, key, 1) if record_key == key), None)
 
 
 def find(snapshot: DocumentSnapshot, name: bytes) -> bytes | None:
@@ -153,7 +161,7 @@ def results_in(
         if not outline_size:
             return [*simple]
         outline = msgspec.msgpack.decode(receipt[_HEAD.size : _HEAD.size + outline_size], type=list[int | _Patched])
-        return [simple[each] if isinstance(each, int) else _completed(each, simple, read) for each in outline]
+        return [simple[item] if isinstance(item, int) else _completed(item, simple, read) for item in outline]
     except (struct.error, msgspec.DecodeError, IndexError) as error:
         raise Corrupt(f"the stored result of the request is damaged: {error}") from None
 
@@ -185,13 +193,15 @@ def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
     """This instance's receipts of the transactions that end after the etag `since` and up to `until`."""
     start, end = (_BY_ETAG + (etag + 1).to_bytes(8, "big") for etag in (since, until))
     pieces: list[bytes] = []
-    while found := [
-        each for each in backup_records(snapshot, False, start, min(until - since + 1, GIL_STEP_ITEMS)) if each[0] < end
+    while records := [
+        record
+        for record in backup_records(snapshot, False, start, min(until - since + 1, GIL_STEP_ITEMS))
+        if record[0] < end
     ]:
-        for key, order in found:
+        for key, order in records:
             if order[-1] and (receipt := find(snapshot, name := key[len(end) :])):
                 pieces += (_ENTRY.pack(name, len(receipt)), receipt)
-        start = found[-1][0] + b"\0"
+        start = records[-1][0] + b"\0"
     return b"".join(pieces)
 
 

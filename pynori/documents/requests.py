@@ -52,14 +52,19 @@ SIMPLE_COMMAND_SIZE_BYTES = 100  # counted for a command beside its document
 
 @dataclass(slots=True)
 class PatchRequest:
-    """The commands of one transaction, and the future of their results."""
+    """The commands of one transaction, and the future of their results.
+
+    Preparing turns `commands` into `simple` ones, which the engine's writer can run.
+    """
 
     commands: Sequence[Command]
     future: asyncio.Future[Results]
     simple: list[PutCommand | DeleteCommand | CheckCommand | ExtensionCommand | Receipt] = field(default_factory=list)
-    # Of each command its result, as far as it is known: an int is the position of a simple command whose result it is.
+    # The result of each command, as far as it is known. An int is the position of the simple command that gives it.
     results: list[PatchResult | int] = field(default_factory=list)
-    written: list[tuple[PatchResult, int]] = field(default_factory=list)  # patches whose document is written, by which
+    # Each patch that writes, with the position of the simple command that completes its result.
+    written: list[tuple[PatchResult, int]] = field(default_factory=list)
+    # The id and the change vector of each document that was read, by the key of the id.
     rested_on: dict[bytes, tuple[str, str]] = field(default_factory=dict)
     job: Job | None = None  # ends the scripts when it is cancelled
 
@@ -77,7 +82,7 @@ class PatchRequest:
         return len(self.simple) > GIL_STEP_ITEMS or self.size_bytes() > LOOP_BODY_SIZE_BYTES_MAX
 
     def settle(self, results: Sequence[CommandResult], database: PreparedDatabase | None = None) -> None:
-        """Resolve the future with the results of the simple commands. database: that has written them."""
+        """Resolve the future with the results of the simple commands, which `database` has written."""
         self.resolve(self.completed(results, database))
 
     def completed(self, results: Sequence[CommandResult], database: PreparedDatabase | None) -> Results:
@@ -102,31 +107,37 @@ class Patcher:
         self._database = database
         self._value_of = value_of
         self._scripts = scripts
-        self._last_number = 0  # in ids that scripts have completed
+        self._last_number = 0  # the last number that a script gave to an id such as `users/`
         self.long = 0
 
     async def run(self, request: PatchRequest, view: PreparedView, command: PatchCommand) -> PatchResult:
         """Run one patch and add what it writes to the request. Raises PynoriError."""
-        found = await gil.run(is_large_document(self._database, command.id), partial(view.find, command.id))
+        current = await gil.run(is_large_document(self._database, command.id), partial(view.find, command.id))
         if command.expected_change_vector is not None:
-            actual = "" if found is None else found.change_vector
+            actual = "" if current is None else current.change_vector
             if actual != command.expected_change_vector:
-                # A request before this one may leave the vector as it is. The error makes this one run again behind it.
+                # An earlier, unwritten request may turn out to leave the vector as it is. Raising the error, instead of
+                # skipping, makes this request run again after that one.
                 if command.skip_on_mismatch and not (actual is None and view.saw_unwritten):
                     return PatchResult(command.id, SKIPPED)
                 raise mismatch(command.id, command.expected_change_vector, actual)
-        if found is None and command.create is not None:
+        if current is None and command.create is not None:
             return written(request, view, command, PatchResult(command.id, CREATED, document=command.create))
-        script = command.if_missing if found is None else command.patch
+        script = command.if_missing if current is None else command.patch
         if script is None:
             return PatchResult(command.id, DOCUMENT_DOES_NOT_EXIST)
-        before = EMPTY_DOCUMENT if found is None else found.json
-        result = PatchResult(command.id if found is None else found.id, CREATED if found is None else PATCHED)
-        result.original = None if found is None else before
+        before = EMPTY_DOCUMENT if current is None else current.json
+        result = PatchResult(command.id if current is None else current.id, CREATED if current is None else PATCHED)
+        result.original = None if current is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
         reads = ScriptReads(view)
-        if isinstance(script, PatchScript) and found and found.id == command.id and (made := run_steps(script, found)):
-            result.document = made
+        if (
+            isinstance(script, PatchScript)
+            and current
+            and current.id == command.id
+            and (stepped := run_steps(script, current))
+        ):
+            result.document = stepped
         elif isinstance(script, PatchScript):
             outcome = await self._call(script, before, command.id, view, reads.load, request.job)
             is_large = is_large or len(outcome.document) > LOOP_BODY_SIZE_BYTES_MAX
@@ -138,10 +149,10 @@ class Patcher:
             is_long = is_large or (isinstance(script, JsonPatch) and script.is_long)
             result.document = await gil.run(is_long, partial(script.apply, before))
         is_large = is_large or len(result.document) > LOOP_BODY_SIZE_BYTES_MAX
-        if found is not None and not await gil.run(is_large, partial(is_modified, before, result.document)):
+        if current is not None and not await gil.run(is_large, partial(is_modified, before, result.document)):
             result.status = NOT_MODIFIED
-            result.change_vector = found.change_vector or ""
-            result.last_modified, result.collection = found.last_modified, found.collection
+            result.change_vector = current.change_vector or ""
+            result.last_modified, result.collection = current.last_modified, current.collection
         return result if command.is_test else write_patched(request, view, command, result, reads)
 
     async def _call(
@@ -158,7 +169,7 @@ class Patcher:
             if not outcome.made:
                 return outcome
             self._last_number = number + len(outcome.made) - 1
-            if all(view.find(each) is None for each in outcome.made):
+            if all(view.find(new_id) is None for new_id in outcome.made):
                 return outcome
             step *= 2
         raise ConcurrencyError(f"{outcome.made[0]} and later ids of the script are taken (IDENTITY_TRIES_MAX)")
@@ -176,7 +187,7 @@ class Patcher:
 
 
 def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:
-    """What a simple script makes of a small, stored document; b"": that needs the script engine."""
+    """Apply a simple script natively to a small, stored document. Return b"" if that needs the script engine."""
     if len(found.json) + len(script.arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or not found.last_modified:
         return b""  # one that is not stored yet lacks its id in the metadata
     steps = script.steps()
@@ -186,23 +197,27 @@ def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:
 def write_patched(
     request: PatchRequest, view: PreparedView, command: PatchCommand, result: PatchResult, reads: ScriptReads
 ) -> PatchResult:
-    """Add to a request what a script has written and ordered, then its own document."""
+    """Add to a request the script's writes and extension commands, and then the put of the patched document."""
     own_key = key(command.id)
-    extended = None  # the position of the last command for what its own document carries
-    for one in result.writes:
-        is_own = bool(one.id) and key(one.id) == own_key
-        if one.kind == "put":
-            write(request, view, PutCommand(one.id, _unarchived(one.id, bytes(one.body)), one.expected_change_vector))
-        elif one.kind == "del":
-            write(request, view, DeleteCommand(one.id, one.expected_change_vector))
+    extended = None  # the position of the last command on an extension of the patched document
+    for change in result.writes:
+        is_own = bool(change.id) and key(change.id) == own_key
+        if change.kind == "put":
+            write(
+                request,
+                view,
+                PutCommand(change.id, _unarchived(change.id, bytes(change.body)), change.expected_change_vector),
+            )
+        elif change.kind == "del":
+            write(request, view, DeleteCommand(change.id, change.expected_change_vector))
             if is_own:  # it is gone, whatever the script did to it besides
                 result.document = None
         else:
-            if is_own and result.document is not None and view.find(one.id) is None:
+            if is_own and result.document is not None and view.find(change.id) is None:
                 write(request, view, PutCommand(result.id, result.document))  # it has to exist first
-            order = ordered(one)
-            for each in (*reads.guards(order), order):
-                position = write(request, view, each)
+            order = ordered(change)
+            for step in (*reads.guards(order), order):
+                position = write(request, view, step)
             extended = position if is_own else extended
     if result.document is None:
         return result
@@ -214,7 +229,7 @@ def write_patched(
 
 
 def _unarchived(id: str, body: bytes) -> bytes:
-    """A script's copy of an archived document is not archived, so it loses the mark."""
+    """Remove `@archived` from a script's copy of an archived document under another id, which is not archived."""
     if b'"@archived"' not in body:
         return body
     document = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
@@ -252,7 +267,7 @@ def write(request: PatchRequest, view: PreparedView, command: PutCommand | Delet
 
 
 def check_deletion(id: str, expected: str | None) -> None:
-    """Refuse the deletion of a document that is expected not to be there: "" says so."""
+    """Refuse a deletion that expects the change vector "", which means that there is no document."""
     if expected == "":
         raise ConcurrencyError(
             f"Delete was called for document {id} with change vector '', which no document has. "

@@ -40,7 +40,7 @@ class RevisionRule(msgspec.Struct, frozen=True):
 
     keep_count: int = NO_LIMIT
     keep_ticks: int = 0
-    removals_max: int = NO_LIMIT  # with one write of the document
+    removals_max: int = NO_LIMIT  # the most revisions that one write of the document removes
     enabled: bool = True
     purge_on_delete: bool = False
 
@@ -58,20 +58,25 @@ class RevisionRules(msgspec.Struct, frozen=True):
     def command(self) -> ExtensionCommand:
         """The command after which the writer follows these rules."""
         packed = []
-        for key, given in ((b"", self.conflicts), (b"", self.default), *sorted(self.collections.items())):
-            rule = given or RevisionRule(enabled=False)
+        for key, configured in ((b"", self.conflicts), (b"", self.default), *sorted(self.collections.items())):
+            rule = configured or RevisionRule(enabled=False)
             numbers = (rule.keep_count, rule.keep_ticks, rule.removals_max)
-            packed.append(_RULE.pack(*numbers, given is not None, rule.enabled, rule.purge_on_delete, len(key)) + key)
+            packed.append(
+                _RULE.pack(*numbers, configured is not None, rule.enabled, rule.purge_on_delete, len(key)) + key
+            )
         return _command(_Action.CONFIGURE, "rules", b"".join(packed))
 
 
 def force_revision(id: str, keeps_vector: bool = False) -> ExtensionCommand:
-    """Keep the present version, whatever the rules say. keeps_vector: a put follows, which may expect that vector."""
+    """Return the command that keeps the present version as a revision, whatever the rules say.
+
+    keeps_vector: the document's change vector stays, since a put follows that may expect it.
+    """
     return _command(_Action.FORCE, id, bytes([keeps_vector]))
 
 
 def delete_revisions(id: str, revisions: Iterable[StreamItem]) -> ExtensionCommand:
-    return _command(_Action.DELETE, id, b"".join(each.name for each in revisions))
+    return _command(_Action.DELETE, id, b"".join(revision.name for revision in revisions))
 
 
 def enforce_rules(id: str, forced_too: bool) -> ExtensionCommand:
@@ -80,7 +85,7 @@ def enforce_rules(id: str, forced_too: bool) -> ExtensionCommand:
 
 
 def publish_revision(head: StreamItem) -> ExtensionCommand:
-    """Have a revision sent to the other instances again, whatever their change vectors count."""
+    """Return the command that replicates a revision again, even to instances whose change vectors cover it."""
     return _command(_Action.PUBLISH, head.id, head.name)
 
 
@@ -127,7 +132,10 @@ def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = N
 
 
 def was_deleted(snapshot: DocumentSnapshot, id: str, ticks: int, change_vector: str) -> bool:
-    """Whether a deletion has the place of the revision with this time and change vector."""
+    """Return whether the revision with this time and change vector was deleted here.
+
+    A revision's name begins with its time and the sum of its vector's etags, and its deletion keeps that name.
+    """
     total = sum(etag for _, etag, _ in parse_vector(change_vector)) & NO_LIMIT
     rows = snapshot.extensions(Kind.REVISION, id, struct.pack(">QQ", ticks, total), deletions=True, bodies=False)
     return any(row.deleted for row in rows)
@@ -143,7 +151,7 @@ def revised_ids(snapshot: DocumentSnapshot, after: str) -> list[str]:
 
 
 def newest_first(snapshot: DocumentSnapshot, flag: Flag) -> Iterator[StreamItem]:
-    """The heads of all revisions with a flag, from the one that came here last. It looks at every revision."""
+    """Yield the heads of all revisions with a flag, by descending etag. This reads every revision."""
     etag = snapshot.counts()[2] + 1
     while heads := snapshot.extensions_since(Kind.REVISION, etag, limits.REVISIONS_STEP, False, True):
         yield from (head for head in heads if head.item_flags & flag.value)
@@ -159,7 +167,7 @@ def included_revisions(
     snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None,
     size_bytes_max: int | None = None,
 ) -> dict[str, Any]:  # fmt: skip
-    """The member of an answer with revisions by change vector, and those that `ids` had at the moment `before`."""
+    """Return `RevisionIncludes` for a response: revisions by change vector, and those that `ids` had at `before`."""
     included: list[dict[str, Any]] = []
     size_bytes = 0
 
@@ -175,6 +183,6 @@ def included_revisions(
     if before is not None:
         for head in filter(None, (next(history(snapshot, id, before=before), None) for id in ids)):
             add(head, Before=format_ticks(before))
-    for head in filter(None, (snapshot.revision(each, True) for each in dict.fromkeys(change_vectors))):
+    for head in filter(None, (snapshot.revision(vector, True) for vector in dict.fromkeys(change_vectors))):
         add(head)
     return {"RevisionIncludes": included}

@@ -1,7 +1,8 @@
-"""What the script of one patch reads: documents through its view, and what they carry.
+"""Serves what the script of one patch reads: documents through its view, and their counters and other extensions.
 
 A counter changes without its document, so the document's change vector does not guard it. A script that reads a counter
-and changes it gets a guard of its own. One that only reads it gets none: increments could refuse it without end.
+and changes it gets a guard: a command that expects the value that was read. A script that only reads it gets none,
+since a stream of increments could then refuse the patch without end.
 """
 
 from __future__ import annotations
@@ -27,17 +28,18 @@ class ScriptReads:
 
     def __init__(self, view: PreparedView) -> None:
         self._view = view
-        self._counters: dict[tuple[bytes, str], int | None] = {}  # as the script has seen them, until they are guarded
+        # The counter values that the script has seen and that have no guard yet, by document key and lower-case name.
+        self._counters: dict[tuple[bytes, str], int | None] = {}
 
     def load(self, name: str) -> bytes | None:
-        """A document by its id, or the answer to a question."""
+        """Return the JSON of a document by its id. A name that begins with QUESTION asks about extensions instead."""
         if not name.startswith(QUESTION):
             return self._view.load(name)
         stored = {topic: partial(self._stored, read) for topic, read in ANSWERS.items()}
         return answer(self._view.snapshot, name, stored | {"counter": self._counter})
 
     def guards(self, command: ExtensionCommand) -> Iterator[ExtensionCommand]:
-        """What has to stand before a command that the script has ordered."""
+        """Yield a guard for each counter that the script has read and that this command changes."""
         for _, name, _ in operations_of(command) if command.kind is Kind.COUNTER else ():
             if (key(command.id), lower(name)) in self._counters:
                 value = self._counters.pop((key(command.id), lower(name)))
@@ -45,11 +47,12 @@ class ScriptReads:
                 yield counter_command(command.id, [(action, name, value or 0)])
 
     def _stored(self, read: Callable[..., Any], snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+        """Answer a question about extensions from what is stored, which lacks the changes that are being prepared."""
         self._view.note_stored_read(id)
         return read(snapshot, id, *values)
 
     def _counter(self, snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
-        """The value with the changes that are prepared."""
+        """Return a counter's value, including the changes that are prepared but not written."""
         if self._view.load(id) is None:
             return None
         value = counter_value(snapshot, id, name)

@@ -22,9 +22,9 @@ class SpaceReport:
 
     files: dict[str, int]  # every file of the folder, by name, with its length
     trees: list[TreeSpace]
-    collections: list[CollectionSpace]  # live rows; only when they were asked for
-    file_bytes: int  # data file: trees, structure and free space
-    structure_bytes: int
+    collections: list[CollectionSpace]  # the live rows of each collection; empty unless they were asked for
+    file_bytes: int  # the size of the data file: trees, structure and free space
+    structure_bytes: int  # headers, catalog and bitmaps
     free_bytes: int
     version_bytes: int  # page images in memory
 

@@ -15,13 +15,14 @@ class DatabaseStatistics:
     documents: int
     tombstones: int
     conflicts: int  # ids in conflict
-    versions: int  # that they have
+    versions: int  # how many versions those ids have together
     collections: int
     last_etag: int
     change_vector: str
     size_bytes: int
-    # The merger: user transactions handed over and refused by a full queue, commands of committed ones, commits, and
-    # what waits now.
+    # The counters of the merger, which joins transactions into commits: the transactions that it has received, that
+    # failed, and that a full queue refused; the commands of committed ones; its commits; and what waits in its queue
+    # now.
     transactions: int
     transactions_failed: int
     transactions_refused: int
@@ -49,7 +50,7 @@ class DatabaseStatistics:
         cls, documents: int, tombstones: int, conflicts: tuple[int, int], last_etag: int, change_vector: str,
         collections: int, size_bytes: int, environment: dict[str, int], merger: dict[str, int],
     ) -> DatabaseStatistics:  # fmt: skip
-        """From the engine's counters."""
+        """Build the statistics from the engine's counters."""
         return cls(
             documents=documents,
             tombstones=tombstones,

@@ -1,9 +1,12 @@
 """Expiration, refresh and archival: a document expires, is refreshed or is archived as its metadata says.
 
-The writer knows nothing of them. A sweep reads the documents that are new since the last one, and notes their moments
-in the order of time. Then it takes the notes that are due. A note is only a hint: the document decides, and the write
-states the change vector that was read. So a document that was given more time stays. If another instance
-has given it, the deletion is marked as an expiry, and loses against that write wherever the two meet.
+The writer knows nothing of these rules. A sweep reads the documents that are new since the last one, and writes a
+*note* for each that has a due date. Notes are internal rows that are sorted by that date. Then the sweep takes the
+notes that are due.
+
+A note is only a hint: the document's metadata decides, and the write states the change vector that was read. So a
+document whose date was postponed stays. In case another instance has postponed it, the deletion is marked as an expiry,
+and loses against that write when replication brings the two together.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from pynori.errors import Conflict, with_our_errors
 from pynori.runtime import log
 from pynori.runtime.clock import wire_ticks
 
-TICKS_SIZE_BYTES = 8  # in front of the document's key in the name of a note
+TICKS_SIZE_BYTES = 8  # a note's name is its due date in so many bytes, and then the document's key
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
 EMPTY_FRACTION = re.compile(r"\.(?!\d)")
 Applied = Callable[[list[StoredDocument]], Awaitable[None]]
@@ -36,10 +39,10 @@ _properties_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 class TimeRule(msgspec.Struct, frozen=True):
     """One of the three rules."""
 
-    name: str  # in paths
-    moment_property: str  # of a document's metadata
-    record_field: str  # holds its configuration
-    interval_field: str  # of the configuration, in seconds
+    name: str  # as in URL paths
+    moment_property: str  # the property of a document's metadata that holds the due date
+    record_field: str  # the field of the database record that holds the rule's configuration
+    interval_field: str  # the field of that configuration with the seconds between two sweeps
 
     @property
     def notes_id(self) -> str:
@@ -54,7 +57,10 @@ TIME_RULES = (EXPIRATION, REFRESH, ARCHIVAL)
 
 
 def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None:
-    """When a rule is due for a document; None: never. A moment without a zone is in UTC, and a day is its start."""
+    """Return when a rule is due for a document, in ticks, or None if it never is.
+
+    A timestamp without a zone is in UTC, and a bare date means the start of that day.
+    """
     json = snapshot.json(id, True)
     if not isinstance(json, bytes) or rule.moment_property.encode() not in json:
         return None
@@ -120,9 +126,10 @@ class Sweeper:
 
     @with_our_errors
     def _due_batch(self, now_ticks: int, count: int, notes_only: bool = False) -> tuple[Batch, list[StoredDocument]]:
-        """The batch that ends up to `count` notes, and its documents.
+        """Return a batch that applies the rule for up to `count` due notes and removes them, and its documents.
 
-        notes_only: the documents stay. That is for one that was just written: the next sweep notes it again.
+        notes_only: only remove the notes. That is for a document that was just written, which the next sweep notes
+        again.
         """
         batch, changed = Batch(), dict[bytes, StoredDocument]()
         last = (now_ticks + 1).to_bytes(TICKS_SIZE_BYTES, "big")
@@ -143,6 +150,7 @@ class Sweeper:
         return batch, list(changed.values())
 
     def _apply(self, batch: Batch, snapshot: DocumentSnapshot, id: str) -> StoredDocument:
+        """Add to a batch the write by which the rule changes a document, and return the document as it was."""
         stored = snapshot.head(id) if self._rule is EXPIRATION else snapshot.get(id)
         assert stored is not None
         if self._rule is EXPIRATION:

@@ -36,12 +36,12 @@ class PreparedDatabase(Protocol):
 
 
 def is_large_document(database: PreparedDatabase, id: str) -> bool:
-    """Whether reading it belongs in a thread. What is wrong with it is left to that read."""
+    """Return whether a document is so large that reading it belongs in a thread. Errors are left to that read."""
     try:
-        found = database.head(id)
+        head = database.head(id)
     except PynoriError:
         return False
-    return found is not None and found.size_bytes > LOOP_BODY_SIZE_BYTES_MAX
+    return head is not None and head.size_bytes > LOOP_BODY_SIZE_BYTES_MAX
 
 
 @dataclass(slots=True)
@@ -64,11 +64,14 @@ class PreparedView:
         self._snapshot: DocumentSnapshot | None = None
         self._below = below
         self._changed: dict[bytes, ViewedDocument | None] = {}  # by the key of the id; None: deleted
-        self._extensions: dict[bytes, list[ExtensionCommand | None]] = {}  # by key; None: the document is deleted
-        # By key: id and change vector ("": none) of what was read from the database.
+        # The commands on each document's extensions, by its key. A None among them means that it was deleted there.
+        self._extensions: dict[bytes, list[ExtensionCommand | None]] = {}
+        # The id and the change vector of each document that was read from the database, by key. "" means it was
+        # missing.
         self.rested_on: dict[bytes, tuple[str, str]] = {}
-        self.saw_unwritten = False  # a document came with changes of other requests
-        self.missed_unwritten = False  # what a document carries was read without their changes
+        self.saw_unwritten = False  # a document was read with the unwritten changes of other requests
+        # Extensions were read from the database although other requests have changed them.
+        self.missed_unwritten = False
 
     def read_from(self, snapshot: DocumentSnapshot) -> None:
         """Give the view its snapshot, which the caller closes. A view that only collects changes needs none."""
@@ -81,30 +84,30 @@ class PreparedView:
 
     def find(self, id: str) -> ViewedDocument | None:
         """The document of an id, with all changes. The request expects it to be the same when it is written."""
-        found_by = key(id)
+        id_key = key(id)
         view: PreparedView | None = self
         while view is not None:
-            if found_by in view._changed:
+            if id_key in view._changed:
                 self.saw_unwritten |= view is not self
-                return view._changed[found_by]
+                return view._changed[id_key]
             view = view._below
         try:
             stored = self.snapshot.get(id, conflict_raises=True)
         except EngineError as error:
             raise from_engine(error) from error
         if can_be_stored(id):
-            self.rested_on.setdefault(found_by, (id, "" if stored is None else stored.change_vector))
+            self.rested_on.setdefault(id_key, (id, "" if stored is None else stored.change_vector))
         if stored is None:
             return None
         return ViewedDocument(stored.json, stored.change_vector, stored.last_modified, stored.collection, stored.id)
 
     def load(self, id: str) -> bytes | None:
-        """The document that a script loads; None for a missing one, and for what is no id."""
+        """Return the JSON of a document for a script, or None if it is missing or the id is invalid."""
         try:
-            found = self.find(id)
+            document = self.find(id)
         except (EngineError, PynoriError):
             return None  # no id can be like this
-        return None if found is None else found.json
+        return None if document is None else document.json
 
     def expected(self, id: str) -> str | None:
         """The change vector that the next write of a document states.
@@ -116,38 +119,36 @@ class PreparedView:
 
     def change(self, id: str, body: bytes | None) -> None:
         """Note the new body of a document; None: it is deleted."""
-        found = None if body is None else ViewedDocument(body, None, "", "", id)
-        self._changed[key(id)] = found
+        document = None if body is None else ViewedDocument(body, None, "", "", id)
+        self._changed[key(id)] = document
         if body is None:
             self._extensions[key(id)] = [None]
 
     def extend(self, command: ExtensionCommand) -> CheckCommand | None:
-        """Note a change of what a document carries; returns the check that has to stand before it.
+        """Note a command on a document's extensions, and return the check that has to precede it, if any.
 
         The command may give the document a new change vector, so no later write can state the one that was read.
         Patches of the same request still see that one, which the check guards.
         """
-        found, expected = self.find(command.id), self.expected(command.id)
-        self._changed[key(command.id)] = found
+        document, expected = self.find(command.id), self.expected(command.id)
+        self._changed[key(command.id)] = document
         self._extensions.setdefault(key(command.id), []).append(command)
         return None if expected is None else CheckCommand(command.id, expected)
 
     def extensions_of(self, id: str) -> list[ExtensionCommand | None]:
-        """The changes of what a document carries, in their order; None stands for its deletion."""
+        """Return the prepared commands on a document's extensions, in order. None stands for its deletion."""
         below = [] if self._below is None else self._below.extensions_of(id)
         return below + self._extensions.get(key(id), [])
 
     def note_stored_read(self, id: str) -> None:
-        """Note that what a document carries is read from the database, and so without the changes of other requests."""
+        """Note that a document's extensions are read from the database, and so without other requests' changes."""
         self.load(id)
         self.missed_unwritten |= self._below is not None and bool(self._below.extensions_of(id))
 
     def checks(self) -> list[CheckCommand]:
         """Checks for the documents that were read and are not written."""
         return [
-            CheckCommand(id, vector)
-            for found_by, (id, vector) in self.rested_on.items()
-            if found_by not in self._changed
+            CheckCommand(id, vector) for id_key, (id, vector) in self.rested_on.items() if id_key not in self._changed
         ]
 
     def meets(self, other: PreparedView) -> bool:
@@ -158,10 +159,10 @@ class PreparedView:
     def merge(self, above: PreparedView) -> None:
         """Take over the changes of a view above this one."""
         self._changed.update(above._changed)
-        for found_by, commands in above._extensions.items():
-            self._extensions.setdefault(found_by, []).extend(commands)
-            if (found := self._changed[found_by]) is not None:
-                self._changed[found_by] = replace(found, change_vector=None)
+        for id_key, commands in above._extensions.items():
+            self._extensions.setdefault(id_key, []).extend(commands)
+            if (document := self._changed[id_key]) is not None:
+                self._changed[id_key] = replace(document, change_vector=None)
 
     def _is_changed(self, found_by: bytes) -> bool:
         return found_by in self._changed or (self._below is not None and self._below._is_changed(found_by))

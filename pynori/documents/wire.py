@@ -8,10 +8,11 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-QUERY_KEY = "requestid"  # of a batch
+QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request id
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
-UNIQUE_PREFIX = "Unique/"  # of the indexes that declare unique fields
-UNIQUE_KEY = "unique"  # of a batch: the `unique_mark` of each such index that its client has taken into account
+UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
+# The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
+UNIQUE_KEY = "unique"
 # What a node says of a request id. ELSEWHERE: it is stored, and has not been replicated to this node yet.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 MSGPACK = "application/msgpack"
@@ -21,6 +22,7 @@ _ENTRY = re.compile(r":(\d+)-([^\s,|]+)")
 
 
 def unique_mark(index_name: str) -> str:
+    """Return the short hash by which a client names a unique index."""
     return f"{zlib.crc32(index_name.lower().encode()):08x}"
 
 
@@ -45,7 +47,7 @@ class ChangePage(msgspec.Struct, rename="pascal"):
     changes: list[ChangedDocument]
     position: str
     has_more: bool
-    first_etag: int  # behind which the page begins, on this instance
+    first_etag: int  # the page begins after this etag of this instance
 
 
 def counts_of(vector: str) -> Counts:
@@ -58,4 +60,5 @@ def merged(first: Counts, second: Counts) -> Counts:
 
 
 def covers(counts: Counts, others: Counts) -> bool:
+    """Return whether a change vector includes everything that another one has."""
     return all(counts.get(id, 0) >= number for id, number in others.items())

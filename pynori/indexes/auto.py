@@ -32,10 +32,11 @@ _VECTORS = re.compile(rf"vector\.search\((?:({'|'.join(map(re.escape, EMBEDDINGS
 
 @dataclass(frozen=True, slots=True)
 class AutoField:
-    """One field. name: its path in documents, a spatial call or a vector search, or the name of an aggregation.
+    """One field of an automatic index, with the ways in which it is kept.
 
-    plain: the index keeps numbers, and whole texts in lower case, for everything but exact() and search(). aggregation:
-    what a grouping does with the values at `path`.
+    name: its path in documents, a spatial call or a vector search, or the name of an aggregation.
+    plain: the index keeps numbers, and whole strings in lower case, for everything but exact() and search().
+    aggregation: what a grouping does with the values at `path`.
     """
 
     name: str
@@ -181,15 +182,15 @@ class AutoIndexDefinition:
 
         A collection of None means all documents. Fields of one name are merged.
         """
-        found: dict[str, AutoField] = {}
-        for each in fields:
-            known = found.get(each.name)
-            found[each.name] = each if known is None else known.merged(each)
-        return cls(collection or ALL_DOCUMENTS, found, tuple(group_by))
+        by_name: dict[str, AutoField] = {}
+        for wanted in fields:
+            known = by_name.get(wanted.name)
+            by_name[wanted.name] = wanted if known is None else known.merged(wanted)
+        return cls(collection or ALL_DOCUMENTS, by_name, tuple(group_by))
 
     @property
     def name(self) -> str:
-        """`Auto/Users/ByAgeAndName`, `Auto/Users/ByCountReducedByCity`."""
+        """The name of the index, such as `Auto/Users/ByAgeAndName` or `Auto/Users/ByCountReducedByCity`."""
         if self.given_name:
             return self.given_name
         collection = "AllDocs" if self.collection.lower() == ALL_DOCUMENTS else self.collection
@@ -199,7 +200,7 @@ class AutoIndexDefinition:
         else:
             name = f"{AUTO_PREFIX}{collection}" + ("" if self.group_by else "/ById()")
         if self.group_by:
-            name += "ReducedBy" + "And".join(sorted(each.part_of_name for each in self.group_by))
+            name += "ReducedBy" + "And".join(sorted(group.part_of_name for group in self.group_by))
         if len(name) <= NAME_CHARACTERS_MAX:
             return name
         return f"{name[:NAME_CHARACTERS_MAX]}...{blake2b(name.encode(), digest_size=8).hexdigest()}"
@@ -227,7 +228,9 @@ class AutoIndexDefinition:
 
     @property
     def summed_paths(self) -> list[str]:
-        return [each.path or each.name for each in self.fields.values() if each.aggregation == "Sum"]
+        return [
+            auto_field.path or auto_field.name for auto_field in self.fields.values() if auto_field.aggregation == "Sum"
+        ]
 
     @property
     def source_type(self) -> str:
@@ -235,7 +238,11 @@ class AutoIndexDefinition:
 
     @property
     def vector_fields(self) -> dict[str, tuple[str, VectorFieldOptions]]:
-        return {name: each.vectors for name, each in self.fields.items() if not each.plain and each.vectors}
+        return {
+            name: auto_field.vectors
+            for name, auto_field in self.fields.items()
+            if not auto_field.plain and auto_field.vectors
+        }
 
     @property
     def may_embed(self) -> bool:
@@ -243,7 +250,10 @@ class AutoIndexDefinition:
         return any(options.source == TEXT for _, options in self.vector_fields.values())
 
     def same_kind(self, other: AutoIndexDefinition) -> bool:
-        """Whether one index could serve both. A bad vector or a slow model must not reach other queries."""
+        """Return whether one index could serve both definitions.
+
+        Fields with vectors must be the same, so that a bad vector or a slow model does not affect other queries.
+        """
         if self.vector_fields != other.vector_fields:
             return False
         return lower(self.collection) == lower(other.collection) and set(self.group_by) == set(other.group_by)
@@ -252,13 +262,13 @@ class AutoIndexDefinition:
         """Whether an index of this definition answers what the other one does."""
         if not self.same_kind(other):
             return False
-        return all(name in self.fields and self.fields[name].covers(each) for name, each in other.fields.items())
+        return all(name in self.fields and self.fields[name].covers(wanted) for name, wanted in other.fields.items())
 
     def merged(self, other: AutoIndexDefinition) -> AutoIndexDefinition:
         """One definition of the same kind that covers both."""
         fields = dict(self.fields)
-        for name, each in other.fields.items():
-            fields[name] = fields[name].merged(each) if name in fields else each
+        for name, added in other.fields.items():
+            fields[name] = fields[name].merged(added) if name in fields else added
         return replace(self, fields=fields, given_name="")
 
     @property
@@ -327,11 +337,14 @@ class AutoIndexDefinition:
 
 
 def to_build(need: AutoIndexDefinition, existing: Iterable[AutoIndexDefinition]) -> AutoIndexDefinition:
-    """The definition for a need that no index covers. It also covers those of its kind that fit into it."""
+    """Return the definition to build for a query that no index covers.
+
+    It is merged with the existing definitions of its kind, as far as INDEX_GROUP_SUMS_MAX allows.
+    """
     built = need
-    for each in existing:
-        if each.same_kind(need):
-            wider = built.merged(each)
+    for definition in existing:
+        if definition.same_kind(need):
+            wider = built.merged(definition)
             if len(wider.summed_paths) <= INDEX_GROUP_SUMS_MAX:
                 built = wider
     return built

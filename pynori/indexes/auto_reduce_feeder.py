@@ -91,7 +91,7 @@ class AutoReduceFeeder(GroupFeeder):
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
     ) -> FeedResult:
-        return FeedResult(0)  # it loads nothing
+        return FeedResult(0)  # an automatic index loads no other documents
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         assert self._groups is not None and self._entries is not None, "start comes first"
@@ -126,9 +126,9 @@ class AutoReduceFeeder(GroupFeeder):
 
 def result_of(fed: Fed, program: RowProgram) -> FeedResult:
     """What a native feed has done, with the documents that its program has refused."""
-    made = FeedResult.of(fed)
-    made.errors = [(id, action, text[:INDEX_ERROR_SIZE_MAX]) for id, action, text in program.take_errors()]
-    return made
+    result = FeedResult.of(fed)
+    result.errors = [(id, action, text[:INDEX_ERROR_SIZE_MAX]) for id, action, text in program.take_errors()]
+    return result
 
 
 def plain_fields(entries: EntryWriter, names: Iterable[str]) -> list[tuple[bytes, int]]:

@@ -41,7 +41,7 @@ _SOURCES = {"docs": "Documents", "timeseries": "TimeSeries", "counters": "Counte
 
 @dataclass(frozen=True, slots=True)
 class IndexDefinition:
-    """A static index. Made by `from_json`, which checks it."""
+    """A static index. Create it with `from_json`, which validates it."""
 
     name: str
     maps: tuple[str, ...]
@@ -63,15 +63,14 @@ class IndexDefinition:
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any], name: str | None = None) -> IndexDefinition:
-        """The definition that a client sends.
+        """Parse and validate the definition that a client sends.
 
-        Raises: InvalidArgument for what is no definition; CompilationError for errors that clients show beside the
-        definition.
+        Raises: InvalidArgument if it is malformed; CompilationError for errors that clients show beside the definition.
         """
-        found = name if name is not None else check_index_name(given.get("Name"))
+        index_name = name if name is not None else check_index_name(given.get("Name"))
         try:
             return cls(
-                found,
+                index_name,
                 _maps(given.get("Maps")),
                 _text(given, "Reduce"),
                 _fields(given.get("Fields")),
@@ -90,10 +89,10 @@ class IndexDefinition:
                 choice(given.get(ARCHIVED), ARCHIVED_RULES, ARCHIVED_RULES[0], ARCHIVED),
             ).checked()
         except ValueError as error:
-            raise InvalidArgument(f"Index '{found}': {error}") from None
+            raise InvalidArgument(f"Index '{index_name}': {error}") from None
 
     def checked(self) -> IndexDefinition:
-        """This definition, once its parts fit together. Raises CompilationError."""
+        """Return this definition after checking that its parts fit together. Raises CompilationError."""
         check_configuration(self.name, self.configuration)
         scripts = {is_script(text) for text in self.maps}
         if len(scripts) > 1:
@@ -116,7 +115,7 @@ class IndexDefinition:
         return self
 
     def to_json(self) -> dict[str, Any]:
-        """Complete, in the form that clients send and read."""
+        """Return the complete definition, in the form that clients send and read."""
         return {
             "Name": self.name,
             "Maps": list(self.maps),
@@ -124,7 +123,7 @@ class IndexDefinition:
             "Fields": {name: options.to_json() for name, options in self.fields.items()},
             "Configuration": dict(self.configuration),
             "AdditionalSources": dict(self.additional_sources),
-            "AdditionalAssemblies": [dict(each) for each in self.additional_assemblies],
+            "AdditionalAssemblies": [dict(assembly) for assembly in self.additional_assemblies],
             "LockMode": self.lock_mode,
             "Priority": self.priority,
             "State": self.state,
@@ -160,18 +159,18 @@ class IndexDefinition:
     def may_embed(self) -> bool:
         """Whether its batches may wait for an embedding model."""
         creates = any("CreateVector" in text or "createVector" in text for text in (*self.maps, self.reduce or ""))
-        return creates or any(each.vector is not None for each in self.fields.values())
+        return creates or any(options.vector is not None for options in self.fields.values())
 
     def options_of(self, name: str) -> FieldOptions:
         """The options that hold for a field of the index, whatever the case of its name."""
         own = next((each for key, each in self.fields.items() if key.lower() == name.lower()), FieldOptions())
         general = self.fields.get(ALL_FIELDS)
-        found = own if general is None else own.over(general)
-        asked = self._default_analyzer(found)
-        if asked != found.analyzer:
-            found = replace(found, analyzer=asked)
+        options = own if general is None else own.over(general)
+        asked = self._default_analyzer(options)
+        if asked != options.analyzer:
+            options = replace(options, analyzer=asked)
         known = None if asked is None else next((each for each in self.analyzers if is_called(each, asked)), None)
-        return found if known is None else replace(found, analyzer=known, analyzer_code=self.analyzers[known])
+        return options if known is None else replace(options, analyzer=known, analyzer_code=self.analyzers[known])
 
     def with_analyzers(self, registered: Mapping[str, str]) -> IndexDefinition:
         """This definition with the code of the analyzers that its fields name. registered: all, by name."""
@@ -194,14 +193,14 @@ class IndexDefinition:
     def keeps_empty(self) -> bool:
         """Whether the index keeps an entry without fields, so that a query for everything finds its document.
 
-        An index of places does: an order by distance also has the documents without a place.
+        A geospatial index does, since an order by distance also includes the documents without a location.
         """
-        has_places = any("createspatialfield" in each.lower() for each in self.maps)
+        has_places = any("createspatialfield" in text.lower() for text in self.maps)
         return has_places or self._setting(EMPTY_ENTRIES).lower() == "true"
 
     def _setting(self, name: str) -> str:
-        found = (value for key, value in self.configuration.items() if key.lower() == name)
-        return next(found, "").strip()
+        values = (value for key, value in self.configuration.items() if key.lower() == name)
+        return next(values, "").strip()
 
     def _default_analyzer(self, options: FieldOptions) -> str | None:
         """The analyzer that the configuration names for fields without one of their own.
@@ -236,7 +235,7 @@ class IndexDefinition:
 
 
 def check_index_name(name: object) -> str:
-    """The name itself when an index may be called so. Raises: InvalidArgument."""
+    """Return the name if an index may be called so. Raises: InvalidArgument."""
     if not isinstance(name, str) or not name.strip():
         raise InvalidArgument("the index name must not be empty")
     if len(name.encode("utf-8", "replace")) > limits.INDEX_NAME_SIZE_BYTES_MAX:
@@ -264,18 +263,18 @@ def is_script(text: str) -> bool:
 def source_of(text: str) -> str:
     """The source that a map reads: Documents, TimeSeries or Counters."""
     stripped = _without_comments(text)
-    found = _SCRIPT_MAP.match(stripped)
-    if found is not None:
-        return _SOURCES[(found.group(1) or "docs").lower()]
-    found = _LINQ_START.match(stripped)
-    return "Documents" if found is None else _SOURCES[found.group(1).lower()]
+    match = _SCRIPT_MAP.match(stripped)
+    if match is not None:
+        return _SOURCES[(match.group(1) or "docs").lower()]
+    match = _LINQ_START.match(stripped)
+    return "Documents" if match is None else _SOURCES[match.group(1).lower()]
 
 
 def _without_comments(text: str) -> str:
-    """The text from its first word on."""
+    """Return the text without the comments and white space at its start."""
     position = 0
-    while found := _COMMENT.match(text, position):
-        position = found.end()
+    while match := _COMMENT.match(text, position):
+        position = match.end()
     return text[position:]
 
 
@@ -337,7 +336,7 @@ def _texts(given: Mapping[str, Any], key: str) -> dict[str, str]:
     if not isinstance(value, Mapping):
         raise ValueError(f"'{key}' must be an object of strings")
     # Settings may come as numbers and booleans; they are kept as the texts that they stand for.
-    return {str(name): _setting(each) for name, each in value.items() if each is not None}
+    return {str(name): _setting(setting) for name, setting in value.items() if setting is not None}
 
 
 def _setting(value: object) -> str:
@@ -358,6 +357,6 @@ def _whole_number(given: Mapping[str, Any], key: str) -> int | None:
 def _assemblies(given: object) -> tuple[Mapping[str, Any], ...]:
     if given is None:
         return ()
-    if not isinstance(given, Sequence) or not all(isinstance(each, Mapping) for each in given):
+    if not isinstance(given, Sequence) or not all(isinstance(assembly, Mapping) for assembly in given):
         raise ValueError("'AdditionalAssemblies' must be a list of objects")
-    return tuple(dict(each) for each in given)
+    return tuple(dict(assembly) for assembly in given)

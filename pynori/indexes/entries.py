@@ -34,9 +34,10 @@ if TYPE_CHECKING:
 Entry = Mapping[str, Any]
 # (name, value, options that the entry itself gives)
 Field = tuple[str, Any, FieldOptions | None]
-# Behind a field's name: the field, of which no query speaks, that holds how many times an entry's value of it counts.
+# The suffix of a hidden field, which holds the boost of an entry's value in the field with the name before it.
 BOOST = "#boost"
-LISTS_KEY = "lists"  # in the index's meta: the names of the fields to which an entry from here has given a list
+# The key, in the index's metadata, of the names of the fields to which this module has written a list.
+LISTS_KEY = "lists"
 CREATED = (DynamicField, WithOptions)  # what CreateField gives
 _NESTED = (dict, list)
 _SCALARS = frozenset((str, float, bool, type(None)))
@@ -47,7 +48,7 @@ encode = msgspec.json.Encoder(decimal_format="string").encode
 
 
 def analyzer_of(name: str, options: FieldOptions) -> Analyzer | None:
-    """What cuts the texts of a field into words; None for a field of whole texts. Raises: CompilationError."""
+    """Return the analyzer that splits a field's strings into words, or None. Raises: CompilationError."""
     if not options.is_text:
         return None
     if options.analyzer is None:
@@ -75,7 +76,11 @@ def _field_of(writer: IndexWriter, name: str, options: FieldOptions) -> int:
 
 
 class EntryWriter:
-    """Puts entries by the names of their fields into an index."""
+    """Puts entries into an index, translating the names of their fields into the engine's numbers.
+
+    While an entry is converted, `taken` collects its indexed values by field number, and `stored` its stored values by
+    name.
+    """
 
     def __init__(
         self, writer: IndexWriter, options_of: Callable[[str], FieldOptions], embedder: Embedder | None = None
@@ -86,10 +91,11 @@ class EntryWriter:
         self._options: dict[str, FieldOptions] = {}
         self._numbers: dict[str, int] = {}
         self._named: NamedFields | None = None
-        self._registered_count = 0  # how many of `_options` it knows
+        self._registered_count = 0  # how many of `_options` have been told to `_named`
         self._spatial: dict[str, SpatialOptions] = {}
-        self._listed: set[str] | None = None  # as under LISTS_KEY, once it is read
-        # Fields that have been seen, and are only indexed: their numbers; of points, what makes the values of one.
+        self._listed: set[str] | None = None  # the names under LISTS_KEY, once they are read
+        # Fast paths for fields that have been seen, and are indexed but not stored: the number of each plain field, and
+        # for each field of points a function that gives its values from a latitude and a longitude.
         self._plain: dict[str, int] = {}
         self._points: dict[str, Callable[[float, float], dict[int, FieldInput]]] = {}
 
@@ -150,7 +156,7 @@ class EntryWriter:
         return self._number(name, options) if options.is_indexed else None
 
     def named(self, declared: Sequence[str]) -> NamedFields:
-        """The fields of the entries so far, for a native map with these own fields. Always the same object."""
+        """Return the table of the fields seen so far, for a native map that declares these. It is always one object."""
         if self._named is None:
             self._named = NamedFields()
             for name in declared:
@@ -164,14 +170,15 @@ class EntryWriter:
 
     def options(self, name: str, own: FieldOptions | None = None) -> FieldOptions:
         """Return the options of a field. `own` has those that an entry gives, which count only if the field is new."""
-        found = self._options.get(name)
-        if found is None:
+        options = self._options.get(name)
+        if options is None:
             if len(self._options) >= limits.INDEX_FIELDS_MAX:
                 raise InvalidArgument(f"an index can have at most {limits.INDEX_FIELDS_MAX} fields (INDEX_FIELDS_MAX)")
-            found = self._options[name] = self._options_of(name) if own is None else own.over(self._options_of(name))
-        return found
+            options = self._options[name] = self._options_of(name) if own is None else own.over(self._options_of(name))
+        return options
 
     def _entry(self, entry: Entry) -> tuple[dict[int, FieldInput], dict[str, Any]]:
+        """Convert an entry, and return its indexed values by field number and its stored values by name."""
         taken: dict[int, FieldInput] = {}
         stored: dict[str, Any] = {}
         plain, listed = self._plain, self._listed or ()
@@ -190,15 +197,16 @@ class EntryWriter:
     def _field(
         self, name: str, value: Any, taken: dict[int, FieldInput], stored: dict[str, Any], factor: float = 1.0
     ) -> None:
+        """Add one value of an entry to `taken` and `stored`. factor: the boost that the value has so far."""
         while isinstance(value, Boosted):
             value, factor = value.value, factor * value.boost
         if isinstance(value, CREATED):
             self._dynamic(value, factor, taken, stored)
             return
-        if isinstance(value, list) and any(isinstance(each, (CREATED, Boosted)) for each in value):
+        if isinstance(value, list) and any(isinstance(element, (CREATED, Boosted)) for element in value):
             plain, shared = [], factor
-            for each in value:
-                item, boost = each if isinstance(each, Boosted) else (each, 1)
+            for element in value:
+                item, boost = element if isinstance(element, Boosted) else (element, 1)
                 if isinstance(item, CREATED):
                     self._dynamic(item, shared * boost, taken, stored)
                 else:
@@ -221,8 +229,8 @@ class EntryWriter:
             number = self._number(name, options)
             if not options.is_stored:
                 self._plain[name] = number
-            given = plain_value(value)
-            taken[number] = _joined(taken[number], given) if number in taken else given
+            converted = plain_value(value)
+            taken[number] = _joined(taken[number], converted) if number in taken else converted
 
     def _note_list(self, name: str) -> None:
         if self._listed is None:
@@ -234,25 +242,27 @@ class EntryWriter:
     def _dynamic(
         self, field: DynamicField | WithOptions, factor: float, taken: dict[int, FieldInput], stored: dict[str, Any]
     ) -> None:
+        """Add a field that CreateField has made, with the options that it brings if its name is new."""
         name, value = field.value if isinstance(field, WithOptions) else field
         if isinstance(field, WithOptions) and name not in self._options:
-            given = field.options
-            if isinstance(given, bool):
-                given = {"Storage": "Yes" if given else None}
-            self.options(name, FieldOptions.from_json(name, given))
+            options_json = field.options
+            if isinstance(options_json, bool):
+                options_json = {"Storage": "Yes" if options_json else None}
+            self.options(name, FieldOptions.from_json(name, options_json))
         self._field(name, value, taken, stored, factor)
 
     def _place(self, name: str, value: Any, options: FieldOptions, taken: dict[int, FieldInput]) -> None:
+        """Add a geospatial value to `taken`, as the several fields in which the index keeps its shapes."""
         from pynori.spatial.options import options_from
         from pynori.spatial.shapes import many
         from pynori.spatial.stored import is_stored, stored_values
 
         spatial = self._spatial.get(name)
         if spatial is None:
-            given = None if options.spatial is None else options.spatial.to_json()
-            spatial = self._spatial[name] = options_from(given)
+            options_json = None if options.spatial is None else options.spatial.to_json()
+            spatial = self._spatial[name] = options_from(options_json)
         values = value if isinstance(value, list) and _is_place(value) else [value]
-        shapes = (spatial.indexed_shape(_place_value(each)) for each in values)
+        shapes = (spatial.indexed_shape(_place_value(location)) for location in values)
         places = [shape for shape in shapes if shape is not None and is_stored(shape)]
         if not places:
             return
@@ -263,13 +273,14 @@ class EntryWriter:
             self._points[name] = self._point_values(name, spatial)
 
     def _part(self, name: str, *, exact: bool) -> int:
-        found = self._numbers.get(name)
-        if found is None:
-            found = self._numbers[name] = self._writer.field(name, exact=exact and not name.endswith((X, Y)))
-        return found
+        """Return the number of one of the fields that make up a geospatial field."""
+        number = self._numbers.get(name)
+        if number is None:
+            number = self._numbers[name] = self._writer.field(name, exact=exact and not name.endswith((X, Y)))
+        return number
 
     def _point_values(self, name: str, spatial: SpatialOptions) -> Callable[[float, float], dict[int, FieldInput]]:
-        """`_place` for a latitude and a longitude."""
+        """Return a function that does the work of `_place` for a latitude and a longitude."""
         from pynori.spatial.stored import stored_values
 
         numbers = {suffix: self._numbers[name + suffix] for suffix in ("", X, Y)}
@@ -279,16 +290,16 @@ class EntryWriter:
         }
 
     def _boost(self, name: str) -> int:
-        found = self._numbers.get(name + BOOST)
-        if found is None:
-            found = self._numbers[name + BOOST] = self._writer.field(name + BOOST)
-        return found
+        number = self._numbers.get(name + BOOST)
+        if number is None:
+            number = self._numbers[name + BOOST] = self._writer.field(name + BOOST)
+        return number
 
     def _number(self, name: str, options: FieldOptions) -> int:
-        found = self._numbers.get(name)
-        if found is None:
-            found = self._numbers[name] = _field_of(self._writer, name, options)
-        return found
+        number = self._numbers.get(name)
+        if number is None:
+            number = self._numbers[name] = _field_of(self._writer, name, options)
+        return number
 
 
 def plain_value(value: Any) -> FieldInput:
@@ -302,9 +313,9 @@ def plain_value(value: Any) -> FieldInput:
         return int(value) if whole else float(value)
     if isinstance(value, list | tuple):
         flat: list[Any] = []
-        for each in value:
-            given = plain_value(each)
-            flat.extend(given) if isinstance(given, list) else flat.append(given)
+        for item in value:
+            converted = plain_value(item)
+            flat.extend(converted) if isinstance(converted, list) else flat.append(converted)
         return flat
     return encode(value).decode()
 
@@ -315,7 +326,7 @@ def _joined(first: Any, second: Any) -> FieldInput:
 
 def _is_place(value: Any) -> bool:
     if isinstance(value, list):
-        return any(isinstance(each, Point | Shape) for each in value)
+        return any(isinstance(item, Point | Shape) for item in value)
     return isinstance(value, Point | Shape)
 
 
@@ -324,7 +335,7 @@ def _place_value(value: Any) -> Any:
         return [value.latitude, value.longitude]
     if isinstance(value, Shape):
         return value.wkt
-    return [_place_value(each) for each in value] if isinstance(value, list) else value
+    return [_place_value(item) for item in value] if isinstance(value, list) else value
 
 
 def term_text(value: bool | int | float | str | None) -> str:

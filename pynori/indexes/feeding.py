@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from pynori.indexes.references import References
 
-HILO = "@hilo"  # bookkeeping of clients; no part of "all documents"
+HILO = "@hilo"  # the collection of clients' id ranges, which is not part of "all documents"
 
 
 @dataclass(slots=True)
@@ -33,11 +33,12 @@ class FeedResult:
     last_etag: int  # of the last item that was looked at
     documents: int = 0
     failed: int = 0
-    more: bool = False  # a limit ended it, not the end of the collection
+    more: bool = False  # a limit ended the call before the end of the collection
     outputs_max: int = 0  # the most entries that one document gave
     errors: list[tuple[str, str, str]] = field(default_factory=list)  # (document, action, message)
-    left_out: list[str] = field(default_factory=list)  # ids that the index must not hold, by its rule for archived ones
-    interpreted: int = 0  # of the documents, those that went through Python
+    # The ids of documents that the index must not hold, by its rule for archived documents.
+    left_out: list[str] = field(default_factory=list)
+    interpreted: int = 0  # how many of the documents went through Python
 
     @classmethod
     def of(cls, fed: Fed) -> FeedResult:
@@ -46,7 +47,7 @@ class FeedResult:
         return cls(fed.last_etag, fed.documents, fed.failed, fed.more, outputs_max, errors)
 
     def extend(self, later: FeedResult) -> None:
-        """Add what a call did that went on where this one ended."""
+        """Add the result of a call that continued where this one ended."""
         self.last_etag, self.more = later.last_etag, later.more
         self.documents += later.documents
         self.interpreted += later.interpreted
@@ -63,7 +64,11 @@ class FeedResult:
 
 
 class MapItem(msgspec.Struct, frozen=True):
-    """A counter or a segment. id: under which the index keeps its entries. name: of the counter or the time series."""
+    """A counter or a segment of a time series, as the input of a map.
+
+    id: the id under which the index keeps its entries.
+    name: the name of the counter or the time series.
+    """
 
     id: str
     json: bytes
@@ -75,11 +80,11 @@ class Feeder(Protocol):
 
     # Collections that it reads, as they are spelt in the definition; None: all.
     collections: tuple[str, ...] | None
-    # Collections, in lower case, whose documents it loads while it reads others; None within: any.
+    # The collections, in lower case, from which its maps load other documents. A None among them means any.
     loaded_collections: frozenset[str | None]
     # Whether it reads compare-exchange values.
     reads_values: bool
-    # Where it notes what documents load; given when it loads or reads anything beside them.
+    # Where it records what each document loads. It is set if the maps load documents or compare-exchange values.
     references: References | None
     # Names of the fields that entries can have; None: any.
     declared_fields: frozenset[str] | None
@@ -92,9 +97,9 @@ class Feeder(Protocol):
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
         etags: memoryview | None = None,
     ) -> FeedResult:  # fmt: skip
-        """Put the documents of a collection whose etag is higher.
+        """Index the documents of a collection whose etags are above `since_etag`.
 
-        etags: those to put instead, in this order. Then only `documents` of the result tells how far it came.
+        etags: index exactly these instead, in this order. Then only `documents` of the result tells how far it came.
         """
         ...
 
@@ -123,9 +128,10 @@ def each_document(
     documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int, result: FeedResult,
     etags: memoryview | None = None, reads_attachments: bool = False,
 ) -> Iterator[StoredDocument]:  # fmt: skip
-    """Documents of a collection behind an etag, up to a number. `result` notes how far it went.
+    """Yield up to `documents_max` documents of a collection after an etag, and note in `result` how far that went.
 
-    etags: as in `Feeder.feed`. reads_attachments: it also ends when their attachments fill a batch.
+    etags: as in `Feeder.feed`.
+    reads_attachments: also stop when the documents' attachments fill a batch.
     """
     size_bytes = 0
     with closing(_scan(documents, collection, since_etag, documents_max + 1, etags)) as scan:
@@ -148,14 +154,14 @@ def each_document(
 def _scan(
     documents: DocumentSnapshot, collection: str, since_etag: int, count: int, etags: memoryview | None
 ) -> Generator[StoredDocument | None, None, None]:
-    """None stands for an etag whose document is gone."""
+    """Yield documents after an etag, or those with the given etags. None stands for an etag whose document is gone."""
     if etags is None:
         with documents.of_collection_since(collection, since_etag, count=count) as scan:
             yield from scan
         return
     for etag in etags[:count]:
         with documents.of_collection_since(collection, etag - 1, count=1) as scan:
-            yield next((each for each in scan if each.etag == etag), None)
+            yield next((document for document in scan if document.etag == etag), None)
 
 
 def documents_of(

@@ -29,7 +29,7 @@ SPATIAL_UNITS = ("Kilometers", "Miles")
 
 @dataclass(frozen=True, slots=True)
 class SpatialFieldOptions:
-    """How places are kept."""
+    """The options of a geospatial field."""
 
     type: str = "Geography"
     strategy: str = "GeohashPrefixTree"
@@ -72,7 +72,11 @@ class SpatialFieldOptions:
 
 @dataclass(frozen=True, slots=True)
 class VectorFieldOptions:
-    """What documents hold, and what the index stores of floats and texts. RavenDB's graph options are only kept."""
+    """The options of a vector field.
+
+    `source` is the form in which documents hold the vectors, and `destination` the form in which the index stores
+    floats and embedded strings. `edges` and `candidates` are RavenDB's graph options, which are kept but not used.
+    """
 
     source: str = SINGLE
     destination: str = SINGLE
@@ -114,7 +118,7 @@ class FieldOptions:
     spatial: SpatialFieldOptions | None = None
     analyzer: str | None = None
     suggestions: bool | None = None
-    analyzer_code: str | None = None  # of a registered analyzer; no part of the field's own options
+    analyzer_code: str | None = None  # the code of a registered analyzer; it is not part of the JSON
     vector: VectorFieldOptions | None = None
 
     @classmethod
@@ -151,13 +155,15 @@ class FieldOptions:
             "Spatial": None if self.spatial is None else self.spatial.to_json(),
             "Analyzer": self.analyzer,
             "Suggestions": self.suggestions,
-            # Only where it is given: the folder of an index is named by the hash of this.
+            # The key is left out if it is not given, since the folder of an index is named by the hash of this JSON.
             **({} if self.vector is None else {"Vector": self.vector.to_json()}),
         }
 
     def over(self, general: FieldOptions) -> FieldOptions:
         """These options, with those of `general` where these are not given."""
-        missing = {each.name: getattr(general, each.name) for each in fields(self) if getattr(self, each.name) is None}
+        missing = {
+            option.name: getattr(general, option.name) for option in fields(self) if getattr(self, option.name) is None
+        }
         return replace(self, **missing)
 
     @property
@@ -183,8 +189,8 @@ class FieldOptions:
 
 def choice(value: object, allowed: tuple[str, ...], default: str, what: str) -> str:
     """One of the allowed words, whatever its case; None gives the default. Raises: ValueError."""
-    found = _optional_choice(value, allowed, what)
-    return default if found is None else found
+    word = _optional_choice(value, allowed, what)
+    return default if word is None else word
 
 
 def _optional_choice(value: object, allowed: tuple[str, ...], what: str) -> str | None:

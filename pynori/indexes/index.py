@@ -81,19 +81,21 @@ class Index:
         output_permit: OutputPermit | None = None,
     ) -> None:
         self.definition = definition
-        self._named = definition, definition.name  # one value, so that no thread sees half of a change
+        # A definition and its cached name, in one value so that no thread sees half of a change.
+        self._named = definition, definition.name
         self.is_replacement = replaces
         self.created = created
-        self.path = path  # of its environment; None: in memory, or it has none
-        self.store = store  # None: Faulty
+        self.path = path  # the folder of its storage; None if it is in memory or has none
+        # None if the index is faulty.
+        self.store = store
         self.feeder = feeder
         self.references = references
         self.output_permit = output_permit or OutputPermit()
         self.settings = WorkSettings()
         self.broken = broken  # why it is Faulty: it does not compile, or its files cannot be opened
-        self.is_damaged = False  # its files are what is broken
-        self.is_outdated = False  # its terms are those of an earlier format; another one is built anew beside it
-        self.on_move: Callable[[], None] = lambda: None
+        self.is_damaged = False  # the reason for `broken` is damage in its files
+        self.is_outdated = False  # its terms have an earlier format, so a replacement is built beside it
+        self.on_move: Callable[[], None] = lambda: None  # is called after each `move`
         self.is_paused = False
         self.batch_failure: str | None = None  # why the last batch failed; it is tried again
         self.was_current = False  # queries have seen it up to date since it was opened
@@ -107,18 +109,21 @@ class Index:
         self.queried_ms = clock.monotonic_ms()  # when it was last asked, or made
         self.mapped_per_second = 0.0
         self.batches: deque[BatchReport] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)
-        self.is_rolled = False  # the cluster was told that its rolling deployment is done here
-        self.hurry = 0  # how many wait for it
+        self.is_rolled = False  # the cluster has been told that this node has finished its rolling deployment
+        self.hurry = 0  # how many callers wait for the index, which makes its worker skip pauses
         self.retry_at_ms = 0.0
         self.wake: Callable[[], None] = _nobody
         self.tell_broken: Callable[[], object] = _nobody  # from any thread
         self._database = database
         self._clock = clock
         self._moved = asyncio.Event()
-        self._covered: tuple[int, IndexProgress, float] | None = None  # at a last etag and a progress
-        self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # handed out
+        # The cache of `is_stale`: the database's last etag, the progress, and the etag reached given these two.
+        self._covered: tuple[int, IndexProgress, float] | None = None
+        self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # the snapshots that `read` has handed out
         self.progress = IndexProgress()
-        self.values_seen = -1  # as in BatchOutcome; what has changed while the index was closed is still to be found
+        # How many changes of compare-exchange values it has seen. -1 means that those made while it was closed are
+        # still to be found.
+        self.values_seen = -1
         self.errors: list[IndexingError] = []
         if store is not None:
             with store.read() as snapshot:
@@ -180,7 +185,7 @@ class Index:
 
     @property
     def is_enabled(self) -> bool:
-        """Whether it follows the documents, if only once somebody resumes it."""
+        """Whether it follows the documents, or would if it were not paused."""
         return self.store is not None and self.state in ("Normal", "Idle")
 
     @property
@@ -188,7 +193,7 @@ class Index:
         return self.is_enabled and not self.is_paused
 
     def options_of(self, field: str) -> FieldOptions:
-        """How a field is kept. Of an automatic index the way is part of the field's name."""
+        """Return the options of a field. In an automatic index, they follow from the field's name."""
         if isinstance(self.definition, IndexDefinition):
             return self.definition.options_of(field)
         if field.startswith("search("):
@@ -305,19 +310,21 @@ class Index:
         return self.values_seen < (self._database.value_changes if value_changes is None else value_changes)
 
     def _lags(self, progress: IndexProgress) -> list[tuple[str, str, int, int]]:
-        """Where it is behind: what it lacks, of which collection, the last etag there, and the one it has reached."""
+        """Return where the index is behind, as tuples of: what it lacks, the collection, its last etag, the etag
+        reached.
+        """
         changed = self._database.collection_etags()
         read = self.source_etags(changed)
         loaded = frozenset() if self.feeder is None else self.feeder.loaded_collections
         names: Collection[str] = changed if None in loaded else [each for each in loaded if each is not None]
-        found = [("documents", name, read.get(name, 0), progress.etag_of(name)) for name in self._names(changed)]
-        found += [
+        positions = [("documents", name, read.get(name, 0), progress.etag_of(name)) for name in self._names(changed)]
+        positions += [
             ("document references", name, changed.get(name, 0), progress.references.get(name, 0)) for name in names
         ]
-        return [each for each in found if each[2] > each[3]]
+        return [each for each in positions if each[2] > each[3]]
 
     def source_etags(self, changed: dict[str, int]) -> dict[str, int]:
-        """The etag up to which it has to read each collection. changed: those of their last documents."""
+        """Return the etag up to which it has to read each collection. changed: the last document etag of each."""
         if not isinstance(self.feeder, ExtensionFeeder):
             return changed
         with closing(self._database.snapshot()) as documents:
@@ -336,18 +343,18 @@ class Index:
         loaded = frozenset() if self.feeder is None else self.feeder.loaded_collections
         if self.collections is None or collections is None or None in loaded:
             return True
-        reads = {lower(each) for each in self.collections} | loaded
-        return any(each in collections for each in reads)
+        reads = {lower(name) for name in self.collections} | loaded
+        return any(name in collections for name in reads)
 
     @property
     def tombstones_needed_from(self) -> int:
-        """The etag up to which the index has read tombstones. It needs those behind it."""
+        """The etag up to which the index has read tombstones. It still needs the later ones."""
         if not self.is_stale():
             return self._database.last_etag
         names = self._names(self._database.collection_etags())
         etags = [self.progress.etag_of(name) for name in names]
         etags += (
-            [self.progress.references.get(each, 0) for each in self.feeder.loaded_collections if each]
+            [self.progress.references.get(collection, 0) for collection in self.feeder.loaded_collections if collection]
             if (self.feeder is not None)
             else []
         )
@@ -392,7 +399,7 @@ class Index:
         moved.set()
         self.on_move()
 
-    # ------------------------------------------------------------ of the worker
+    # ------------------------------------------------------------ for the worker
 
     async def clear_errors(self) -> None:
         """Forget the errors of documents."""

@@ -35,7 +35,11 @@ if TYPE_CHECKING:
 
 
 class Environment(NamedTuple):
-    """An environment on disk. store: open, or why it cannot be opened. path: None once it is put aside."""
+    """The storage of one index, as it was found on disk.
+
+    store: the open store, or the reason why it cannot be opened.
+    path: its folder, or None once that has been put aside.
+    """
 
     owner: Owner
     store: IndexStore | str
@@ -45,15 +49,16 @@ class Environment(NamedTuple):
 def choose_environments(
     definition: Definition, environments: list[Environment]
 ) -> tuple[Environment | None, Environment | None]:
-    """Choose among the environments of one index: the one to keep building, and the one that serves until it has caught
-    up.
+    """Return the environment of an index that fits its definition, and the one that serves until that has caught up.
+
+    Either may be None.
     """
     content = content_of(definition)
 
     def fits(environment: Environment) -> bool:
         return environment.owner.definition == content and not is_outdated(environment.owner)
 
-    # An earlier one of the same content was on its way out.
+    # If several have the same content, the earlier ones were about to be removed.
     newest_first = sorted(environments, key=lambda environment: environment.owner.created, reverse=True)
     own = next(filter(fits, newest_first), None)
     readable = [environment for environment in newest_first if not isinstance(environment.store, str)]
@@ -71,9 +76,9 @@ class IndexOpener:
         self._clock = clock
 
     async def existing(self, wanted: Mapping[str, Definition]) -> list[Environment]:
-        """The environments that the wanted indexes can use, or why one cannot be opened. All others are removed."""
-        found: list[Environment] = await _in_thread(functools.partial(self._existing, wanted))
-        return found
+        """Open the environments of the wanted indexes, and remove all others. One that fails comes with a reason."""
+        environments: list[Environment] = await _in_thread(functools.partial(self._existing, wanted))
+        return environments
 
     def _existing(self, wanted: Mapping[str, Definition]) -> list[Environment]:
         try:
@@ -83,12 +88,12 @@ class IndexOpener:
             # Each index tries to make its folder next, and is faulty if it cannot.
             log.error("indexes", f"the folder of the indexes cannot be read: {error}", db=self._database.name)
             return []
-        found: list[Environment] = []
+        environments: list[Environment] = []
         for path in paths:
             try:
                 store, owner = self._folders.open(path)
             except (EngineError, OSError) as error:
-                definition = next((each for each in wanted.values() if _is_folder_of(path, each)), None)
+                definition = next((candidate for candidate in wanted.values() if _is_folder_of(path, candidate)), None)
                 is_aside = isinstance(error, CorruptError) or definition is None
                 if is_aside:
                     with self._staying_on_failure(path):
@@ -97,15 +102,15 @@ class IndexOpener:
                     owner = Owner(self._database.id, definition.name, content_of(definition), "")
                     # What was put aside is not the index's any more: its path may be given to the next one.
                     why = f"{type(error).__name__}: {path}/{error}"
-                    found.append(Environment(owner, why, None if is_aside else path))
+                    environments.append(Environment(owner, why, None if is_aside else path))
                 continue
             if owner.database_id != self._database.id or owner.name.lower() not in wanted or self._is_ahead(store):
                 store.close()
                 with self._staying_on_failure(path):
                     self._folders.remove(path)
                 continue
-            found.append(Environment(owner, store, path))
-        return found
+            environments.append(Environment(owner, store, path))
+        return environments
 
     def _is_ahead(self, store: IndexStore) -> bool:
         """Return whether an index has changes that the database lacks, as when its folder was put back."""
@@ -116,7 +121,7 @@ class IndexOpener:
 
     @contextlib.contextmanager
     def _staying_on_failure(self, path: Path | None) -> Iterator[None]:
-        """A folder that cannot be moved or removed stays, and stops nothing."""
+        """Log and ignore a failure to move or remove an unused folder."""
         try:
             yield
         except OSError as error:
@@ -130,7 +135,7 @@ class IndexOpener:
             await _in_thread(functools.partial(self._folders.remove, found.path))
 
     async def open(self, definition: Definition, found: Environment) -> Index:
-        """The index of an environment."""
+        """Open an index on an environment. If that cannot be used, the index is faulty."""
         owner, store, path = found
         if isinstance(store, str):
             index = Index(definition, self._database, self._clock, owner.created, path=path, broken=store)
@@ -140,7 +145,7 @@ class IndexOpener:
         return opened
 
     async def make(self, definition: Definition) -> Index:
-        """An index with an environment of its own, which is empty."""
+        """Create an index with a new, empty environment."""
         index: Index = await _in_thread(functools.partial(self._make, definition))
         return index
 
@@ -173,7 +178,7 @@ class IndexOpener:
             return Index(definition, self._database, self._clock, created, path=path, broken=str(error))
 
     async def takes_writes(self, path: Path) -> bool:
-        """Whether the disk of an environment takes a file of some size at the moment."""
+        """Return whether the disk of an environment has room for a test file at present."""
         takes: bool = await _in_thread(functools.partial(self._folders.takes_writes, path))
         return takes
 
@@ -195,7 +200,7 @@ class IndexOpener:
             return None
 
     async def note_error(self, index: Index, action: str, message: str) -> None:
-        """Let an index that was just made tell of an error."""
+        """Record an error in an index that was just created."""
         if index.store is not None:
             shortened = message[: limits.INDEX_ERROR_SIZE_MAX]
             index.errors = [IndexingError(wire_time(self._clock.now()), "", action, shortened)]
@@ -219,7 +224,7 @@ class IndexOpener:
                     # A query reads it; it goes on with the successor the next time.
                     await asyncio.sleep(limits.INDEX_CLOSE_POLL_MS / 1_000)
                 except PynoriError as error:
-                    # It can be built anew; what it belongs to must be closed all the same.
+                    # The index can be rebuilt, and its database must be closed all the same.
                     log.error("indexes", f"closing index {index.name} failed: {error}", db=self._database.name)
                     break
 

@@ -12,9 +12,11 @@ from typing import Any, Final
 
 from pynori.indexes.folders import FORMAT, Owner
 
+# Constructs of maps and reduces whose entries changed in format 4.
 _CHANGED_IN_4: Final = re.compile(
     r"LoadDocument|\bload\s*\([^;]*,|\bCompare(?:To)?\s*\(|(?i:CreateSpatialField)|SpatialGenerate|\$spatial"
 )
+# Constructs by which a C# reduce may build a list.
 _MAKES_LISTS: Final = re.compile(
     r"\[\s*\]|List\b|ToArray|\.(?:Split|Append|Prepend)\b|\b[Ss]elect\b.*\b[Ss]elect", re.DOTALL
 )
@@ -31,16 +33,17 @@ def wrote_unflagged_output(owner: Owner) -> bool:
 
 
 def _differs_in_4(definition: Mapping[str, Any]) -> bool:
+    """Return whether a stored definition, automatic or static, may give other entries in format 4 than in 3."""
     if "MapFields" in definition:
         fields = definition["MapFields"].values()
-        paths = [*definition["MapFields"], *definition["GroupByFields"], *(each["Path"] for each in fields)]
-        has_words = any("Search" in each["Indexings"] or each["Spatial"] for each in fields)
+        paths = [*definition["MapFields"], *definition["GroupByFields"], *(field["Path"] for field in fields)]
+        has_words = any("Search" in field["Indexings"] or field["Spatial"] for field in fields)
         return has_words or any("." in path and not path.startswith("vector.") for path in paths)
     reduce, is_script = definition["Reduce"] or "", definition["Type"].startswith("JavaScript")
     texts = (*definition["Maps"], reduce, *(definition["AdditionalSources"].values() if is_script else ()))
     options = definition["Fields"].values()
     is_special = any(
-        each.get("Spatial") or each.get("Analyzer") or each.get("Indexing") == "Search" for each in options
+        field.get("Spatial") or field.get("Analyzer") or field.get("Indexing") == "Search" for field in options
     )
     is_special |= any("analyzers" in name.lower() for name in definition["Configuration"])
     return is_special or any(map(_CHANGED_IN_4.search, texts)) or bool(not is_script and _MAKES_LISTS.search(reduce))

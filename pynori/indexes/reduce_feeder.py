@@ -42,7 +42,7 @@ def key_of(group: ReducedGroup) -> bytes:
 
 
 def result_id(group_id: str, number: int) -> str:
-    """The results of a group count on from its id, taken as the high digits of 128 bits."""
+    """Return the id of one of a group's results: the group's id, padded to 32 hexadecimal digits, plus `number`."""
     return f"{(int(group_id.ljust(32, '0'), 16) + number) % (1 << 128):032x}" if number else group_id
 
 
@@ -64,10 +64,10 @@ class StaticReduceFeeder(GroupFeeder):
         self.loaded_collections = maps.loaded_collections
         self.reads_values = maps.reads_values
         self.declared_fields = reducer.declared_fields
-        self._is_new = False  # nothing was ever committed
+        self._is_new = False  # nothing was ever committed to this index
         self._entries: EntryWriter | None = None
         self._rows: dict[str, ProgramRows | None] = {}  # by lower-case collection
-        self._plain: list[tuple[bytes, int]] = []  # fields of a row, when all are kept as they are
+        self._plain: list[tuple[bytes, int]] = []  # the names and numbers of a row's fields, if all are plain
 
     def start(self, writer: IndexWriter) -> None:
         self._groups = ReduceStore(writer)
@@ -85,13 +85,13 @@ class StaticReduceFeeder(GroupFeeder):
             return result_of(fed, rows)
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
-        found = each_document(
+        scanned = each_document(
             documents, collection, since_etag, count, result, etags, self._definition.reads_attachments
         )
-        return self.put(writer, documents, collection, found, result)
+        return self.put(writer, documents, collection, scanned, result)
 
     def _rows_of(self, collection: str) -> ProgramRows | None:
-        """What gives the rows of a collection without the interpreter; None when nothing does."""
+        """Return the native program that gives the rows of a collection, or None if they need the interpreter."""
         key = lower(collection)
         if key not in self._rows:
             programs = self._maps.row_programs(collection)
@@ -121,24 +121,27 @@ class StaticReduceFeeder(GroupFeeder):
         return result
 
     def _group(self, writer: IndexWriter, group: ReducedGroup, result: FeedResult) -> None:
+        """Replace the entries and output documents of a reduced group, and delete those that it has no more."""
         assert self._entries is not None
         if group.error is not None:
             result.refuse("", "Reduce", f"{group.key.decode(errors='replace')[:100]}: {group.error}")
-        made: list[bytes] = []
+        results_json: list[bytes] = []
         if group.result is not None:
             try:
-                made = self._put_group(group.entry_id, group.result)
+                results_json = self._put_group(group.entry_id, group.result)
             except (PynoriError, ValueError) as error:
                 result.refuse("", "Reduce", str(error))
-        end = len(made)
-        if not made:
+        end = len(results_json)
+        if not results_json:
             writer.put(group.entry_id, [])
             end = 1
         while self._reducer.fans_out and writer.delete(result_id(group.entry_id, end)):
             end += 1
         if self._output is not None:
             for number in range(end):
-                self._output.put(result_id(group.id, number), made[number] if number < len(made) else None)
+                self._output.put(
+                    result_id(group.id, number), results_json[number] if number < len(results_json) else None
+                )
 
     def _put_group(self, id: str, row: bytes) -> list[bytes]:
         """Put the entries of a group; returns their JSON."""
@@ -156,10 +159,11 @@ class StaticReduceFeeder(GroupFeeder):
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, found: Iterable[MapInput],
         result: FeedResult,
     ) -> FeedResult:  # fmt: skip
+        """Run the maps on documents, and put the rows that they give into their groups."""
         assert self._groups is not None, "start comes first"
         for part in in_parts(found, INDEX_SCRIPT_DOCUMENTS_MAX):
             outcomes = self._maps.run(part, collection, documents, as_rows=True)
-            rows = [row for each in outcomes if not isinstance(each, PynoriError) for row in each.rows]
+            rows = [row for mapped in outcomes if not isinstance(mapped, PynoriError) for row in mapped.rows]
             keys = iter(self._reducer.keys(rows))
             for document, outcome in zip(part, outcomes, strict=True):
                 if isinstance(outcome, PynoriError):

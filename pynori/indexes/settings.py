@@ -19,7 +19,7 @@ from pynori.errors import IndexNotCreated, InvalidArgument
 _CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
 _SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
 _SUPERSEDED: Final = "indexing.timebeforedeletionofsupersededautoindexinsec"
-# Whole numbers about the work of an index: least and most.
+# The integer settings for the work of an index, each with its minimum and maximum.
 _NUMBERS: Final[dict[str, tuple[int, int]]] = {
     "indexing.mapbatchsize": (1, limits.INDEX_BATCH_DOCUMENTS_MAX),
     "indexing.maptimeoutinsec": (-1, 24 * 3_600),
@@ -42,52 +42,54 @@ _CONTENT: Final = (MISSING_AS_NULL, EMPTY_ENTRIES, ANALYZER, SEARCH_ANALYZER, EX
 class WorkSettings(msgspec.Struct, frozen=True):
     """How an index works. The database alone sets the times of automatic indexes."""
 
-    documents_max: int = limits.INDEX_BATCH_DOCUMENTS_MAX  # of one batch
-    batch_time_ms: int | None = None  # after which a batch ends with what it has; None: no limit
-    interval_ms: int = 0  # that at least lie between two batches, whoever waits
-    idle_ms: int = limits.INDEX_IDLE_MS
-    idle_kept_ms: int = limits.INDEX_IDLE_KEPT_MS
+    documents_max: int = limits.INDEX_BATCH_DOCUMENTS_MAX  # the most documents in one batch
+    batch_time_ms: int | None = None  # the time after which a batch ends with what it has; None: no limit
+    interval_ms: int = 0  # the least time between two batches, even while a query waits
+    idle_ms: int = limits.INDEX_IDLE_MS  # an automatic index that is not queried for this long becomes idle
+    idle_kept_ms: int = limits.INDEX_IDLE_KEPT_MS  # and is deleted after this much longer
     always_scores: bool = False  # results have a score also where the query ranks nothing
-    vector_defaults: tuple[float, int] = (0.0, limits.VECTOR_CANDIDATES_DEFAULT)  # least similarity, candidates
+    # The defaults of a vector search: the minimum similarity and the number of candidates.
+    vector_defaults: tuple[float, int] = (0.0, limits.VECTOR_CANDIDATES_DEFAULT)
     superseded_kept_ms: int = limits.INDEX_SUPERSEDED_KEPT_MS
-    changed_bytes_max: int | None = None  # of changed pages, after which a batch reads no more; None: no limit
-    documents_enough: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH  # a batch takes more only while that pays
+    changed_bytes_max: int | None = None  # a batch stops reading when it has changed pages of this size; None: no limit
+    # Beyond this many documents, a batch goes on only while a larger one is more efficient.
+    documents_enough: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH
 
 
 def work_settings(
     configuration: Mapping[str, str], database: Mapping[str, str | None], is_auto: bool = False
 ) -> WorkSettings:
-    """The settings of a definition, else those of its database. Invalid values of the database are skipped."""
-    found: dict[str, int] = {}
+    """Return the settings of a definition, or else those of its database. Invalid values are skipped."""
+    numbers: dict[str, int] = {}
     for source in (database, configuration):
         for key, value in source.items():
             number = _whole_number(key.lower(), value)
             if number is not None:
-                found[key.lower()] = number
-    timeout = found.get("indexing.maptimeoutinsec", -1)
-    minutes = found.get("indexing.timetowaitbeforemarkingautoindexasidleinmin")
-    hours = found.get("indexing.timetowaitbeforedeletingautoindexmarkedasidleinhrs")
-    words = {key.lower(): str(value).strip().lower() for key, value in (*database.items(), *configuration.items())}
-    engine = words.get(f"indexing.{'auto' if is_auto else 'static'}.searchenginetype")
+                numbers[key.lower()] = number
+    timeout = numbers.get("indexing.maptimeoutinsec", -1)
+    minutes = numbers.get("indexing.timetowaitbeforemarkingautoindexasidleinmin")
+    hours = numbers.get("indexing.timetowaitbeforedeletingautoindexmarkedasidleinhrs")
+    strings = {key.lower(): str(value).strip().lower() for key, value in (*database.items(), *configuration.items())}
+    engine = strings.get(f"indexing.{'auto' if is_auto else 'static'}.searchenginetype")
     return WorkSettings(
-        found.get("indexing.mapbatchsize", limits.INDEX_BATCH_DOCUMENTS_MAX),
+        numbers.get("indexing.mapbatchsize", limits.INDEX_BATCH_DOCUMENTS_MAX),
         None if timeout < 0 else timeout * 1_000,
-        found.get("indexing.throttling.timeintervalinms", 0),
+        numbers.get("indexing.throttling.timeintervalinms", 0),
         limits.INDEX_IDLE_MS if minutes is None else minutes * 60_000,
         limits.INDEX_IDLE_KEPT_MS if hours is None else hours * 3_600_000,
-        engine == "lucene" or words.get(INCLUDE_SCORE) == "true",
-        (_share(words.get(_SIMILARITY, "")) or 0.0, found.get(_CANDIDATES, limits.VECTOR_CANDIDATES_DEFAULT)),
-        found[_SUPERSEDED] * 1_000 if _SUPERSEDED in found else limits.INDEX_SUPERSEDED_KEPT_MS,
+        engine == "lucene" or strings.get(INCLUDE_SCORE) == "true",
+        (_share(strings.get(_SIMILARITY, "")) or 0.0, numbers.get(_CANDIDATES, limits.VECTOR_CANDIDATES_DEFAULT)),
+        numbers[_SUPERSEDED] * 1_000 if _SUPERSEDED in numbers else limits.INDEX_SUPERSEDED_KEPT_MS,
     )
 
 
 def _share(text: str) -> float | None:
-    """The value of a setting that is a number from 0 to 1."""
+    """Parse a fraction from 0 to 1, or return None."""
     return float(text) if text.replace(".", "", 1).isdecimal() and float(text) <= 1 else None
 
 
 def _whole_number(key: str, value: object) -> int | None:
-    """The value of a setting that is a number within its bounds."""
+    """Parse the value of an integer setting. Return None if it is invalid or out of range, or the key is another."""
     bounds = _NUMBERS.get(key)
     text = str(value).strip()
     if bounds is None or not text.removeprefix("-").isdecimal() or len(text) > 12:
@@ -96,7 +98,10 @@ def _whole_number(key: str, value: object) -> int | None:
 
 
 def check_database_settings(settings: Mapping[str, str | None]) -> None:
-    """Refuse a setting of a database that should be a whole number and is none. Raises: InvalidArgument."""
+    """Refuse a database's value for an integer setting that is not an integer. Raises: InvalidArgument.
+
+    An integer out of range is accepted here, and reported by `skipped_settings`.
+    """
     for key, value in settings.items():
         if _is_unusable(key, value) and not str(value).strip().removeprefix("-").isdecimal():
             raise InvalidArgument(_why_unusable(key, value))
@@ -119,7 +124,11 @@ def _why_unusable(key: str, value: object) -> str:
 
 
 def check_configuration(index: str, configuration: Mapping[str, str]) -> None:
-    """Refuse values of a definition that cannot be obeyed. Raises: InvalidArgument."""
+    """Refuse values that cannot be obeyed. Raises: InvalidArgument.
+
+    This runs on every definition, also on stored ones, so it tolerates three settings for which those may hold any
+    value. `check_names` is the stricter check for a new definition.
+    """
     for key, value in configuration.items():
         if key.lower() not in (
             _CANDIDATES,
@@ -138,7 +147,7 @@ def _check_value(index: str, key: str, value: str) -> None:
 
 
 def check_names(index: str, configuration: Mapping[str, str]) -> None:
-    """Refuse names and values that only a stored definition may hold. Raises: IndexNotCreated, InvalidArgument."""
+    """Check a new definition: refuse unknown names and any invalid value. Raises: IndexNotCreated, InvalidArgument."""
     for key, value in configuration.items():
         _check_value(index, key, value)
         if key.lower() not in SETTING_NAMES:
@@ -153,7 +162,7 @@ def check_names(index: str, configuration: Mapping[str, str]) -> None:
 
 
 def passed_over(configuration: Mapping[str, str]) -> list[str]:
-    """The settings of a definition that have no meaning here."""
+    """Return the names of a definition's settings that Pynori ignores."""
     known = (*_NUMBERS, *_CONTENT, *_WORDS, INCLUDE_SCORE)
     return sorted(key for key in configuration if key.lower() not in known)
 
@@ -166,12 +175,13 @@ def _is_keyword(value: str) -> bool:
     return value in ("", "keywordanalyzer") or value.split(",")[0].endswith(".keywordanalyzer")
 
 
+# For each setting that is not an integer, a test of its value and a description of what is allowed.
 _WORDS: Final[dict[str, tuple[Callable[[str], bool], str]]] = {
     MISSING_AS_NULL: (_is_switch, "true or false"),
     EMPTY_ENTRIES: (_is_switch, "true or false"),
     _SIMILARITY: (lambda value: not value or _share(value) is not None, "a number from 0 to 1, such as 0.75"),
     EXACT_ANALYZER: (_is_keyword, "KeywordAnalyzer: exact fields hold whole strings"),
-    # Both engines of RavenDB name the same meaning of queries, which is the one here.
+    # Either engine of RavenDB is accepted, since queries mean the same with both.
     "indexing.static.searchenginetype": (lambda value: value in ("lucene", "corax", "none", ""), "Corax or Lucene"),
     "indexing.auto.searchenginetype": (lambda value: value in ("lucene", "corax", "none", ""), "Corax or Lucene"),
 }

@@ -54,7 +54,7 @@ class IndexThreads:
         self._executors = [
             executor or ThreadPoolExecutor(1, "pynori-index", _stand_back) for _ in range(limits.INDEX_THREADS)
         ]
-        self._idle = self._executors.copy()  # the last one has worked last
+        self._idle = self._executors.copy()  # the last in the list is the one that has worked most recently
         self._script_executor = executor or ThreadPoolExecutor(limits.SCRIPT_THREADS_MAX, "pynori-index", _stand_back)
         self._for_scripts: WeakValueDictionary[str, IndexThreads] = WeakValueDictionary()
         self._free = limits.INDEX_THREADS
@@ -68,9 +68,9 @@ class IndexThreads:
     async def run(
         self, call: Callable[[], BatchOutcome], priority: str, job: Job | None = None, database_id: str = ""
     ) -> BatchOutcome:
-        """job: the call is a step of it. Its `close` ends the wait for a thread with OperationCanceled.
+        """Run a batch when a thread is free. The priority of the database counts before that of the index.
 
-        The priority of the database counts before that of the index.
+        job: the job of which the call is a step. Its `close` ends the wait for a thread with OperationCanceled.
         """
         if job is not None:
             call = functools.partial(job.step, call)
@@ -121,7 +121,7 @@ class IndexWorker:
         reopen: Callable[[Index], None],
     ) -> None:  # fmt: skip
         self._index = index
-        self._reopen = reopen  # called when nothing can be written any more; whoever hears it stops this worker
+        self._reopen = reopen  # is called when the store takes no more writes, and stops this worker
         self._database = database
         self._threads = threads
         self._job = Job(f"indexes/{database.id}")  # of batches with scripts; other batches are short
@@ -132,9 +132,11 @@ class IndexWorker:
         self._stopping = False
         self._last_commit_ms = -1e9
         self._is_streaming = False  # the last batch has caught up with many writes
-        self._written_bytes: int | None = None  # by the index's store, as last charged
+        # The bytes that the store had written when `_keep_rate` last counted them.
+        self._written_bytes: int | None = None
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
-        self._sealed: BatchOutcome | None = None  # of the batch before, on its way to the disk; nobody knows of it yet
+        # The outcome of the last batch while its commit is not yet durable. The index has not been told of it.
+        self._sealed: BatchOutcome | None = None
         self._backlog: Backlog | None = None  # as the last batch has left it
         index.wake = self.wake
         index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_broken)
@@ -183,9 +185,10 @@ class IndexWorker:
             return False  # the database reports its own damage, and is opened again after a lost page
 
     async def _keep_distance(self) -> None:
+        """Wait until the interval since the last commit has passed."""
         index = self._index
         while not self._stopping:
-            # Whoever waits for the index waits for what its settings ask for, and for no more.
+            # While somebody waits for the index, only the interval of its settings applies.
             interval_ms = index.settings.interval_ms if index.hurry else self._interval_ms()
             left_ms = self._last_commit_ms + interval_ms - self._clock.monotonic_ms()
             if left_ms <= 0:
@@ -200,7 +203,7 @@ class IndexWorker:
                 return
 
     async def _let_writes_gather(self) -> None:
-        """Wait on, for as long as writes keep coming and nobody waits for the index."""
+        """During a stream of writes, wait longer for as long as writes keep coming and nobody waits for the index."""
         index, end_ms = self._index, self._last_commit_ms + limits.INDEX_BATCH_INTERVAL_LOW_MS
         if not self._is_streaming or index.definition.priority == "High":
             return
@@ -232,7 +235,7 @@ class IndexWorker:
         return max(self._index.settings.interval_ms, usual[self._index.definition.priority])
 
     async def _batch(self) -> bool:
-        """Run one batch; False: stop."""
+        """Run one batch, and return whether the worker should go on."""
         index = self._index
         store, feeder = index.store, index.feeder
         if store is None or feeder is None:
@@ -272,7 +275,7 @@ class IndexWorker:
         return True
 
     async def _settle(self) -> bool:
-        """Wait until the last batch is durable, and take over its results; False: stop."""
+        """Wait until the last batch is durable, and take over its results. Return whether the worker should go on."""
         if self._sealed is None:
             return True
         try:
@@ -296,6 +299,7 @@ class IndexWorker:
         self._moved_on(index)
 
     async def _failed(self, error: Exception) -> bool:
+        """Record the failure of a batch, and return whether to try again, after a pause."""
         index = self._index
         # What was sealed may be lost. If it is not, its documents are fed again, which changes nothing.
         self._sealed = self._backlog = None
@@ -313,7 +317,7 @@ class IndexWorker:
         if isinstance(error, UnknownOutcome | Poisoned):
             self._reopen(index)
             return False
-        # A full disk, a database that is being closed: later it may go.
+        # The cause may pass, as with a full disk or a database that is being closed.
         try:
             async with asyncio.timeout(limits.INDEX_RETRY_MS / 1_000):
                 while not self._stopping:
@@ -334,7 +338,10 @@ class IndexWorker:
 
 
 def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
-    """Smaller batches where memory is short, for a transaction holds all its pages until it is written."""
+    """Return the index's settings with a batch size that fits the memory budget.
+
+    A transaction holds all its pages in memory until it is written.
+    """
     settings, budget, parts = index.settings, page_budget(), limits.INDEX_BATCH_BUDGET_PARTS
     if index.definition.is_map_reduce:
         settings = msgspec.structs.replace(settings, documents_enough=limits.INDEX_BATCH_DOCUMENTS_MANY)

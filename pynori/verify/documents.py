@@ -1,6 +1,8 @@
 """Compares the documents of an ETL script with those of another database.
 
-The commands that the task would send say what the target must have, and what it must not have.
+The commands that the task would send say what the target must have, and what it must not have. The *owner* of a
+target's document is the source document from which it is made. A *stray* is an id that the target has, although the
+script reads no document with that id. `outgoing.py` describes the methods of a comparison.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ from pynori.verify.verification import Findings
 
 Fields = dict[str, msgspec.Raw]
 
-_REQUEST_IDS: Final = 1_024
+_REQUEST_IDS: Final = 1_024  # how many ids are loaded in one request
 _MAINTAINED: Final = ("@collection", "@attachments", "@counters", "@timeseries")  # are compared by other rules
 
 
@@ -59,14 +61,15 @@ class _Copy:
     owner: str
     fields: dict[str, Any]
     attachments: dict[str, str] = field(default_factory=dict)  # their hashes, by lower-case name
-    extensions: set[str] = field(default_factory=set)  # as in "counter views"
+    # The names of its counters and time series, such as "counter views".
+    extensions: set[str] = field(default_factory=set)
 
 
 class _ReadTarget(DocumentTarget):
-    """The task's own commands and connection."""
+    """Gives access to the commands and the connection of the task's target, for reading only."""
 
     def commands(self, snapshot: DocumentSnapshot, entry: Entry) -> Iterator[Command]:
-        """Raises: Refused."""
+        """Yield the commands that the task would send for an entry. Raises: Refused."""
         return self._commands_of(snapshot, entry, is_test=False)
 
     def read(self, query: dict[str, object], ids: Sequence[str] = ()) -> bytes:
@@ -95,6 +98,7 @@ class DocumentComparison(OutgoingComparison):
         self._has_extensions = False
         names = "|".join(re.escape(name) for name in self.transform.loaded())
         postfix = re.escape(self.transform.id_postfix.rstrip("/") + "/") if self.transform.id_postfix else ""
+        # Matches the id that the script gives to an object for another collection. Its first group is the owner.
         self._derived = re.compile(rf"(.+)/({names})/{postfix}(?:\d+-)?\d+", re.IGNORECASE | re.DOTALL)
 
     def close(self) -> None:
@@ -130,13 +134,13 @@ class DocumentComparison(OutgoingComparison):
             yield self.strays_among([head.id for head in heads if self._is_written(head.collection)])
 
     def compare_strays(self, ids: Sequence[str]) -> Findings:
-        """A stray is extra if the task would delete it, and not write it again."""
+        """Return the strays that are extra: those that the task would delete and not write again."""
         with closing(self.database.snapshot()) as snapshot:
             owners = {id: self.owner_of(snapshot, id) for id in ids}
             documents = filter(None, (snapshot.get(owner) for owner in set(owners.values())))
-            entries, _ = self.expected(snapshot, [each for each in documents if self.source.has(each.collection)])
+            entries, _ = self.expected(snapshot, [stored for stored in documents if self.source.has(stored.collection)])
             commands = {lower(entry[0].id): self._deletions_and_puts(snapshot, entry) for entry in entries}
-        written = {lower(each["Id"]) for listed in commands.values() for each in listed if each["Type"] == "PUT"}
+        written = {lower(put["Id"]) for listed in commands.values() for put in listed if put["Type"] == "PUT"}
         findings: Findings = {}
         collections = self._collections_of([id for id in ids if lower(id) not in written])
         with closing(self.database.snapshot()) as snapshot:
@@ -157,7 +161,10 @@ class DocumentComparison(OutgoingComparison):
         return findings
 
     def unlisted_deletions(self, entries: Sequence[Entry]) -> dict[str, str]:
-        """The task deletes by id and by prefix, whatever collection a document is in."""
+        """Return a reason for each entry whose repair would delete a document that is not a finding.
+
+        The task deletes by id and by prefix, whatever collection a document is in.
+        """
         reasons: dict[str, str] = {}
         for entry in entries:
             jobs.check()
@@ -203,6 +210,7 @@ class DocumentComparison(OutgoingComparison):
                 yield from (id for id in ids if id not in findings or findings[id].obstacle)
 
     def _is_written(self, collection: str) -> bool:
+        """Return whether the script writes to this collection of the target."""
         return lower(collection) in self._loaded if self._loaded else self.source.has(collection)
 
     def _departure(self, snapshot: DocumentSnapshot, id: str, collection: str) -> Departure | None:
@@ -292,7 +300,9 @@ def _value_of(value: Any) -> Any:
 
 
 def _lacking_extensions(copy: _Copy, metadata: dict[str, Any]) -> list[str]:
-    hashes = {each["Name"].lower(): each["Hash"] for each in _value_of(metadata.get("@attachments", ()))}
+    hashes = {
+        attachment["Name"].lower(): attachment["Hash"] for attachment in _value_of(metadata.get("@attachments", ()))
+    }
     present = {f"counter {name.lower()}" for name in _value_of(metadata.get("@counters", ()))}
     present |= {f"time series {name.lower()}" for name in _value_of(metadata.get("@timeseries", ()))}
     attachments = [f"attachment {name}" for name, hash in copy.attachments.items() if hashes.get(name) != hash]

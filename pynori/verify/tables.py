@@ -1,6 +1,9 @@
 """Compares the documents of an ETL script with the rows of its SQL tables.
 
 Only the columns that a row is loaded with count. An insert-only table must have a document's rows, and may have more.
+
+A *stray* is an id that has rows, although the script reads no document with that id. `outgoing.py` describes the
+methods of a comparison.
 """
 
 from __future__ import annotations
@@ -24,12 +27,12 @@ from pynori.verify.readers import READERS, Group, Reader, Row
 from pynori.verify.report import Finding, Kind, combined, unverified
 from pynori.verify.verification import Findings
 
-SURPLUS_ROWS_MAX: Final = 100_000  # that are read for a page, beyond the expected ones
+SURPLUS_ROWS_MAX: Final = 100_000  # how many rows beyond the expected ones are read for a page
 _ALL_ROWS: Final = 2**31
 
 
 class _ReadTarget(SqlTarget):
-    """The task's own way from loads to rows, with a connection that only reads."""
+    """Gives access to the task's own conversion of loads to rows, with a connection that only reads."""
 
     dialects = READERS
 
@@ -66,8 +69,10 @@ class TableComparison(OutgoingComparison):
     def __init__(self, sides: Sides) -> None:
         self._target = _ReadTarget(sides.setting)
         super().__init__(sides, self._target)
+        # The tables whose rows the task keeps up to date.
         self._replaced = [table for table in self._target.tables if not table.is_insert_only]
-        self._respelling = ""  # says which column stores some id in another form; then no row is known to be a stray
+        # Set to a reason once an id column turns out to store ids in another form. Then no row is surely a stray.
+        self._respelling = ""
 
     def close(self) -> None:
         self._target.close()
@@ -90,7 +95,7 @@ class TableComparison(OutgoingComparison):
 
     def compare_strays(self, ids: Sequence[str]) -> Findings:
         findings: Findings = {}
-        spellings: dict[str, str] = {}  # the documents' own, where an id differs from that only in case
+        spellings: dict[str, str] = {}  # the document's own id, for each stray that differs from it only in case
         with closing(self.database.snapshot()) as snapshot:
             for id in ids:
                 item = snapshot.newest(id) if is_possible_id(id) else None
@@ -116,7 +121,10 @@ class TableComparison(OutgoingComparison):
         return findings
 
     def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
-        """A case-insensitive table also loses the rows of the id's document, so that follows."""
+        """Return a deletion, followed by the id's document if it exists.
+
+        In a case-insensitive table, the deletion also removes the rows of that document.
+        """
         document = snapshot.get(id) if is_possible_id(id) else None
         departure = Departure(0, id, next(iter(self.transform.collections), ""), "")
         return [departure, document] if document and self.source.has(document.collection) else [departure]
@@ -145,7 +153,7 @@ class TableComparison(OutgoingComparison):
     def _compare_part(self, entries: Sequence[Entry]) -> Findings:
         ids = [change.id for change, _ in entries]
         parts: dict[str, list[Finding]] = defaultdict(list)
-        inserted: set[str] = set()  # they have some of their rows in an insert-only table
+        inserted: set[str] = set()  # the ids that have some of their rows in an insert-only table
         with self._target.reader.transaction(keeps=False):
             for table, rows in self._target.rows(entries).items():
                 findings, absent = self._compare_table(table, ids, rows)
@@ -176,8 +184,8 @@ class TableComparison(OutgoingComparison):
         if not differing:
             return {}, set()
         expected_by_key: dict[str, list[_Expected]] = defaultdict(list)
-        for group, given in zip(converted, loaded, strict=True):
-            positions = tuple(columns.index(column) + 1 for column in given)
+        for group, loaded_columns in zip(converted, loaded, strict=True):
+            positions = tuple(columns.index(column) + 1 for column in loaded_columns)
             for row in group:
                 expected_by_key[lower(row[0])].append(_Expected(row, positions))
         stored_by_key: dict[str, list[Row]] = defaultdict(list)
@@ -228,7 +236,10 @@ def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[st
 
 
 def _unmatched(expected: Sequence[_Expected], stored: Sequence[Row]) -> tuple[list[_Expected], list[Row]]:
-    """Pair the rows of one document, and return those of each side that are left. Fuller rows choose first."""
+    """Pair the rows of one document, and return those of each side that are left.
+
+    Expected rows that specify more columns are paired first.
+    """
     missing: list[_Expected] = []
     left = list(stored)
     for positions in sorted({row.positions for row in expected}, key=len, reverse=True):

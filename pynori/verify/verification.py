@@ -1,4 +1,4 @@
-"""Tells the differences between a source and its target from the changes that are merely in flight.
+"""Separates real differences between a source and its target from changes that are merely in flight.
 
 A scan compares both sides page by page, and holds no snapshot between pages. What differs is only a suspect. It is
 compared again before and after the task has caught up with the source, and counts if it has not changed in between.
@@ -21,10 +21,10 @@ from pynori.verify.report import Difference, Finding, Kind, Options, Report, unv
 
 Findings = dict[str, Finding]  # by id
 
-SUSPECTS_MAX: Final = 16_384  # that share one wait for the task
-ROUNDS: Final = 3  # of comparing a document that keeps changing
-RETRY_WAIT_MS: Final = 5_000  # for documents that the task tries again by itself
-PASSES_MAX: Final = 3  # of comparing everything, while repairs may cascade
+SUSPECTS_MAX: Final = 16_384  # how many suspects share one wait for the task
+ROUNDS: Final = 3  # how often a document that keeps changing is compared
+RETRY_WAIT_MS: Final = 5_000  # how long to wait for documents that the task retries by itself
+PASSES_MAX: Final = 3  # how often everything is compared while repairs may cascade
 _POLL_MS: Final = 50
 
 
@@ -63,7 +63,7 @@ class Comparison(ABC):
 
     @abstractmethod
     def compare(self, ids: Sequence[str]) -> Findings:
-        """Return those that differ now, with their versions."""
+        """Return findings for those of the ids that differ now, with their versions."""
 
     @abstractmethod
     def barrier(self) -> Callable[[], bool]:
@@ -127,6 +127,7 @@ class Verification:
         self.report.notes += [note for note in comparison.notes() if note not in self.report.notes]
 
     def _settle(self, comparison: Comparison, suspects: Sequence[str]) -> None:
+        """Confirm the suspects, repair them if that was asked for, and record what remains."""
         findings, in_flight = self._confirm(comparison, list(dict.fromkeys(suspects)))
         self.report.in_flight += len(in_flight)
         repairable = {id: finding for id, finding in findings.items() if not self._why_unrepairable(finding)}
@@ -152,7 +153,7 @@ class Verification:
         self._record(comparison, findings)
 
     def _confirm(self, comparison: Comparison, ids: Sequence[str]) -> tuple[Findings, Findings]:
-        """Return those that differ or cannot be verified, and those that are still in flight."""
+        """Return the findings that are confirmed or cannot be verified, and those that are still in flight."""
         confirmed: Findings = {}
         earlier = self._compare(comparison, ids)
         for _ in range(ROUNDS):

@@ -30,7 +30,7 @@ cdef extern from "pynori_counters.h":
         uint16_t name_size
         int64_t number
 
-cdef bytes APPENDED = b"TimeSeries"
+cdef bytes APPENDED = b"TimeSeries"  # the `Type` of an append in `Save.changes`
 
 
 @cython.final
@@ -38,9 +38,9 @@ cdef class Save:
     """The commands of one save. `steps_of` compiles a patch's source to ScriptSteps, or returns None."""
 
     cdef readonly Batch batch
-    cdef readonly bint has_patches     # the writer may decline them
+    cdef readonly bint has_patches     # the batch has patches, which the writer may decline
     cdef object steps_of
-    # By the position of a command that is neither put nor delete: its `Type`, or (id, names) of counters.
+    # For each command that is neither put nor delete, by position: its `Type`, or for counters (id, names).
     cdef dict changes
     cdef Py_ssize_t count              # of the commands that were read
 
@@ -50,7 +50,10 @@ cdef class Save:
         self.changes = {}
 
     def read(self, bytes text not None, size_t start):
-        """As `add_commands`. Keeps the GIL."""
+        """Read commands from `start` on, and return the offset at which it stopped, as `add_commands` does.
+
+        Unlike that function, it keeps the GIL.
+        """
         cdef CommandReader reader
         cdef const uint8_t* first = text
         cdef size_t size = len(text)
@@ -70,7 +73,7 @@ cdef class Save:
         return reader.here - first
 
     def answer(self, list results not None):
-        """The body of the response. The result of a receipt may follow those of the commands."""
+        """Return the body of the response. `results` may end with that of a receipt, which is left out."""
         cdef dict last_results = {}
         cdef CommandResult result
         cdef Py_ssize_t index
@@ -102,7 +105,10 @@ cdef class Save:
 # ---- reading
 
 cdef bint change_read(Save save, CommandReader* reader) except -1:
-    """Add the command behind the bracket or comma at which the reader stands, and move behind it."""
+    """Add the patch, counter or time series command after the bracket or comma at the reader, and move past it.
+
+    Return False, without moving, if the fast path does not handle that command.
+    """
     cdef Builder* builder = reader.builders.other
     cdef const uint8_t* text = reader.here + 1
     cdef BlittableValue command
@@ -141,12 +147,12 @@ cdef bint change_read(Save save, CommandReader* reader) except -1:
 
 
 cdef inline uint32_t type_at(const BlittableValue* owner, const char* name, BlittableValue* value) noexcept nogil:
-    """A missing property counts as null."""
+    """Look up a property and return its type. A missing property counts as null."""
     return value.type if blittable_get(owner, name, strlen(name), value) == OK else BLITTABLE_NULL
 
 
 cdef bint text_at(const BlittableValue* owner, const char* name, Span* text) noexcept nogil:
-    """False: it is neither a string nor null, which gives NULL."""
+    """Read a string property, of which null gives NULL. Return False if it has another type."""
     cdef BlittableValue value
     cdef uint32_t found = type_at(owner, name, &value)
     text[0] = Span(NULL, 0)
@@ -155,7 +161,7 @@ cdef bint text_at(const BlittableValue* owner, const char* name, Span* text) noe
 
 
 cdef bytes patch_read(Save save, const BlittableValue* command, Span kind, CommandParts* parts, Output* body):
-    """Its `Type`; None: it is not a simple patch."""
+    """Encode a simple patch into `parts` and `body`, and return its `Type`. Return None for any other command."""
     cdef BlittableValue patch, given
     cdef uint32_t found = type_at(command, "ReturnDocument", &given)
     cdef PatchOrder order
@@ -194,7 +200,7 @@ cdef bytes patch_read(Save save, const BlittableValue* command, Span kind, Comma
 
 
 cdef tuple counters_read(const BlittableValue* command, CommandParts* parts, Output* body):
-    """The id and the names as they were sent; None unless all operations are increments."""
+    """Encode increments of counters, and return the id and the names as sent. Return None for other operations."""
     cdef BlittableValue counters, operations, operation, delta
     cdef CounterOperation increment
     cdef ExtensionOrder order
@@ -227,7 +233,7 @@ cdef tuple counters_read(const BlittableValue* command, CommandParts* parts, Out
 
 
 cdef bint appends_read(const BlittableValue* command, Output* body) except -1:
-    """The payload of `SeriesChange`. False unless it only appends, in order, to an ordinary series."""
+    """Encode appends as `SeriesChange` does. Return False unless it only appends, in order, to an ordinary series."""
     cdef ExtensionOrder order = ExtensionOrder(ITEM_SERIES, False)
     cdef BlittableValue series, appends
     cdef uint16_t name_size
@@ -314,7 +320,10 @@ cdef void appended_write(Output* output, const ResultHeader* header) noexcept no
 
 cdef int counted_write(Output* output, const ResultHeader* header, bytes id, list names, list results,
                        dict last_results) except -1:
-    """As `ChangeCounters.answer`. last_results: by the key of a document; filled when it is first needed."""
+    """Write the result of a counters command, as `ChangeCounters.answer` does.
+
+    last_results: the cache of `last_result`, by the key of a document.
+    """
     cdef Span payload = result_payload(header)
     cdef const uint8_t* here = payload.data + 1
     cdef bint changes_document = payload.size != 0 and payload.data[0] != 0
@@ -347,7 +356,7 @@ cdef int counted_write(Output* output, const ResultHeader* header, bytes id, lis
 
 
 cdef const ResultHeader* last_result(Span id, list results, dict last_results) except NULL:
-    """The last one that has a change vector for this document: the one that it has when the batch ends."""
+    """Return the last result with a change vector for a document, which is its vector when the batch ends."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef const ResultHeader* header
     cdef CommandResult result

@@ -1,6 +1,8 @@
 """Lists the documents of a snapshot, and matches their ids against wildcard patterns.
 
-A walk is an iterator over documents. This file starts one and advances it; listing.pxd declares its state.
+A walk is an iterator over documents. This file starts one and advances it; listing.pxd declares its state. A walk by
+prefix follows the index of ids. Any other follows a set of rows, such as a collection, in etag order. `start` is the
+number of documents to skip, and `count` the most to return.
 """
 
 from libc.string cimport memcmp, memcpy
@@ -12,7 +14,7 @@ from pynori_core.trees cimport (
 )
 
 cdef enum:
-    STEPS_AHEAD = 6                # of a walk by ids: how far memory is asked ahead
+    STEPS_AHEAD = 6                # how many steps ahead a walk by prefix prefetches rows
 
 # ---- patterns
 
@@ -22,6 +24,7 @@ cdef extern from "pynori_wildcard.h":
 
 
 cdef bint pattern_match(const uint8_t* patterns, size_t size, const uint8_t* text, size_t text_size) noexcept nogil:
+    """Return whether a text matches one of several wildcard patterns, which are separated by `|`."""
     cdef size_t start = 0
     cdef size_t position
     for position in range(size + 1):
@@ -74,7 +77,7 @@ cdef int walk_prefix(Walk* walk, Snapshot* snapshot, const uint8_t* prefix, size
 
 
 cdef int walk_set(Walk* walk, uint64_t set_id, uint64_t row_id, bint backwards) noexcept nogil:
-    """Begin in etag order at a row id, with as much of the skipping as the set can do by counting."""
+    """Start a walk over a set at a row id. `walk.skip` rows are skipped at once, by the set's counts."""
     cdef uint64_t found
     cdef int code = OK
     if walk.skip:
@@ -88,6 +91,7 @@ cdef int walk_set(Walk* walk, uint64_t set_id, uint64_t row_id, bint backwards) 
 
 
 cdef int walk_recent(Walk* walk, Snapshot* snapshot, uint64_t start, uint64_t count) noexcept nogil:
+    """Start a walk over all documents, the last changed one first."""
     cdef DatabaseState state
     cdef uint64_t kept
     cdef int code
@@ -95,7 +99,7 @@ cdef int walk_recent(Walk* walk, Snapshot* snapshot, uint64_t start, uint64_t co
     code = state_read(&snapshot.tables, &state)
     if code != OK:
         return code
-    # Counting skips all live rows: when some are no documents, the walk itself has to pass over the documents.
+    # Skipping by counts passes over all live rows. If some of them are not documents, the walk has to skip one by one.
     kept = walk.skip if rows_counted_all(&state) != state.documents else 0
     walk.skip -= kept
     code = walk_set(walk, SET_ALL, state.last_etag, True)
@@ -129,7 +133,7 @@ cdef int walk_collection_since(Walk* walk, Snapshot* snapshot, const uint8_t* na
 
 
 cdef int walk_find(Walk* walk, const uint8_t* name, size_t name_size, uint32_t* number) noexcept nogil:
-    """The number of a collection; of one that is not there the walk is empty."""
+    """Look up the number of a collection. If there is no such collection, mark the walk as empty."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef int code = E_NOT_FOUND
     number[0] = 0
@@ -140,6 +144,7 @@ cdef int walk_find(Walk* walk, const uint8_t* name, size_t name_size, uint32_t* 
 
 
 cdef int walk_items(Walk* walk, Snapshot* snapshot, uint64_t etag, uint64_t count) noexcept nogil:
+    """Start a walk over the items after an etag, including tombstones but not extensions."""
     walk_init(walk, snapshot, 0, count)
     walk.documents_only = False
     if etag == <uint64_t>-1:
@@ -196,6 +201,7 @@ cdef int step_prefix(Walk* walk, IndexEntry* entry) noexcept nogil:
             return code
         if walk.cursor.key_size < walk.prefix_size or memcmp(walk.cursor.key, walk.prefix, walk.prefix_size):
             return E_NOT_FOUND
+        # The keys from here on are the change vectors of revisions, and not ids.
         if walk.cursor.key[0] >= KEY_OF_VECTOR:
             return E_NOT_FOUND
         code = cursor_value(&walk.cursor, &value)
@@ -213,7 +219,7 @@ cdef int step_prefix(Walk* walk, IndexEntry* entry) noexcept nogil:
 
 
 cdef inline void ask_ahead(Walk* walk) noexcept nogil:
-    """Rows lie in the order of their changes: one that is asked for some steps ahead is there when its turn comes."""
+    """Prefetch the row of an id some steps ahead. Rows are stored in etag order, so each would be a cache miss."""
     cdef Value value
     cdef const IndexEntry* entry
     if walk.skip == 0 and walk.matches.size == 0 and cursor_value_ahead(&walk.cursor, STEPS_AHEAD, &value) == OK:
@@ -224,7 +230,7 @@ cdef inline void ask_ahead(Walk* walk) noexcept nogil:
 cdef int step_prefix_first(Walk* walk) noexcept nogil:
     cdef int code
     walk.started = True
-    # The empty key is no key: one zero byte is the least.
+    # A key cannot be empty, so start at the smallest one, which is a single zero byte.
     if walk.key_size == 0:
         walk.key[0] = 0
         walk.key_size = 1

@@ -1,4 +1,4 @@
-"""Which entries have a term: walks over the terms of a field, or looks at entries, whichever costs less.
+"""Finds the entries that have certain terms, by walking a field's terms or by testing entries, whichever costs less.
 
 An Interval says which terms are meant, as bytes that compare with terms and with keys of the terms tree alike. A
 TermTest adds what an interval cannot say: a list of terms, or a pattern for the text.
@@ -10,7 +10,8 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from pynori_core.trees cimport Cursor
 
 cdef enum:
-    INTERVAL_ROOM = 1080               # TERM_ROOM and what says "behind all entries of this term"
+    # TERM_ROOM plus the suffix that sorts a bound after all keys of its term.
+    INTERVAL_ROOM = 1080
     PATTERN_SIZE_MAX = 1024            # bytes of a wildcard pattern
 
 cdef struct Interval:                  # terms t with low <= t < high
@@ -36,7 +37,7 @@ cdef struct TermTest:
     uint32_t field
     Interval interval
     const uint8_t* terms               # NULL, or a list: (u32 size, bytes)..., ascending, each once; then no interval
-    const uint32_t* offsets            # of each of them
+    const uint32_t* offsets            # where each term of the list begins
     size_t term_count
     int text_test                      # TextTest, of the terms within the interval
     const uint8_t* text
@@ -49,9 +50,9 @@ cdef struct TermTest:
 cdef void test_begin(TermTest* test, uint32_t field) noexcept nogil
 
 cdef void interval_equal(Interval* interval, const uint8_t* term, size_t size) noexcept nogil
-# A beginning of terms, as term_prefix makes it.
+# The terms that begin with a prefix, as term_prefix makes it.
 cdef void interval_prefix(Interval* interval, const uint8_t* prefix, size_t size) noexcept nogil
-# A size of 0: open, to the end of the other one's kind.
+# A bound of size 0 is open: the interval reaches to that end of the other bound's kind of terms.
 cdef void interval_range(Interval* interval, const uint8_t* low, size_t low_size, bint include_low,
                          const uint8_t* high, size_t high_size, bint include_high) noexcept nogil
 cdef void interval_field(Interval* interval) noexcept nogil              # all terms
@@ -61,13 +62,14 @@ cdef int search_test(IndexTrees* trees, const TermTest* test, const uint64_t* wi
                      IdList* out) noexcept nogil
 # All entries that have the field, FIELD_ALL: all entries.
 cdef int search_presence(IndexTrees* trees, uint32_t field, IdList* out) noexcept nogil
-# How many entries the interval's terms have together, counted until `limit` is reached.
+# Add the number of entries that the interval's terms have to `count`, stopping once it reaches `limit`. After
+# COUNT_STEPS_MAX blocks it gives up and raises `count` to `limit`, unless that is UINT64_MAX.
 cdef int search_count(IndexTrees* trees, const TermTest* test, uint64_t limit, uint64_t* count) noexcept nogil
 
 cdef bint text_matches(const TermTest* test, const uint8_t* term, size_t size) noexcept nogil
 cdef bint entry_passes(const TermTest* test, const FieldView* field) noexcept nogil
 
-# To the first block at or behind the interval's beginning; E_NOT_FOUND when its terms end before.
+# Move to the first block of ids in the interval. E_NOT_FOUND: the interval has none.
 cdef int walk_seek(IndexTrees* trees, Cursor* cursor, uint32_t field, const Interval* interval) noexcept nogil
 # Whether the cursor still stands in the interval.
 cdef bint walk_inside(const Cursor* cursor, uint32_t field, const Interval* interval) noexcept nogil
@@ -77,7 +79,7 @@ cdef int walk_seek_last(IndexTrees* trees, Cursor* cursor, uint32_t field, const
 # Add the entry if its record passes. The cursor is one over `entries`.
 cdef int entry_collect(IndexTrees* trees, const TermTest* test, Cursor* cursor, uint64_t id, IdList* out) noexcept nogil
 cdef int out_of_memory(IndexTrees* trees) noexcept nogil                 # sets the error, and returns its code
-# The only term of a field that begins with a column's prefix. E_NOT_FOUND: there are several.
+# The only term of a field that begins with a column's prefix. E_NOT_FOUND: there are none or several.
 cdef int prefix_term(IndexTrees* trees, uint32_t field, uint64_t prefix, const uint8_t** term,
                      size_t* size) noexcept nogil
 

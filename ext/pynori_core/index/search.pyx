@@ -2,6 +2,13 @@
 
 There are two ways to do that: walk the field's terms in an interval of keys and collect their entries, or test each
 candidate entry by itself. The costs below estimate which of them is cheaper.
+
+A key of the terms tree is the field (2 bytes), the term, and an entry id (8 bytes), and its value is a block of ids. So
+a term begins at `key + 2` and has `key_size - 10` bytes. The first byte of a term tells its kind.
+
+A column holds the *prefix* of each entry: the first 8 bytes of its term as a number, or 0 if it lacks the field. A
+prefix strictly between those of an interval's bounds passes. One that equals a bound's is settled from the entry's
+record. search.pxd describes the public functions.
 """
 
 from libc.string cimport memcmp, memcpy, memset
@@ -40,6 +47,7 @@ cdef void test_begin(TermTest* test, uint32_t field) noexcept nogil:
 # ---- intervals
 
 cdef inline size_t behind(uint8_t* bytes, size_t size) noexcept nogil:
+    """Extend a term to a bound that sorts after all keys of that term, and return the new size."""
     memset(bytes + size, 0xFF, BEHIND_SIZE)
     return size + BEHIND_SIZE
 
@@ -55,7 +63,8 @@ cdef void interval_prefix(Interval* interval, const uint8_t* prefix, size_t size
     memcpy(interval.low, prefix, size)
     interval.low_size = size
     memcpy(interval.high, prefix, size)
-    interval.high[size - 1] += 1               # text is UTF-8 and kinds are few: never FF
+    # This cannot overflow, since neither UTF-8 text nor the kind of a term has the byte FF.
+    interval.high[size - 1] += 1
     interval.high_size = size
 
 
@@ -88,6 +97,7 @@ cdef inline bint interval_has(const Interval* interval, const uint8_t* term, siz
 
 
 cdef inline size_t field_bytes(uint8_t* key, uint32_t field, const uint8_t* bytes, size_t size) noexcept nogil:
+    """Write a field's number and then the bytes into `key`, and return the size."""
     key[0] = <uint8_t>(field >> 8)
     key[1] = <uint8_t>field
     memcpy(key + 2, bytes, size)
@@ -121,11 +131,12 @@ cdef bint walk_inside(const Cursor* cursor, uint32_t field, const Interval* inte
 
 
 cdef void interval_column(Interval* interval, uint64_t prefix) noexcept nogil:
-    """The terms for which a column has this prefix."""
+    """Set an interval to the terms for which a column has this prefix."""
     cdef uint8_t term[8]
     store64_be(term, prefix)
     cdef size_t size = term_size(term, 8)
-    if size:                                   # in a key, an id follows it instead of zeros
+    # The whole term fits into the prefix. In a key, an id follows it instead of the prefix's padding of zeros.
+    if size:
         interval_equal(interval, term, size)
         return
     store64_be(interval.low, prefix)
@@ -135,6 +146,7 @@ cdef void interval_column(Interval* interval, uint64_t prefix) noexcept nogil:
 
 cdef int prefix_term(IndexTrees* trees, uint32_t field, uint64_t prefix, const uint8_t** term,
                      size_t* size) noexcept nogil:
+    """Find the only term of a field with this column prefix. Return E_NOT_FOUND if there are none or several."""
     cdef Interval interval
     cdef Cursor cursor
     cdef int code
@@ -143,7 +155,8 @@ cdef int prefix_term(IndexTrees* trees, uint32_t field, uint64_t prefix, const u
     if code != OK:
         return code
     term[0], size[0] = cursor.key + 2, cursor.key_size - 10
-    if size[0] <= 8:                           # no term is the beginning of another one
+    # The whole term is in the prefix, and no term is the beginning of another one.
+    if size[0] <= 8:
         return OK
     code = walk_seek_last(trees, &cursor, field, &interval)
     if code == OK and compare_bytes(cursor.key + 2, cursor.key_size - 10, term[0], size[0]) != 0:
@@ -193,6 +206,7 @@ cdef bint entry_passes(const TermTest* test, const FieldView* field) noexcept no
 
 
 cdef bint listed(const TermTest* test, const uint8_t* term, size_t size) noexcept nogil:
+    """Return whether a term is in the test's list, by binary search. Each listed term follows its size, a u32."""
     cdef size_t low = 0
     cdef size_t count = test.term_count
     cdef size_t half
@@ -216,6 +230,7 @@ cdef bint listed(const TermTest* test, const uint8_t* term, size_t size) noexcep
 
 cdef int search_test(IndexTrees* trees, const TermTest* test, const uint64_t* within, size_t within_count,
                      IdList* out) noexcept nogil:
+    """Collect the entries that pass a test. Walk the terms first, and test entries instead if that costs too much."""
     cdef uint64_t budget = <uint64_t>-1
     cdef Interval interval
     cdef const uint8_t* term
@@ -268,7 +283,7 @@ cdef int out_of_memory(IndexTrees* trees) noexcept nogil:
 
 cdef int terms_collect(IndexTrees* trees, const TermTest* test, const Interval* interval, uint64_t* budget,
                        IdList* out) noexcept nogil:
-    """The ids of all blocks; E_BUSY when that has cost more than the budget, in nanoseconds."""
+    """Add the ids of the passing terms in an interval. Return E_BUSY once the cost exceeds `budget`, in nanoseconds."""
     cdef Cursor cursor
     cdef Block block
     cdef uint64_t cost
@@ -279,6 +294,7 @@ cdef int terms_collect(IndexTrees* trees, const TermTest* test, const Interval* 
     cdef int code = walk_seek(trees, &cursor, test.field, interval)
     while code == OK:
         cost = BLOCK_COST_NS
+        # A term can have several blocks. Its text is tested only for the first.
         if test.text_test != TEXT_ANY and not (
                 last_size == cursor.key_size and memcmp(last, cursor.key, last_size - 8) == 0):
             passes = text_matches(test, cursor.key + 2, cursor.key_size - 10)
@@ -309,6 +325,7 @@ cdef int terms_collect(IndexTrees* trees, const TermTest* test, const Interval* 
 
 
 cdef inline uint64_t look_cost(IndexTrees* trees, const TermTest* test) noexcept nogil:
+    """Return the nanoseconds that it takes to test one entry by itself."""
     if not tests_by_column(trees, test):
         return ENTRY_COST_NS
     return ARRAY_COST_NS if column_in_memory(trees, test.field) else COLUMN_COST_NS
@@ -316,7 +333,7 @@ cdef inline uint64_t look_cost(IndexTrees* trees, const TermTest* test) noexcept
 
 cdef int entries_collect(IndexTrees* trees, const TermTest* test, const uint64_t* within, size_t count,
                          IdList* out) noexcept nogil:
-    """Those of `within` whose record passes, or whose place in the column says so."""
+    """Add the entries of `within` that pass. The column decides where it can, and the entry's record otherwise."""
     cdef Cursor cursor
     cdef Column column
     cdef bint by_column = tests_by_column(trees, test)
@@ -345,7 +362,7 @@ cdef int entries_collect(IndexTrees* trees, const TermTest* test, const uint64_t
 
 cdef int entry_collect(IndexTrees* trees, const TermTest* test, Cursor* cursor, uint64_t id,
                        IdList* out) noexcept nogil:
-    """The entry, if its record passes."""
+    """Add one entry if its record passes."""
     cdef EntryView view
     cdef FieldView field
     cdef int code = entry_read(trees, cursor, id, &view)
@@ -363,8 +380,11 @@ cdef int entry_collect(IndexTrees* trees, const TermTest* test, Cursor* cursor, 
 
 cdef int array_collect(IndexTrees* trees, const TermTest* test, Column* column, const uint64_t* within, size_t count,
                        IdList* out) noexcept nogil:
-    """As entries_collect, from a column in memory. Looks go out many at a time, so that they wait for memory together;
-    a branch that depends on each of them would make them wait one by one."""
+    """Do what `entries_collect` does, with a column that is in memory.
+
+    A batch of values is read before any is tested, so that the cache misses overlap. A branch on each value would make
+    them wait one by one.
+    """
     cdef uint64_t prefixes[LOOKS_AT_ONCE]
     cdef uint64_t low = term_prefix64(test.interval.low, test.interval.low_size)
     cdef uint64_t high = term_prefix64(test.interval.high, test.interval.high_size)
@@ -392,7 +412,7 @@ cdef int array_collect(IndexTrees* trees, const TermTest* test, Column* column, 
 
 
 cdef int array_scan(IndexTrees* trees, const TermTest* test, IdList* out) noexcept nogil:
-    """All entries that pass, by a walk over the column in memory: for ranges of many terms."""
+    """Add all entries that pass, by scanning the column in memory. This suits ranges with many terms."""
     cdef uint64_t low = term_prefix64(test.interval.low, test.interval.low_size)
     cdef uint64_t high = term_prefix64(test.interval.high, test.interval.high_size)
     cdef uint64_t prefix, id
@@ -428,6 +448,7 @@ cdef int search_presence(IndexTrees* trees, uint32_t field, IdList* out) noexcep
 
 
 cdef int search_count(IndexTrees* trees, const TermTest* test, uint64_t limit, uint64_t* count) noexcept nogil:
+    """Add the number of entries in the test's interval to `count`, stopping once it reaches `limit`."""
     cdef Cursor cursor
     cdef Value value
     cdef uint64_t steps = 0
@@ -438,6 +459,7 @@ cdef int search_count(IndexTrees* trees, const TermTest* test, uint64_t limit, u
             count[0] += block_count(value.data, value.size)
             steps += 1
             if steps == COUNT_STEPS_MAX and limit != <uint64_t>-1:
+                # There are too many blocks to count cheaply, so assume that the limit is reached.
                 count[0] = limit if count[0] < limit else count[0]
                 break
             code = cursor_next(&cursor)

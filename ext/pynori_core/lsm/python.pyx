@@ -12,7 +12,7 @@ from pynori_core.storage cimport Env, Environment
 from pynori_core.base import CorruptError
 
 cdef enum:
-    USERS_POLL_US = 100            # between two looks at whether calls from Python have ended
+    USERS_POLL_US = 100            # the pause between two checks of whether other calls have ended
 
 KEY_SIZE_MAX = <int>LSM_KEY_SIZE_MAX
 VALUE_SIZE_MAX = <int>LSM_VALUE_SIZE_MAX
@@ -41,7 +41,7 @@ cdef bytes output_take(Output* output):
 
 @cython.final
 cdef class Batch:
-    """Changes that `Stores.write` applies together, in order. That also reports an invalid argument."""
+    """Changes that `Stores.write` applies together, in order. An invalid argument is reported only by that call."""
 
     def __cinit__(self):
         lsm_batch_init(&self.batch)
@@ -73,9 +73,9 @@ cdef class Batch:
 
 @cython.no_gc_clear
 cdef class StoresHandle:
-    """Something that keeps its stores open until it is closed. Calls on it take turns."""
+    """The base of objects that keep their stores open until they are closed. Calls on one run one at a time."""
     cdef Stores owner
-    cdef void* held                # NULL once closed
+    cdef void* held                # the native snapshot, cursor or ingest; NULL once closed
     cdef uint32_t in_use
 
     def __enter__(self):
@@ -90,6 +90,7 @@ cdef class StoresHandle:
                 sleep_us(USERS_POLL_US)
 
     cdef void* enter(self) except NULL:
+        """Lock the handle and return its native object, or raise if it is closed. Call `leave` afterwards."""
         self.lock()
         if self.held == NULL:
             self.leave()
@@ -100,7 +101,7 @@ cdef class StoresHandle:
         atomic_add32(&self.in_use, <uint32_t>-1)
 
     cdef void* take(self) noexcept:
-        """What it held, for the caller to close."""
+        """Mark the handle as closed, and return its native object for the caller to close."""
         cdef void* held
         self.lock()
         held, self.held = self.held, NULL
@@ -231,7 +232,10 @@ cdef class Ingest(StoresHandle):
 
 
 cdef int read_begin(Stores stores, Snapshot given, LsmSnapshot* snapshot) except -1:
-    """A reference of the call's own, so that another thread may close `given` meanwhile. `read_end` follows."""
+    """Fill in the snapshot for one read: that of `given`, or else the present state. Call `read_end` afterwards.
+
+    The read gets a reference of its own, so that another thread may close `given` meanwhile.
+    """
     cdef LsmSnapshot* held = NULL
     cdef Lsm* lsm = stores.enter()
     try:
@@ -284,7 +288,10 @@ cdef class Stores:
                 lsm_close(self.lsm, &error)
 
     def close(self):
-        """Sync and close. Twice is allowed. Raises Busy, and stays open, while a snapshot, scan or ingest is."""
+        """Sync and close. A second call does nothing.
+
+        Raises Busy, and stays open, while a snapshot, scan or ingest is open.
+        """
         cdef Lsm* lsm = self.lsm
         cdef ErrorDetail error
         cdef int code
@@ -308,6 +315,7 @@ cdef class Stores:
         self.close()
 
     cdef Lsm* enter(self) except NULL:
+        """Count a call as running, so that `close` waits for it, and return the native stores. `leave` ends it."""
         cdef Lsm* lsm
         atomic_add32(&self.users, 1)
         fence()
@@ -323,7 +331,8 @@ cdef class Stores:
     def write(self, Batch batch not None, *, bint sync=True, bint wait=True):
         """Apply a batch, and return its position. Without `wait` it is not throttled, and may raise Busy."""
         cdef Lsm* lsm = self.enter()
-        cdef LsmBatch own = batch.batch    # other threads cannot move it meanwhile
+        # Take the batch's memory, so that no other thread can move it during the write.
+        cdef LsmBatch own = batch.batch
         cdef uint64_t position = 0
         cdef ErrorDetail error
         cdef int code
@@ -380,7 +389,7 @@ cdef class Stores:
 
     def scan(self, uint32_t store, bytes start not None=b"", bytes end not None=b"", *, bint reverse=False,
              uint64_t now=0, Snapshot snapshot=None, bint wait=True):
-        """The keys in [start, end); an empty bound is none."""
+        """Return an iterator over the keys in [start, end). An empty bound is open."""
         cdef Scan made = Scan.__new__(Scan)
         cdef LsmSnapshot own
         cdef ErrorDetail error
@@ -395,7 +404,7 @@ cdef class Stores:
         return made
 
     def stores(self, Snapshot snapshot=None):
-        """The numbers of those that have a key or a clock, ascending."""
+        """Return the numbers of the stores that have a key or a clock, in ascending order."""
         cdef uint32_t store = <uint32_t>-1
         cdef LsmSnapshot own
         cdef ErrorDetail error
@@ -466,6 +475,7 @@ cdef class Stores:
         cdef Lsm* lsm = self.enter()
         cdef int i
         mutex_lock(&lsm.mutex)
+        # WORK_SYNC is the number of kinds of work before syncs. Each has a histogram for successes and one for errors.
         for i in range(WORK_SYNC * 2):
             durations[i] = lsm.durations[i // 2][i % 2]
         mutex_unlock(&lsm.mutex)
@@ -489,6 +499,7 @@ cdef class Stores:
 
 
 cdef int stores_call(Stores stores, bint sync, bint compact) except -1:
+    """Sync the stores if `sync` is true. Otherwise flush them, and with `compact` merge all runs too."""
     cdef Lsm* lsm = stores.enter()
     cdef ErrorDetail error
     cdef int code
@@ -500,7 +511,7 @@ cdef int stores_call(Stores stores, bint sync, bint compact) except -1:
 
 
 def check(Environment env not None):
-    """Findings about the stores of an environment, which nobody else has open."""
+    """Check the stores of an environment, which nobody else may have open, and return a list of findings."""
     cdef Stores stores
     try:
         stores = Stores(env)

@@ -1,6 +1,6 @@
 """Native query plans: a tree of conditions is bound to values, matched, ordered and written as JSON, without the GIL.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+The files below make up one extension module. Each uses only those before it in the list.
 """
 
 include "sets.pyx"

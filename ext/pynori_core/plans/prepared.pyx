@@ -104,7 +104,8 @@ cdef class PreparedQuery:
     cdef bytes score                   # the JSON of the score of results that nothing ranks
     cdef bint is_distinct
     cdef tuple facet_names
-    cdef object project, aggregate, finish     # Python callables that make what the engine cannot, or None
+    # Python callables for the results that the engine cannot write itself, or None.
+    cdef object project, aggregate, finish
     # Where results come from.
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection

@@ -28,7 +28,8 @@ cdef enum:
     RETRY_TIME_DIVISOR = 5             # a run that has timed out is tried once more, with a fifth of the time
     FADING_CALLS = 4096                # the mean of a slow shape fades over about this many calls that do not run it
     PYTHON_TIME_DIVISOR = 5            # Python's results hold the GIL, so a thread helps only a much slower run
-    TIMEOUTS_MAX = 3                   # in a row make a shape slow: it may wait for the disk, which is no CPU time
+    # So many timeouts in a row make a shape slow. It may be waiting for the disk, which takes no CPU time.
+    TIMEOUTS_MAX = 3
 
 cdef enum LoopOutcome:
     LOOP_FINISHED                      # `call.result` has the response

@@ -1,4 +1,9 @@
-"""What a node sends: the records for each peer, collected into one frame for each turn of the event loop."""
+"""What a node sends: the records for each peer, collected into one frame for each turn of the event loop.
+
+Frames are numbered by their position in the stream of bytes to a peer. Each frame *echoes* the position up to which its
+sender has received, which shows losses and limits the bytes in flight. `pynori/shards/FORMAT.md` has the layout, and
+groups.pyx the fields of peers, groups and followers.
+"""
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -14,7 +19,7 @@ cdef class Frames(Files):
     cdef object send_frame
     cdef list listed                        # peers that get a frame in this turn
     cdef readonly uint64_t session
-    cdef public uint32_t flags              # what each frame says of this node
+    cdef public uint32_t flags              # the FrameFlags that each frame reports of this node
     cdef readonly uint64_t frames_sent, bytes_sent
 
     cpdef int notify(self, Peer peer, bint wants_echo) except -1:
@@ -29,7 +34,10 @@ cdef class Frames(Files):
     cdef uint8_t* emit(
         self, Peer peer, uint8_t kind, uint32_t shard, const void* numbers, size_t numbers_size, size_t size
     ) except NULL:
-        """Add a record with the numbers of a struct to the next frame; returns where its `size` bytes go."""
+        """Add a record to the peer's next frame, and return where the caller writes its `size` bytes of payload.
+
+        numbers: the struct with the record's fixed fields.
+        """
         cdef uint8_t* at
         if peer.out.size >= FRAME_SEND_SIZE:
             self.transmit(peer)
@@ -51,7 +59,7 @@ cdef class Frames(Files):
     # ---------------------------------------------------------------- one sender for each kind of record
 
     cpdef int send_append(self, Follower follower, uint64_t last) except -1:
-        """Send one append of entries up to `last`. Without any, it asks whether the logs agree before `next`."""
+        """Send one append of entries up to `last`. An empty one asks whether the logs agree before `follower.next`."""
         cdef Group group = follower.group
         cdef uint64_t previous_index = follower.next - 1, index = previous_index
         cdef int64_t previous_term = self.term_at(group, previous_index)
@@ -89,7 +97,7 @@ cdef class Frames(Files):
         return 0
 
     cpdef int send_heartbeat(self, Follower follower, uint64_t round) except -1:
-        """Send the commit index. With a round, the follower confirms the term."""
+        """Send the commit index. If `round` is not 0, the follower also confirms the term for that round of reads."""
         cdef Group group = follower.group
         cdef HeartbeatRecord heartbeat = HeartbeatRecord(term=group.term, commit=group.commit, round=round)
         follower.sent_commit = min64(group.commit, follower.next - 1)
@@ -102,6 +110,10 @@ cdef class Frames(Files):
         return 0
 
     cdef int send_call(self, Peer leader, Call call, uint64_t term, bint is_vouched) except -1:
+        """Forward a call to the leader.
+
+        is_vouched: this node is in the leader's term, which helps to confirm a read.
+        """
         cdef size_t size = len(call.payload)
         cdef uint64_t options = call.kind | (VOUCHED if is_vouched else 0) | <uint64_t>call.attempt << ATTEMPT_SHIFT
         cdef CallRecord record = CallRecord(
@@ -120,7 +132,7 @@ cdef class Frames(Files):
         """Send a message to the `control` of a peer."""
         memcpy(self.emit(peer, MESSAGE, shard, NULL, 0, len(message)), bytes_of(message), len(message))
 
-    # ---------------------------------------------------------------- frames, and what followers are due
+    # ---------------------------------------------------------------- frames, and what followers are owed
 
     cdef int end_frame(self, Peer peer) except -1:
         """Add the commit indexes that the peer is owed, and send its frame."""
@@ -134,6 +146,7 @@ cdef class Frames(Files):
         return self.transmit(peer)
 
     cdef int transmit(self, Peer peer) except -1:
+        """Fill in the head of the peer's frame, and send the frame with the records collected so far."""
         cdef size_t size = peer.out.size or FRAME_HEAD_SIZE
         cdef bytes frame = PyBytes_FromStringAndSize(<char*>peer.out.data if peer.out.size else NULL, size)
         cdef uint8_t* head = bytes_of(frame)
@@ -146,6 +159,7 @@ cdef class Frames(Files):
         if peer.is_pinged:
             peer.awaited = peer.sent
             if not peer.waiting_since:
+                # The tiny addition keeps the time from being 0, which means that no echo is due.
                 peer.waiting_since = <double>self.time() + 1e-9
         peer.out.size, peer.seen_told, peer.is_pinged, peer.owes_echo = 0, peer.seen, False, False
         if peer.out.capacity > FRAME_SEND_SIZE:
@@ -156,7 +170,7 @@ cdef class Frames(Files):
         return 0
 
     cdef int owe(self, Follower follower) except -1:
-        """The commit index travels with the next frame to that peer."""
+        """Note that a follower needs the commit index, which then goes with the next frame to its peer."""
         if not follower.is_owed and not follower.peer.is_down:
             follower.is_owed = True
             follower.peer.owed.append(follower)

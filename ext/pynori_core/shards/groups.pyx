@@ -24,11 +24,11 @@ cdef enum:
     ENTRY_HEAD_SIZE = 25            # term, stamp, call id, kind
 
 cdef enum FrameFlag:
-    WANTS_ECHO = 1
-    LOW_DISK = 2
-    EAGER = 4
-    UNFIT = 8
-    STALLED = 16
+    WANTS_ECHO = 1                  # the receiver should respond with a frame
+    LOW_DISK = 2                    # the sender is short of disk space
+    EAGER = 4                       # it has watches, and wants commit indexes at once
+    UNFIT = 8                       # it should not lead
+    STALLED = 16  # its disk takes no entries at present
 
 cdef enum:
     COMMAND_ENTRY = 0
@@ -36,11 +36,11 @@ cdef enum:
     CHANGE_ENTRY = 2
 
 cdef enum:
-    GROW_CALL = 0
-    SHRINK_CALL = 1
-    READ_CALL = 2
-    INSPECT_CALL = 3
-    STALE_CALL = 4
+    GROW_CALL = 0                   # a write that takes space
+    SHRINK_CALL = 1                 # any other write
+    READ_CALL = 2                   # a linearizable read
+    INSPECT_CALL = 3                # a question about the members
+    STALE_CALL = 4                  # a read that may be stale
 
 COMMAND, EMPTY, CHANGE = COMMAND_ENTRY, EMPTY_ENTRY, CHANGE_ENTRY
 GROW, SHRINK, READ, INSPECT, STALE = GROW_CALL, SHRINK_CALL, READ_CALL, INSPECT_CALL, STALE_CALL
@@ -60,7 +60,11 @@ cdef bytes log_key(uint64_t index):
 @cython.final
 @cython.auto_pickle(False)
 cdef class Peer:
-    """Another node. Positions count the bytes of all frames in one direction, from the sender's session number on."""
+    """Another node.
+
+    Positions count the bytes of all frames in one direction, starting from the sender's session number. An echo is the
+    position up to which a node has received, and is part of each frame that it sends back.
+    """
 
     cdef readonly uint64_t id
     cdef Output out                     # room for the head, and the records of the next frame
@@ -68,14 +72,14 @@ cdef class Peer:
     cdef list blocked                   # followers that wait until less is in flight
     cdef uint64_t sent, echoed          # positions: sent to it, and confirmed by its echo
     cdef uint64_t awaited               # the end of the last frame that wants an echo
-    cdef public uint64_t session, seen  # its process, and the end of its last frame
-    cdef uint64_t seen_told             # the echo of the last frame to it
-    cdef public uint32_t gaps           # how often something that it sent was lost
-    cdef uint32_t gaps_told             # the same of what was sent to it
-    cdef readonly uint32_t flags        # of its last frame
-    cdef public double waiting_since    # for an echo; 0: none is due
+    cdef public uint64_t session, seen  # the session number of its process; the position at which its last frame ended
+    cdef uint64_t seen_told             # the echo in the last frame that was sent to it
+    cdef public uint32_t gaps           # how often a frame from it was lost
+    cdef uint32_t gaps_told             # how often it has reported the loss of a frame from this node
+    cdef readonly uint32_t flags        # the FrameFlags of its last frame
+    cdef public double waiting_since    # since when an echo is awaited; 0: none is
     cdef readonly double heard_at       # when its echo last advanced: both directions worked
-    cdef public bint is_down, is_late
+    cdef public bint is_down, is_late   # it is taken for dead; its echo is overdue
     cdef readonly bint owes_echo
     cdef bint is_listed, is_pinged      # it gets a frame in this turn; that frame wants an echo
 
@@ -103,10 +107,10 @@ cdef class Group:
     cdef public bint is_member              # it has the log and state of a replica
     cdef public bint is_leader
     cdef public bint is_local               # stale reads are served here
-    cdef public bint is_watched, is_halted
+    cdef public bint is_watched, is_halted  # a watch follows it; an error has stopped it
     cdef public bint is_silent              # it may have forgotten a term, so it confirms none
     cdef public Peer leader                 # whom it follows
-    cdef public Peer sender                 # the leader of `term`, even if it is taken for gone
+    cdef public Peer sender                 # the leader of `term`, even if that is taken for dead
     # Where calls go, the term of that leader, and an index that is known to be committed.
     cdef public Peer route
     cdef public uint64_t route_term, route_commit
@@ -115,18 +119,21 @@ cdef class Group:
     cdef public list tail                   # the last entries, at least those that were appended and are not applied
     cdef public uint64_t term_start         # from here to `last`, all entries have `last_term`
     cdef public uint64_t stamp              # shard time of the last applied entry
-    cdef public int64_t clock_offset        # shard time less the event loop's, in milliseconds
-    # The time of day less the shard time, as stored before the start. 0: in doubt then, or a leader has set the clock.
+    cdef public int64_t clock_offset        # shard time minus the event loop's time, in milliseconds
+    # The time of day minus the shard time, as stored before this node started. It is 0 if the time of day was in doubt
+    # then, or once a leader has set the clock.
     cdef public int64_t stored_wall_offset
-    # What the next sync, and the running one, allow to acknowledge.
+    # The index and the term that may be acknowledged after the next sync, and after the running one.
     cdef uint64_t promised, promised_term, syncing, syncing_term
+    # Whether the group is in the engine's lists of those that wait for a sync, have new entries to send, have reads to
+    # confirm, and have progress to store.
     cdef bint is_promised, is_fresh, is_asking, is_dirty
-    # Of a leader.
+    # The remaining fields are those of a leader.
     cdef public list followers
     cdef public uint32_t quorum
-    cdef public uint64_t lead_start         # its first entry
-    cdef public uint64_t durable            # its own acknowledgement
-    cdef public uint64_t transferee
+    cdef public uint64_t lead_start         # the index of the first entry of its term
+    cdef public uint64_t durable            # the last index that its own disk has synced
+    cdef public uint64_t transferee         # the node to which it is handing over the leadership, or 0
     cdef public uint64_t recent             # a forwarded write must know of a commit at least this new
     cdef public dict writes                 # calls by the index of their entry
     cdef public list reads
@@ -168,11 +175,13 @@ cdef class Call:
     cdef readonly uint64_t id
     cdef readonly uint32_t shard, kind
     cdef readonly bytes payload
+    # `done` is called with the outcome, which passes through `decode` if it is bytes.
     cdef object done, decode, outcome
     cdef readonly Peer origin
-    cdef public Peer target                 # that has it now
+    cdef public Peer target                 # the peer to which the call was forwarded
     cdef readonly double deadline
-    # If a write may be in a log already, its entry is after `after` and at least of `first_term`. 0: it is in none.
+    # If an earlier attempt of a write may be in a log already, its entry has an index above `after` and a term of at
+    # least `first_term`. A `first_term` of 0 means that it is in no log.
     cdef public uint64_t first_term, after
     cdef readonly uint32_t attempt          # how often it was given to a leader
     cdef public uint32_t open_attempts      # of those, the ones that may have had an effect
@@ -183,7 +192,10 @@ cdef class Call:
 
 
 cdef uint64_t quorum_reached(Group group, uint64_t own, bint of_rounds) noexcept:
-    """The highest match, or confirmed round, that a quorum has reached. The leader is always a voter."""
+    """Return the highest match index that a quorum has reached, or with `of_rounds` the highest confirmed round.
+
+    own: the value of the leader, which is always a voter.
+    """
     cdef Follower candidate, other
     cdef uint64_t best = 0, value = own
     cdef uint32_t count

@@ -1,7 +1,10 @@
-"""Counters in the writer: run operations, merge what other instances send, list names.
+"""Counters in the writer: runs operations, merges what other instances send, and lists names.
 
-An instance changes only its own share of a counter. Of two concurrent versions, each share is taken from the one that
-has seen more of its instance. So increments add up, and a deletion removes the shares that it has seen.
+A counter's value is the sum of its *shares*, one for each instance, and an instance changes only its own. Of two
+concurrent versions, each share is taken from the one that has seen more of its instance. So increments add up, and a
+deletion removes the shares that it has seen.
+
+The *owner* is the counter's document. Setting `owner.relist` has the names in its metadata listed again.
 """
 
 from libc.stddef cimport size_t
@@ -55,6 +58,7 @@ cdef void counter_begin(Output* body, const uint8_t* name, size_t name_size, bin
 
 
 cdef void counter_answer(Writer* writer, const uint8_t* body, uint32_t size) noexcept nogil:
+    """Append a counter's body, after its size, to the result of the command."""
     output_append(&writer.answer, &size, sizeof(uint32_t))
     output_append(&writer.answer, body, size)
 
@@ -63,7 +67,11 @@ cdef void counter_answer(Writer* writer, const uint8_t* body, uint32_t size) noe
 
 cdef int counters_execute(Writer* writer, Owner* owner, const uint8_t* payload, size_t size,
                           CommandFailure* failure) noexcept nogil:
-    """The answer: a byte that says whether a counter came or went, then size and body of each that is answered."""
+    """Run the operations of one command.
+
+    The result is a byte that says whether a counter was created or deleted, and then the size and the body of each
+    counter that an operation returns.
+    """
     cdef const CounterOperation* operation
     cdef Spelt name
     cdef int code = OK
@@ -107,7 +115,7 @@ cdef int counter_execute(Writer* writer, Owner* owner, const CounterOperation* o
         return E_CONCURRENCY
     if not COUNTER_INCREMENT <= action <= COUNTER_DELETE:
         return refuse_payload(failure)
-    # Counters never conflict, so they go on counting under a document that does.
+    # Counters never conflict, so they keep working while their document is in conflict.
     code = OK if owner.conflicted else document_require(writer, owner, "counters", name, failure)
     if code != OK or (action == COUNTER_DELETE and row.count == 0):
         return code
@@ -128,7 +136,7 @@ cdef int counter_execute(Writer* writer, Owner* owner, const CounterOperation* o
 
 
 cdef bint counter_incremented(Writer* writer, const CounterRow* row, const Spelt* name, Int128 delta) noexcept nogil:
-    """Make the body of the next row in `writer.scratch`; False: the value or this instance's share would overflow."""
+    """Build the counter's new body in `writer.scratch`. Return False if its value or this share would overflow."""
     cdef Output* body = &writer.scratch
     cdef CounterShare own
     cdef Int128 total = counter_sum(row) + delta
@@ -158,7 +166,7 @@ cdef bint counter_incremented(Writer* writer, const CounterRow* row, const Spelt
 # ---- the number of documents with counters
 
 cdef int counters_any(Writer* writer, Owner* owner, bint* found) noexcept nogil:
-    """It looks from the end, for the deletions of a document's counters pile up from the beginning."""
+    """Find out whether a document has a counter. It searches backwards, since deletions pile up at the beginning."""
     cdef ExtensionWalk walk
     cdef int code
     owner_walk(writer, owner, ITEM_COUNTER, &walk)
@@ -169,6 +177,7 @@ cdef int counters_any(Writer* writer, Owner* owner, bint* found) noexcept nogil:
 
 
 cdef int counters_recount(Writer* writer, Owner* owner, bint had_any) noexcept nogil:
+    """Update the number of documents with counters, if this one has got its first or lost its last."""
     cdef bint has_any
     cdef int code = counters_any(writer, owner, &has_any)
     return code if code != OK or has_any == had_any else total_add(writer, "counters/documents", 1 if has_any else -1)
@@ -176,6 +185,7 @@ cdef int counters_recount(Writer* writer, Owner* owner, bint had_any) noexcept n
 
 cdef int counter_come_or_go(Writer* writer, Owner* owner, const uint8_t* name, size_t name_size, const uint8_t* body,
                             size_t size) noexcept nogil:
+    """Write a counter that is created, or with an empty body deleted, and update the count of documents."""
     cdef bint had_any
     owner.relist = True
     return counters_any(writer, owner, &had_any) \
@@ -190,7 +200,11 @@ cdef int counters_drop(Writer* writer, Owner* owner, const Item* item) noexcept 
 # ---- other instances
 
 cdef int counters_receive(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
-    """The document is listed anew only if the name may change: increments must not pay for all its counters."""
+    """Merge a counter from another instance.
+
+    The document's names are listed again only if this name may have changed, so that an increment does not cost as much
+    as all the document's counters.
+    """
     cdef Item here
     cdef CounterRow ours, theirs
     cdef bint had_any, same_name
@@ -208,6 +222,10 @@ cdef int counters_receive(Writer* writer, Owner* owner, const Arrival* arrival) 
 
 
 cdef int counters_merge(Writer* writer, const Item* here, const Arrival* arrival, Output* body) noexcept nogil:
+    """Merge two concurrent versions of a counter into `body`, which is left empty if no share remains.
+
+    A share that only one side has stays, unless the other side's change vector covers it: then it was deleted there.
+    """
     cdef CounterRow ours, theirs
     cdef const CounterRow* spelling
     cdef const CounterShare* share
@@ -220,6 +238,7 @@ cdef int counters_merge(Writer* writer, const Item* here, const Arrival* arrival
     cdef bint stays
     counter_decode(here.body, here.body_size, &ours)
     counter_decode(arrival.body, arrival.body_size, &theirs)
+    # Choose between two spellings of the name by a rule that gives the same result on every instance.
     spelling = &ours if ours.name_size > theirs.name_size or (
         ours.count and ours.name_size == theirs.name_size and memcmp(ours.name, theirs.name, ours.name_size) < 0
     ) else &theirs
@@ -246,7 +265,7 @@ cdef int counters_merge(Writer* writer, const Item* here, const Arrival* arrival
 # ---- lists
 
 cdef int counters_each(Writer* writer, Owner* owner, Builder* builder, bint with_values) noexcept nogil:
-    """Give each counter of a document to a builder, or to the answer when there is none."""
+    """Add each counter of a document to a builder, or to the command's result if `builder` is NULL."""
     cdef ExtensionWalk walk
     cdef CounterRow row
     cdef int code

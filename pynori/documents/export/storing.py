@@ -48,7 +48,7 @@ class _Metadata(msgspec.Struct):
 
 
 async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[int, str]:
-    """Each line is a transaction. Returns why lines were refused, by their position. Raises: PynoriError."""
+    """Import lines, each as a transaction. Return the reason for each refused line by position. Raises: PynoriError."""
     refused: dict[int, str] = {}
     lines = _numbered_lines(pieces)
 
@@ -71,6 +71,8 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
     has_more = True
     while has_more:
         has_more, size_bytes = False, 0
+        # For each line of this step, whether it is a rival and the arguments of `write`. A rival is a further version
+        # of a document in conflict, and is written after the other lines.
         waiting: list[tuple[bool, tuple[int, Batch, list[Content]]]] = []
         with closing(Uploads(database.contents, inline_bytes_max=0)) as uploads:
             async for position, text in lines:
@@ -86,13 +88,13 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
                     waiting.append((is_rival, (position, *_batch_of(database, line))))
                 except _REFUSING as error:
                     refuse(position, error)
-                if uploads.size_bytes:  # its last line is missing, which must not spoil the next content
+                if uploads.size_bytes:  # a content lacks its last line, and must not run into the next one
                     await uploads.finish()
                 if has_more := len(waiting) >= limits.IMPORT_STEP_LINES or size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
                     break
             await uploads.store()
             for rivals in (False, True):
-                await asyncio.gather(*(write(*each) for is_rival, each in waiting if is_rival == rivals))
+                await asyncio.gather(*(write(*arguments) for is_rival, arguments in waiting if is_rival == rivals))
     return refused
 
 
@@ -123,7 +125,7 @@ def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
         elif isinstance(line, CounterLine):
             counter_command(line.id, [(CounterAction.PUT, line.name, line.value)]).add(batch)
         elif isinstance(line, SeriesLine):
-            entries = [Entry(*each) for each in line.entries]
+            entries = [Entry(*values) for values in line.entries]
             SeriesChange(line.id, line.name, by_policy=True).put(entries).command().add(batch)
         elif isinstance(line, ExpiryLine):
             SeriesChange(line.id, line.name, by_policy=True).note_expiry(time_of(line.last)).command().add(batch)
@@ -165,7 +167,7 @@ def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content
     with closing(database.snapshot()) as snapshot:
         if was_deleted(snapshot, metadata.id, ticks, metadata.change_vector):
             raise InvalidArgument("this revision was deleted in this database. Import it into another one.")
-    contents = [each.content for each in listed_attachments(json, "")]
+    contents = [attachment.content for attachment in listed_attachments(json, "")]
     collection = metadata.collection if metadata.collection and isinstance(metadata.collection, str) else "@empty"
     add_items(
         batch,

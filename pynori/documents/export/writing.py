@@ -34,8 +34,9 @@ from pynori.documents.series.rows import Header
 from pynori.documents.series.times import time_text
 from pynori.text.filters import lower
 
-_UNASKED = Flag.CONFLICTED | Flag.RESOLVED | Flag.DELETE_REVISION  # of revisions that need no configuration
-_ANY_VECTOR = "A:1-" + "Q" * 22
+# The flags of revisions that are kept even where revisions are not configured.
+_UNASKED = Flag.CONFLICTED | Flag.RESOLVED | Flag.DELETE_REVISION
+_ANY_VECTOR = "A:1-" + "Q" * 22  # a well-formed change vector, for rows whose own one does not matter
 
 
 class _RowLines:
@@ -62,7 +63,7 @@ class _RowLines:
             yield RevisionLine(msgspec.Raw(body))
 
     def _contents(self, attachments: Iterable[Attachment]) -> Iterator[Line]:
-        for content in (each.content for each in attachments if each.content not in self._written):
+        for content in (attachment.content for attachment in attachments if attachment.content not in self._written):
             self._written.add(content)
             for number in range(content.chunk_count):
                 yield ContentLine(self._chunk_of(content, number), number == content.chunk_count - 1)
@@ -70,13 +71,17 @@ class _RowLines:
 
 def _series_lines(series: Series) -> Iterator[Line]:
     for chunk in series.chunks():
-        entries = [(each.timestamp, tuple(each.values), each.tag) for each in chunk.shown()]
+        entries = [(entry.timestamp, tuple(entry.values), entry.tag) for entry in chunk.shown()]
         yield SeriesLine(series.id, series.name, entries)
     if until := series.expired_until():
         yield ExpiryLine(series.id, series.name, time_text(until - 1))
 
 
 def _conflict_lines(snapshot: DocumentSnapshot, is_wanted: Callable[[str], bool], rivals: bool) -> Iterator[Line]:
+    """Yield the lines of the versions in conflict: the rivals, or those that are not.
+
+    The first version of an id that is not a deletion creates the document on import. All others are its rivals.
+    """
     begun: set[bytes] = set()
     for head in heads_of(snapshot, VERSION):
         if not is_wanted(head.collection):
@@ -93,7 +98,7 @@ def _conflict_lines(snapshot: DocumentSnapshot, is_wanted: Callable[[str], bool]
 def exported_text(
     snapshot: DocumentSnapshot, collection: str, all_revisions: bool, carried: bool = True
 ) -> Iterator[bytes]:
-    """The JSON of the documents, and with `carried` that of `exported_lines`."""
+    """Yield the JSON of the documents and then, if `carried` is true, that of `exported_lines`."""
     for document in snapshot.by_prefix(""):
         if not collection or lower(document.collection) == lower(collection):
             yield document.json
@@ -124,14 +129,17 @@ def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: b
                     yield from rows.of(kind, head.id, row.body)
     yield from _conflict_lines(snapshot, is_wanted, rivals=True)
     for id in owners_of(snapshot, Kind.REVISION):
-        if all_revisions or not all(each.item_flags & _UNASKED for each in history(snapshot, id)):
+        if all_revisions or not all(kept.item_flags & _UNASKED for kept in history(snapshot, id)):
             for revision in history(snapshot, id):
                 if is_wanted(revision.collection):
                     yield from rows.of(Kind.REVISION, id, json_of(snapshot, revision))
 
 
 def salvaged_lines(wreck: Salvage) -> Iterator[Line]:
-    """A content that has lost a chunk gets another hash, so an import rejects the lines that name it."""
+    """Yield the lines of the extensions that a salvage has recovered.
+
+    A content that has lost a chunk gets another hash, so an import rejects the lines that name it.
+    """
     rows = _RowLines(
         lambda content, number: wreck.extension(Kind.CONTENT, content.digest.hex(), CHUNK_NUMBER.pack(number))
     )
@@ -155,15 +163,15 @@ def salvage_doubts(wreck: Salvage) -> Iterator[str]:
 
 
 def _salvaged_series(segments: Iterable[tuple[str, bytes, bytes]]) -> Iterator[Line]:
-    """The segments of one document are read together, in a database of their own in memory."""
-    found: dict[bytes, tuple[str, str]] = {}
+    """Yield the lines of one document's time series, by reading its segments in a temporary database in memory."""
+    series_by_key: dict[bytes, tuple[str, str]] = {}
     with closing(DocumentStore.create(None, bytes(16), "A", in_memory=True)) as store:
         with closing(DocumentWriter(store)) as writer:
             for id, name, body in segments:
                 batch, series = Batch(), Header.of(body).series
                 add_items(batch, [frame_item(Kind.SEGMENT, id, name, body, _ANY_VECTOR)])
                 writer.execute(batch)
-                found[key_of(series)] = id, series
+                series_by_key[key_of(series)] = id, series
         with closing(DocumentSnapshot(store)) as snapshot:
-            for id, series in found.values():
+            for id, series in series_by_key.values():
                 yield from _series_lines(Series(snapshot, id, series))

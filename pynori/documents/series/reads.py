@@ -1,4 +1,8 @@
-"""Reads one time series from a snapshot, a chunk of entries at a time."""
+"""Reads one time series from a snapshot, a chunk of entries at a time.
+
+Entries are stored in segments. Each instance of a database writes the segments of its own *lane*, and a read merges the
+lanes. FORMAT.md has the details. Times are those of `times.py`.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
-ALL: Final = 2**63 - 1  # as a count
+ALL: Final = 2**63 - 1  # a count that means no limit
 
 
 class Extent(NamedTuple):
@@ -43,7 +47,7 @@ _NO_ENTRIES: Final = Extent(0, 0, 0)
 
 
 class ShownEntry(msgspec.Struct, rename="pascal", omit_defaults=True, gc=False):
-    """An entry as clients read it. node_values: what each instance has added to an incremental one."""
+    """An entry as clients read it. node_values: for an incremental series, what each instance has added."""
 
     timestamp: str
     tag: str | None
@@ -60,7 +64,7 @@ class Chunk:
     columns: list[array[float]]
     tags: list[str | None]
     is_rollup: bool
-    period: Period | None = None  # that each entry of a rollup covers, where a query knows it
+    period: Period | None = None  # the duration that each entry of a rollup covers, if a query knows it
 
     def select(self, positions: Sequence[int]) -> Chunk:
         columns = [array("d", map(column.__getitem__, positions)) for column in self.columns]
@@ -83,7 +87,7 @@ class Chunk:
 
 
 def shown_number(value: float) -> float | str:
-    """Clients read a number that JSON lacks from its name."""
+    """Return a number for JSON. NaN and the infinities, which JSON lacks, become the names that clients read."""
     if math.isfinite(value):
         return value
     return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
@@ -111,15 +115,17 @@ class Series(msgspec.Struct, frozen=True):
             if not tags:
                 return
             size = len(tags) * 8
-            read = array("q", times[:size])
-            yield Chunk(read, [array("d", each[:size]) for each in columns], tags, ROLLUP_SEPARATOR in self.name)
+            chunk_times = array("q", times[:size])
+            yield Chunk(
+                chunk_times, [array("d", column[:size]) for column in columns], tags, ROLLUP_SEPARATOR in self.name
+            )
             if len(tags) < SERIES_CHUNK_ENTRIES:
                 return
-            low = read[-1] + 1
+            low = chunk_times[-1] + 1
 
     def tagged(self, low: int = 0, high: int = TIME_MAX) -> Iterator[Chunk]:
         """Yield chunks in which the entries of an incremental series have the tags that RavenDB's clients expect."""
-        lanes = [RowName.of(each.name).lane for each in self.tails()] if is_incremental(self.name) else []
+        lanes = [RowName.of(tail.name).lane for tail in self.tails()] if is_incremental(self.name) else []
         for chunk in self.chunks(low, high):
             if lanes:
                 added, taken = (f"TC:{kind}-{format_database_id(min(lanes))}" for kind in ("INC", "DEC"))
@@ -127,9 +133,9 @@ class Series(msgspec.Struct, frozen=True):
             yield chunk
 
     def written(self, low: int = 0, high: int = TIME_MAX) -> Iterator[bytes]:
-        """The JSON of the entries that `tagged` gives: a chunk of an array's items at a time."""
+        """Yield the entries of `tagged` as JSON: for each chunk, the items of an array without its brackets."""
         if is_incremental(self.name):
-            yield from (msgspec.json.encode(each.shown())[1:-1] for each in self.tagged(low, high))
+            yield from (msgspec.json.encode(chunk.shown())[1:-1] for chunk in self.tagged(low, high))
             return
         count, is_rollup = SERIES_CHUNK_ENTRIES, ROLLUP_SEPARATOR in self.name
         while count == SERIES_CHUNK_ENTRIES and low <= high:
@@ -147,38 +153,39 @@ class Series(msgspec.Struct, frozen=True):
 
     def first(self, low: int = 0, high: int = TIME_MAX) -> int | None:
         """The time of the first entry of a range."""
-        found = self.extent(low, high, 1)
-        return found.first if found.entries else None
+        extent = self.extent(low, high, 1)
+        return extent.first if extent.entries else None
 
     def last(self, count: int = 1) -> int | None:
-        """The time at which the last `count` entries begin; None without any."""
-        tails = [Header.of(each.body) for each in self.tails()]
+        """Return the time at which the last `count` entries begin, or None if there are no entries."""
+        tails = [Header.of(tail.body) for tail in self.tails()]
         if not tails:
             return None
-        end = max(each.last for each in tails)
-        low = max(each.first for each in tails)
-        while (found := self.extent(low)).entries < count and low > 0:
+        end = max(tail.last for tail in tails)
+        low = max(tail.first for tail in tails)
+        # Widen the range backwards until it has enough entries.
+        while (extent := self.extent(low)).entries < count and low > 0:
             low = max(0, end - (end - low + 1) * 4)
-        return self.extent(low, count=max(found.entries - count, 0) + 1).last if found.entries else None
+        return self.extent(low, count=max(extent.entries - count, 0) + 1).last if extent.entries else None
 
     # ---- rows
 
     def appended_at(self) -> int:
         """The etag of the last append."""
-        return max((each.etag for each in self._changes(APPEND)), default=0)
+        return max((change.etag for change in self._changes(APPEND)), default=0)
 
     def expired_until(self) -> int:
-        """The time before which retention has deleted entries, by whichever policy of the past."""
-        return max((Header.of(each.body).last + 1 for each in self._changes(NOTE_EXPIRY)), default=0)
+        """Return the time before which retention has deleted entries, under any policy that has ever applied."""
+        return max((Header.of(change.body).last + 1 for change in self._changes(NOTE_EXPIRY)), default=0)
 
     def _changes(self, operation: int) -> list[StreamItem]:
         """The last change of this kind in each lane."""
         prefix = self._prefix()
         rows = [] if prefix is None else self.snapshot.extensions(Kind.SERIES, self.id, prefix)
-        return [each for each in rows if RowName.of(each.name).start == operation]
+        return [row for row in rows if RowName.of(row.name).start == operation]
 
     def _prefix(self) -> bytes | None:
-        """How the names of its rows begin; None: no series can have its name."""
+        """Return the prefix of the names of the series' rows, or None if no series can have its name."""
         if len(self.name.encode()) > 2 * SERIES_NAME_SIZE_BYTES_MAX or "\0" in self.name:
             return None
         return lower(self.name).encode() + b"\0"
@@ -188,15 +195,15 @@ class Series(msgspec.Struct, frozen=True):
         if (prefix := self._prefix()) is None:
             return
         before = None
-        while found := self.snapshot.extensions(Kind.SEGMENT, self.id, prefix, first=before, descending=True, count=1):
-            yield found[0]
-            before = prefix + RowName.of(found[0].name).lane
+        while rows := self.snapshot.extensions(Kind.SEGMENT, self.id, prefix, first=before, descending=True, count=1):
+            yield rows[0]
+            before = prefix + RowName.of(rows[0].name).lane
 
     def reach(self, row: RowName) -> int:
-        """The last time that a segment may hold, or may have held: that before the next one of its lane."""
-        behind = row._replace(start=row.start + 1).encode()
-        found = self.snapshot.extensions(Kind.SEGMENT, self.id, behind[:-8], first=behind, count=1, bodies=False)
-        return RowName.of(found[0].name).start - 1 if found else TIME_MAX
+        """Return the last time that a segment can cover: the one just before the next segment of its lane begins."""
+        following = row._replace(start=row.start + 1).encode()
+        rows = self.snapshot.extensions(Kind.SEGMENT, self.id, following[:-8], first=following, count=1, bodies=False)
+        return RowName.of(rows[0].name).start - 1 if rows else TIME_MAX
 
 
 def series_of(snapshot: DocumentSnapshot, id: str) -> list[Series]:
@@ -205,11 +212,11 @@ def series_of(snapshot: DocumentSnapshot, id: str) -> list[Series]:
 
 
 def stored_series(snapshot: DocumentSnapshot, id: str) -> list[Series]:
-    """Also those whose entries are all gone, and those of a document in conflict."""
+    """Return all series that a document has rows of, even those without entries or of a document in conflict."""
     names = [Header.of(row.body).series for row in snapshot.extensions(Kind.SERIES, id)]
     if snapshot.head(id) is not None:
-        names += [each.name for each in series_of(snapshot, id)]
-    return [Series(snapshot, id, name) for name in {lower(each): each for each in names}.values()]
+        names += [listed.name for listed in series_of(snapshot, id)]
+    return [Series(snapshot, id, name) for name in {lower(listed): listed for listed in names}.values()]
 
 
 def metadata_of(snapshot: DocumentSnapshot, id: str) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """Applies a collection's time series policies to one series: which rollups to write, and which entries to delete.
 
-A frame is rolled up when its time is over, and again when its entries change. No entry expires before its frame is
-over. A rollup is computed from the entries and never added to: to do the work twice, or on two nodes, changes nothing.
+A *frame* is the interval, such as one hour, that one entry of a rollup summarizes. A frame is rolled up when its time
+is over, and again when its entries change. No entry expires before its frame is over. A rollup is computed from the
+entries and never added to, so doing the work twice, or on two nodes, changes nothing.
 """
 
 from __future__ import annotations
@@ -24,7 +25,11 @@ from pynori.text.filters import lower
 
 @dataclass(frozen=True, slots=True)
 class Levels:
-    """A raw series and its rollups. A level is a position in the chain of policies; the raw series has 0."""
+    """A raw series and its rollups.
+
+    A level is a position in the chain of policies. The raw series has level 0, and each later level is rolled up from
+    the one before, which is its source.
+    """
 
     raw: Series
     chain: list[Policy]
@@ -34,6 +39,7 @@ class Levels:
         return msgspec.structs.replace(self.raw, name=self.chain[level].series_name(self.raw.name))
 
     def frame(self, level: int, time: int) -> tuple[int, int]:
+        """Return the start and the exclusive end of the frame of a level that contains a time."""
         return self.chain[level].aggregation_time.period.frame(time)
 
     def ceiling(self, level: int, time: int) -> int:
@@ -53,7 +59,10 @@ class Levels:
         return max(self.kept_from(level), self.lost_until(level))
 
     def lost_until(self, level: int) -> int:
-        """The time before which a level lacks entries: they have expired, or their source has before it was read."""
+        """Return the time before which a level lacks entries.
+
+        Either they have expired, or those of its source expired before they were rolled up.
+        """
         of_source = self.lost_until(level - 1) if level else 0
         return of_source if of_source and self.written_until(level) < of_source else self.series(level).expired_until()
 
@@ -64,12 +73,19 @@ class Levels:
         return self.ceiling(level, max(series.expired_until(), 0 if last is None else last + 1))
 
     def rolled_until(self, level: int) -> int:
-        """The same, or further when later levels have frames that this one does not keep."""
+        """Return the time up to which a level has been rolled up.
+
+        That is `written_until`, or later if a higher level has frames that this one does not keep.
+        """
         later = min(self.whole_from(level), self.rolled_until(level + 1)) if level + 1 < len(self.chain) else 0
         return max(later, self.written_until(level))
 
     def roll(self, level: int, low: int, high: int = TIME_MAX) -> tuple[SeriesChange | None, int | None]:
-        """The change that makes the frames around a range agree with the level before, and where to go on, if any."""
+        """Compute one step of bringing a level's frames in a range up to date with its source.
+
+        Return the change, or None if nothing differs, and the time at which the next step begins, or None after the
+        last.
+        """
         low = max(self.frame(level, low)[0], min(map(self.kept_from, range(level, len(self.chain)))))
         high = min(self.frame(level, high)[1], self.frame(level, self.now)[0]) - 1
         source, target = self.series(level - 1), self.series(level)
@@ -84,7 +100,7 @@ class Levels:
         frames = list(islice(frames_of(source.chunks(low, until), period), SERIES_CHUNK_ENTRIES))
         if len(frames) == SERIES_CHUNK_ENTRIES:
             until = frames[-1].end - 1
-        wanted = {max(0, each.start): _rolled(each.groups[None]) for each in frames if each.groups}
+        wanted = {max(0, frame.start): _rolled(frame.groups[None]) for frame in frames if frame.groups}
         change = _difference(target, wanted, low, until, whole_from)
         if change is not None and (lost_until := self.lost_until(level)) > target.expired_until():
             change.note_expiry(lost_until - 1)  # the new frames would hide the gap before them
@@ -101,7 +117,9 @@ class Levels:
         return None if series.first(0, until - 1) is None else (0, series.extent(0, until - 1).last)
 
     def parts(self, since: int = 0) -> list[tuple[Series, int, int]]:
-        """Which level a query reads from which time to which: rollups stand in for what has expired. Oldest first.
+        """Return the series that a query reads, each with its first and last time, oldest first.
+
+        Rollups stand in for what has expired.
 
         since: where the query begins. A frame that has partly expired is read from its rollup, unless the query needs
         only the part that is left.
@@ -116,13 +134,15 @@ class Levels:
             earliest = self.ceiling(older, whole_from) if since < whole_from else 0
             low = max(self.frame(older, high + 1 if first is None else first)[0], earliest)
             low = min(low, self.rolled_until(older))
-            parts = [*((each, max(start, low), end) for each, start, end in parts), (series, low, high)]
+            parts = [*((newer, max(start, low), end) for newer, start, end in parts), (series, low, high)]
             level, high = older, low - 1
         return [(self.series(level), 0, high), *reversed(parts)]
 
     def period_of(self, series: Series) -> Period | None:
         """What one entry of a level covers; None for the raw series."""
-        periods = {lower(each.series_name(self.raw.name)): each.aggregation_time.period for each in self.chain[1:]}
+        periods = {
+            lower(policy.series_name(self.raw.name)): policy.aggregation_time.period for policy in self.chain[1:]
+        }
         return periods.get(lower(series.name))
 
     def rollup_at(self, parts: list[tuple[Series, int, int]], time: int) -> tuple[int, int] | None:
@@ -137,7 +157,7 @@ class Levels:
 def chunks_of(
     parts: list[tuple[Series, int, int]], low: int, high: int, levels: Levels | None = None
 ) -> Iterator[Chunk]:
-    """The entries of a range, as a query sees them. levels: tell the periods of rollups."""
+    """Yield the entries of a range from the `parts` of a query. With `levels`, rollup chunks get their period."""
     for series, first, last in parts:
         period = None if levels is None else levels.period_of(series)
         for chunk in series.tagged(max(low, first), min(high, last)):
@@ -146,20 +166,24 @@ def chunks_of(
 
 
 def _rolled(folds: list[Fold]) -> tuple[float, ...]:
-    """The values of a rollup. Infinities of both signs have no sum, and an entry cannot hold NaN: that sum is 0."""
+    """Return the values of a rollup entry: first, last, minimum, maximum, sum and count for each column.
+
+    The sum of infinities of both signs is NaN, which an entry cannot hold, so it is stored as 0.
+    """
     return tuple(
         0.0 if math.isnan(value) else value
-        for each in folds[:SERIES_VALUES_MAX]
-        for value in (each.first, each.last, each.least, each.greatest, each.total, each.count)
+        for fold in folds[:SERIES_VALUES_MAX]
+        for value in (fold.first, fold.last, fold.least, fold.greatest, fold.total, fold.count)
     )
 
 
 def _difference(
     target: Series, wanted: dict[int, tuple[float, ...]], low: int, high: int, whole_from: int
 ) -> SeriesChange | None:
-    """The change from what a rollup has in a range to what it should have.
+    """Return the change that turns what a rollup has in a range into `wanted`, or None if they agree.
 
-    Before `whole_from` the source may have lost its entries. There a frame never gives way to one of fewer entries.
+    Before `whole_from` the source may have lost entries. There a frame is never deleted, nor replaced by one that
+    counts fewer entries.
     """
     gaps: list[list[int]] = []
     is_in_gap = False

@@ -25,7 +25,7 @@ _BELOW_MS: Final = re.compile(r"\.\d{3}(\d{1,4})")
 
 
 def time_of(text: object) -> int:
-    """The time of a text in ISO 8601, cut to milliseconds. Without an offset it is in UTC. Raises InvalidArgument."""
+    """Parse an ISO 8601 timestamp, cut to milliseconds. Without an offset it is in UTC. Raises InvalidArgument."""
     try:
         if isinstance(text, str):
             return series_time(text)
@@ -41,7 +41,7 @@ def bound_of(text: object) -> int:
 
 
 def time_text(time: int, offset_ms: int | None = None) -> str:
-    """A time as the wire has it. With an offset it is a local time, without the Z."""
+    """Format a time as clients read it. With an offset it is a local time, without the Z."""
     text = format_ticks(min(max(time + (offset_ms or 0), 0), TIME_MAX) * TICKS_PER_MS)
     return text if offset_ms is None else text[:-1]
 
@@ -56,14 +56,17 @@ def offset_of(text: object) -> int:
 
 
 class Range(msgspec.Struct, frozen=True):
-    """Both ends belong to it. They are kept in ticks, since the caches of clients want them back as they were sent."""
+    """A range of times that includes both ends.
+
+    The ends are kept in ticks of 100 ns, since the caches of clients need them back exactly as they were sent.
+    """
 
     low_ticks: int = 0
     high_ticks: int = TIME_MAX * TICKS_PER_MS
 
     @classmethod
     def parse(cls, low: object, high: object) -> Range:
-        """None and "" are open ends. Raises InvalidArgument."""
+        """Parse the two ends of a range, of which None and "" are open. Raises InvalidArgument."""
         return cls(_ticks_of(low, 0), _ticks_of(high, TIME_MAX))
 
     @classmethod
@@ -72,6 +75,7 @@ class Range(msgspec.Struct, frozen=True):
 
     @property
     def low(self) -> int:
+        """The first whole millisecond in the range."""
         return -(-self.low_ticks // TICKS_PER_MS)
 
     @property
@@ -94,7 +98,7 @@ def _ticks_of(text: object, open_end: int) -> int:
 
 
 class Period(msgspec.Struct, frozen=True):
-    """A number of milliseconds or of months. Its *frames* follow each other from the beginning of the calendar."""
+    """A duration in milliseconds or in months. It divides the calendar, from its beginning, into *frames*."""
 
     milliseconds: int = 0
     months: int = 0

@@ -54,7 +54,12 @@ class Unsent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """What a target is made of. identity: differs for each script and each of its resets. url: of the first node."""
+    """All that a target is created from.
+
+    string: the connection string.
+    identity: differs for each script and each of its resets.
+    url: the URL of the first node.
+    """
 
     database: Database
     task: Definition
@@ -67,7 +72,10 @@ class Setting:
 
 
 class Target(ABC):
-    """Writes batches. Making one opens nothing. Its methods block, and one thread at a time may call them."""
+    """The destination of one ETL script, which writes batches of entries: changes with what was loaded for them.
+
+    Creating one opens nothing. Its methods block, and one thread at a time may call them.
+    """
 
     needs_script: ClassVar[bool] = True
     is_raw: ClassVar[bool] = True  # it takes the fields of loaded objects as JSON
@@ -78,7 +86,7 @@ class Target(ABC):
 
     def __init__(self, setting: Setting) -> None:
         self.setting = setting
-        self.extensions: Sequence[Kind] = ()  # whose changes it wants
+        self.extensions: Sequence[Kind] = ()  # the kinds of extensions whose changes the target wants
         self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
@@ -89,7 +97,7 @@ class Target(ABC):
 
     @classmethod
     def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
-        """The definition with the fields of this kind. Raises: InvalidArgument."""
+        """Validate a task's definition, and return it with the fields of this kind. Raises: InvalidArgument."""
         return task
 
     @classmethod
@@ -105,7 +113,7 @@ class Target(ABC):
     @classmethod
     @abstractmethod
     def address(cls, string: Definition) -> str:
-        """For people, without passwords. It never raises."""
+        """Return the target's address for display, without passwords. It never raises."""
 
     @classmethod
     def shape(cls, string: Definition) -> dict[str, Any]:
@@ -120,7 +128,7 @@ class Target(ABC):
     @classmethod
     @abstractmethod
     def flavour(cls, task: Definition) -> str:
-        """In etl.js."""
+        """Return the name by which etl.js knows this kind of target."""
 
     # ---- work
 
@@ -198,7 +206,9 @@ def own_metadata(metadata: Any) -> dict[str, Any]:
     if isinstance(metadata, msgspec.Raw):
         metadata = _decode_fields(metadata) if bytes(metadata).startswith(b"{") else None
     return (
-        {name: each for name, each in metadata.items() if name not in _STORED} if isinstance(metadata, Mapping) else {}
+        {name: value for name, value in metadata.items() if name not in _STORED}
+        if isinstance(metadata, Mapping)
+        else {}
     )
 
 

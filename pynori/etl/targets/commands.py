@@ -30,16 +30,24 @@ from pynori.etl.source import Change, Extension
 from pynori.etl.targets.base import METADATA, own_metadata
 
 Command = dict[str, Any]  # "content" is the Content of an attachment, and is not sent as a field
-_DELETION: Final = 1  # the operation in the name of a row of the kind SERIES
+_DELETION: Final = 1  # the operation code that marks a deletion in the name of a SERIES row, where `start` holds it
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class Commands:
+    """Turns the changes that one script reads into batch commands.
+
+    Behavior functions are those by which a script vetoes deletions and chooses counters and time series.
+    """
+
     def __init__(self, database: Database, transform: Transform) -> None:
         self._transform = transform
+        # The collections to which the script loads. If there are none, as without a script or with only behavior
+        # functions, documents are copied as they are.
         self._loaded = {key_of(name): name for name in transform.loaded()}
         self._behaviors = {name.lower(): name for name in transform.behaviors()}
-        self.adds = transform.mentions("addAttachment", "addCounter", "addTimeSeries")  # each change sends all again
+        # Whether the script adds extensions itself. Then a change of one sends the whole document again.
+        self.adds = transform.mentions("addAttachment", "addCounter", "addTimeSeries")
         self.script = Script(database, transform.program("raven", database.id), {}, True)  # for the behaviors
         self.extensions = [Kind.ATTACHMENT] if not self._loaded else []
         for prefix, adder, kinds in (
@@ -52,7 +60,14 @@ class Commands:
     def of(
         self, snapshot: DocumentSnapshot, change: Change, loads: Sequence[Load[msgspec.Raw]], is_test: bool
     ) -> Iterator[Command]:
-        """is_test: new ids are shown by their prefix. Raises: JavaScriptError, InvalidArgument."""
+        """Yield the commands for a change, given the objects that the script has loaded for it.
+
+        A Departure is a document that has left the script's collections. An Extension is a changed attachment, counter
+        or series, which `is_alone` if its document has not changed later.
+
+        is_test: new ids are shown by their prefix.
+        Raises: JavaScriptError, InvalidArgument.
+        """
         self.script.output = []
         if isinstance(change, Departure):
             if self._may_delete(snapshot, change, True):
@@ -61,7 +76,7 @@ class Commands:
             yield from self._document(snapshot, change, loads, is_test)
         elif self.adds:
             yield from self._document(snapshot, change.document, loads, is_test) if change.is_alone else ()
-        elif not self._loaded or any(_is_own(change, each.name) for each in loads):
+        elif not self._loaded or any(_is_own(change, load.name) for load in loads):
             yield from (self._series_deletion if change.row.kind == "SERIES" else self._extension)(snapshot, change)
 
     # ---- documents
@@ -76,7 +91,7 @@ class Commands:
                     yield _attachment(document.id, Attachment.of(row.body, ""))
             yield from self._behaving(snapshot, document)
             return
-        has_own = any(_is_own(document, each.name) for each in loads)
+        has_own = any(_is_own(document, loaded.name) for loaded in loads)
         deletions = list(self._deletions(document, keeps_own=has_own and not self.adds))
         replaces = bool(deletions) and self._may_delete(snapshot, document, False)
         yield from deletions if replaces else ()
@@ -94,6 +109,7 @@ class Commands:
         yield from self._behaving(snapshot, document) if has_own else ()
 
     def _deletions(self, change: Change, keeps_own: bool) -> Iterator[Command]:
+        """Yield the commands that delete what a document has loaded. keeps_own: except the copy with its own id."""
         for name in self._loaded.values() or [change.collection]:
             if not _is_own(change, name):
                 yield {**delete_command(self._prefix(change, name)), "IdPrefixed": True}
@@ -101,11 +117,16 @@ class Commands:
                 yield delete_command(change.id)
 
     def _prefix(self, change: Change, name: str) -> str:
+        """Return the prefix of the ids of the objects that a document loads to another collection.
+
+        As in RavenDB, the collection's name is put in lower case unless it has several capitals.
+        """
         name, postfix = self._loaded[key_of(name)], self._transform.id_postfix
         shown = name.lower() if sum(map(str.isupper, name)) <= 1 else name
         return f"{change.id}/{shown}/{postfix.rstrip('/') + '/' if postfix else ''}"
 
     def _may_delete(self, snapshot: DocumentSnapshot, change: Change, is_deleted: bool) -> bool:
+        """Ask the script's behavior function whether to delete at the target. is_deleted: the document is gone."""
         if name := self._behaviors.get(f"deletedocumentsof{change.collection.lower()}behavior"):
             return self.script.ask(snapshot, change.id, [(name, change.id, is_deleted)])[0] is True
         if name := self._behaviors.get("deletedocumentsbehavior"):
@@ -115,7 +136,7 @@ class Commands:
     # ---- attachments, counters and time series
 
     def _added(self, snapshot: DocumentSnapshot, source_id: str, id: str, added: Sequence[Any]) -> Iterator[Command]:
-        """added: what `addAttachment`, `addCounter` and `addTimeSeries` have noted."""
+        """Yield the commands for the extensions that the script has added by `addAttachment` and the like."""
         for kind, name, *more in added:
             if kind == "attachment" and (attachment := find_attachment(snapshot, source_id, name)):
                 yield _attachment(id, attachment._replace(name=more[0]) if more else attachment)
@@ -125,11 +146,11 @@ class Commands:
                 yield from _appends(id, Series(snapshot, source_id, name), *_range(*more[:2]))
 
     def _behaving(self, snapshot: DocumentSnapshot, document: StoredDocument) -> Iterator[Command]:
-        """All counters and time series that go along with a document."""
+        """Yield the commands for all counters and time series that are sent with a document."""
         if Kind.COUNTER in self.extensions and "HasCounters" in document.flags:
             counters = counters_of(snapshot, document.id)
-            wanted = self._wanted(snapshot, document, "counters", [each.name for each in counters])
-            puts = [{"Type": "Put", "CounterName": each.name, "Delta": each.value} for each in counters]
+            wanted = self._wanted(snapshot, document, "counters", [counter.name for counter in counters])
+            puts = [{"Type": "Put", "CounterName": counter.name, "Delta": counter.value} for counter in counters]
             if operations := [put for put, answer in zip(puts, wanted, strict=True) if answer]:
                 yield _counters(document.id, operations)
         if Kind.SERIES in self.extensions and "HasTimeSeries" in document.flags:
@@ -137,7 +158,10 @@ class Commands:
                 yield from _appends(document.id, series, *self._wanted_range(snapshot, document, series.name))
 
     def _extension(self, snapshot: DocumentSnapshot, change: Extension) -> Iterator[Command]:
-        """A document that changed later brings all that it carries, so then only a deletion has to be sent."""
+        """Yield the commands for one changed attachment, counter or segment of a time series.
+
+        If the document has changed later, it brings all its extensions along, so only a deletion has to be sent.
+        """
         row, id, name = change.row, change.id, change.row.name.decode(errors="replace")
         if row.kind == "ATTACHMENT" and find_attachment(snapshot, id, name) is None:
             yield {"Id": id, "Name": name, "ChangeVector": None, "Type": "AttachmentDELETE"}
@@ -155,7 +179,7 @@ class Commands:
             yield from _appends(id, Series(snapshot, id, header.series), max(low, header.first), min(high, header.last))
 
     def _series_deletion(self, snapshot: DocumentSnapshot, change: Extension) -> Iterator[Command]:
-        """The stream has only the last of several deletions, so the whole series is replaced."""
+        """Yield commands that replace a whole series after a deletion, as the stream has only the last of several."""
         row, name = change.row, RowName.of(change.row.name)
         if name.start != _DELETION and not row.deleted:
             return
@@ -173,7 +197,7 @@ class Commands:
         return self.script.ask(snapshot, change.id, [(behavior, change.id, name) for name in names])
 
     def _wanted_range(self, snapshot: DocumentSnapshot, change: Change, name: str) -> tuple[int, int]:
-        """It is empty if the series stays behind."""
+        """Return the first and last timestamp of a series to send. The first is greater if the series is not sent."""
         answer = _travels(name) and self._wanted(snapshot, change, "timeseries", [name])[0]
         if isinstance(answer, dict):
             bounds = {field.lower(): value for field, value in answer.items()}
@@ -186,7 +210,7 @@ def _is_own(change: Change, collection: str) -> bool:
 
 
 def _travels(series: str) -> bool:
-    """A target makes its own rollups, and takes no appends to an incremental series."""
+    """Return whether a series can be sent. A target makes its own rollups, and takes no appends to incremental ones."""
     return ROLLUP_SEPARATOR not in series and not is_incremental(series)
 
 
@@ -195,10 +219,10 @@ def _range(low: object, high: object) -> tuple[int, int]:
 
 
 def _put(id: str, fields: dict[str, Any], collection: str | None) -> Command:
-    """collection: None for a document that is sent as it is."""
+    """Return the command that puts a document. collection: None for a document that is copied as it is."""
     metadata = own_metadata(fields.get(METADATA))
     if collection is not None:
-        metadata = {name: each for name, each in metadata.items() if name not in ("@attachments", "@counters")}
+        metadata = {name: value for name, value in metadata.items() if name not in ("@attachments", "@counters")}
         metadata |= {} if collection == "@empty" else {"@collection": collection}
     return {"Id": id, "ChangeVector": None, "Document": fields | {METADATA: metadata}, "Type": "PUT"}
 

@@ -53,9 +53,13 @@ class Relation(NamedTuple):
 
 
 class Dialect(ABC):
-    """One connection. owner: names the script; no two of its transactions run at once. Raises: SqlFailed."""
+    """One connection to a SQL database, with the statements that ETL runs on it. Its methods raise SqlFailed.
 
-    mark: ClassVar[str] = "%s"  # of a parameter
+    owner: names the script. No two transactions of one owner run at once.
+    """
+
+    mark: ClassVar[str] = "%s"  # the placeholder of a parameter
+    # The ending of an INSERT that leaves out a row which violates a unique key.
     skipping: ClassVar[str] = " ON CONFLICT DO NOTHING"
     locking: ClassVar[str] = ""  # makes a SELECT wait for the transactions that are writing its rows
     as_string: ClassVar[str] = "{}"  # the form in which a column is read to be compared with ids
@@ -75,7 +79,7 @@ class Dialect(ABC):
 
     @contextmanager
     def transaction(self, keeps: bool) -> Iterator[None]:
-        """Raises: Refused, SqlFailed."""
+        """Run the block in a transaction, which is committed if `keeps` is true. Raises: Refused, SqlFailed."""
         with sql_errors(self.address, "cannot write to"):
             self._begin()
             try:
@@ -100,7 +104,7 @@ class Dialect(ABC):
 
     @abstractmethod
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
-        """None: there is no such table. is_quoted: the name is case-sensitive where the database allows that."""
+        """Look up a table, or return None. is_quoted: the name is case-sensitive where the database allows that."""
 
     def delete(self, relation: Relation, ids: Sequence[str]) -> None:
         for condition, parameters in self._matching(relation, ids):
@@ -108,11 +112,11 @@ class Dialect(ABC):
 
     def present(self, relation: Relation, ids: Sequence[str]) -> set[str]:
         """The ids that have rows."""
-        found, column = set[str](), self._name(relation.id_column)
+        present_ids, column = set[str](), self._name(relation.id_column)
         for condition, parameters in self._matching(relation, ids):
             self._cursor.execute(f"SELECT {column} FROM {self._escaped(relation.quoted)} WHERE {condition}", parameters)
-            found.update(str(id) for (id,) in self._cursor.fetchall())
-        return found
+            present_ids.update(str(id) for (id,) in self._cursor.fetchall())
+        return present_ids
 
     def count_rows(self, relation: Relation, ids: Sequence[str], only_updatable: bool = False) -> dict[str, int]:
         """Return how many rows each id has, for those that have some.
@@ -206,7 +210,7 @@ class Dialect(ABC):
         return fields
 
     def insert(self, relation: Relation, ids: Row, rows: Sequence[dict[str, Any]], skips: bool = False) -> None:
-        """rows: with the same fields. skips: a row that violates a unique key is left out."""
+        """Insert rows that all have the same fields. skips: leave out a row that violates a unique key."""
         if not rows:
             return
         fields = self.columns_of(relation, rows[0])
@@ -246,8 +250,8 @@ class Dialect(ABC):
         head = f"INSERT INTO {self._escaped(relation.quoted)} ({', '.join(map(self._name, columns))})"
         ending = self.skipping.format(id=self._name(relation.id_column)) if skips else ""
         converted = (
-            [self._value(_unwrapped(each), column) for each in found]
-            for column, found in zip(columns, values, strict=True)
+            [self._value(_unwrapped(value), column) for value in column_values]
+            for column, column_values in zip(columns, values, strict=True)
         )
         statement = f"{head} VALUES ({', '.join([self.mark] * len(columns))}){ending}"
         self._cursor.executemany(statement, self._checked(list(zip(*converted, strict=True))))
@@ -302,6 +306,7 @@ class Dialect(ABC):
         return encode(value).decode() if isinstance(value, dict | list) else value
 
     def _checked(self, rows: list[Row]) -> list[Row]:
+        """Return the rows, or raise Refused if one is too large for the server."""
         return rows
 
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
@@ -314,18 +319,21 @@ class Dialect(ABC):
         return self._escaped(quote_name(self.address.kind, column.name))
 
     def _escaped(self, text: str) -> str:
+        """Double the percent signs in a name, if the driver would take them for placeholders."""
         return text.replace("%", "%%") if self.mark == "%s" else text
 
     def _rounding_type(self, type: str, *description: Any) -> str:
-        """description: the rest of what the catalog has said of the column."""
+        """Return a column's `Column.rounding_type`. description: the rest of the column's row in the catalog."""
         return ""
 
     def _described(
         self, quoted: str, id_column: str, found: Sequence[Row], takes_copy: bool = False, is_view: bool = False
     ) -> Relation | None:
-        """found: the name and the type of each column."""
+        """Build a Relation from the catalog's rows, which begin with a column's name and type. None: there are none."""
         listed = [Column(name, type.lower(), self._rounding_type(type, *rest)) for name, type, *rest in found]
-        columns = {each.name.lower(): each for each in listed} | {each.name: each for each in listed}
+        columns = {described.name.lower(): described for described in listed} | {
+            described.name: described for described in listed
+        }
         column = columns.get(id_column) or columns.get(id_column.lower())
         if listed and column is None:
             raise SqlFailed(f"the table {quoted} in {self.address} has no column '{id_column}' for the document's id")
@@ -344,11 +352,11 @@ class PostgreSql(Dialect):
     """
 
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
-        """`Orders` also finds the table that `CREATE TABLE Orders` has made."""
+        """Look up a table. `Orders` also finds `orders`, which an unquoted `CREATE TABLE Orders` makes."""
         for spelling in (name, name.lower()) if is_quoted else (name.lower(),):
             quoted = quote_name("postgresql", *spelling.split("."))
-            if found := self._cursor.execute(self._CATALOG, [quoted]).fetchall():
-                return self._described(quoted, id_column, found, *found[0][2:4])
+            if catalog_rows := self._cursor.execute(self._CATALOG, [quoted]).fetchall():
+                return self._described(quoted, id_column, catalog_rows, *catalog_rows[0][2:4])
         return None
 
     def _rounding_type(self, type: str, *description: Any) -> str:
@@ -385,11 +393,14 @@ class PostgreSql(Dialect):
         return int(self._cursor.rowcount)
 
     def _begin(self) -> None:
-        """Without the lock, a transaction could miss the rows of an earlier one that is still committing.
+        """Begin a transaction, take the owner's advisory lock, and turn synchronous_commit on if it is off.
+
+        Without the lock, a transaction could miss the rows of an earlier one that is still committing.
 
         Without synchronous_commit, a crash of the server could undo a batch whose position is stored.
         """
-        self._connection.prepare_threshold = None  # a plan for an empty table would stay, and PgBouncer has none
+        # Prepare no statements: a plan made for an empty table would stay in use, and PgBouncer does not keep them.
+        self._connection.prepare_threshold = None
         key = int.from_bytes(hashlib.sha256(self._owner.encode()).digest()[:7])
         self._cursor.execute(
             f"BEGIN; SET LOCAL TIME ZONE 'UTC';"
@@ -407,11 +418,11 @@ class PostgreSql(Dialect):
         if skips or not relation.takes_copy:
             super()._insert(relation, columns, values, skips)
             return
-        texts = [self._copy_texts(column, found) for column, found in zip(columns, values, strict=True)]
+        texts = [self._copy_texts(column, column_values) for column, column_values in zip(columns, values, strict=True)]
         data = "\n".join(map("\t".join, zip(*texts, strict=True))) + "\n"
         if "\0" in data:
             raise Refused("PostgreSQL cannot store a NUL character")
-        names = ", ".join(quote_name("postgresql", each.name) for each in columns)
+        names = ", ".join(quote_name("postgresql", column_to_copy.name) for column_to_copy in columns)
         with self._cursor.copy(f"COPY {relation.quoted} ({names}) FROM STDIN") as copy:
             copy.write(data.encode())
 
@@ -424,6 +435,7 @@ class PostgreSql(Dialect):
         return [self._value(_unwrapped(value), column) for value in values]
 
     def _copy_texts(self, column: Column, values: Row) -> Sequence[str]:
+        """Return the values of a column in the text format of COPY, with fast paths for plain strings and numbers."""
         types = set(map(type, values))
         if types == {str} and not column.type.startswith(_WITHOUT_ZONE):
             joined = "".join(values)
@@ -439,7 +451,7 @@ class PostgreSql(Dialect):
         return ["\\N" if each is None else each.translate(_COPY_ESCAPES) for each in texts]
 
     def _value(self, value: Any, column: Column) -> str | None:
-        """As a literal of the column's type."""
+        """Return a value as a literal of the column's type."""
         if isinstance(value, str) and "\0" in value:
             raise Refused("PostgreSQL cannot store a NUL character")
         if column.type.startswith(_WITHOUT_ZONE):
@@ -467,13 +479,14 @@ class MySql(Dialect):
         try:
             self._cursor.execute(f"SHOW COLUMNS FROM {quoted}")
         except self._error as error:
+            # ER_NO_SUCH_TABLE.
             if error.args[0] == 1146:
                 return None
             raise
         return self._described(quoted, id_column, self._cursor.fetchall())
 
     def _begin(self) -> None:
-        """Without the strict mode, a value that is too long would be cut."""
+        """Begin a transaction. The first also sets UTC and the strict mode, without which a long value would be cut."""
         if not self._packet_size_bytes:
             self._cursor.execute("SET time_zone = '+00:00', sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')")
             self._cursor.execute("SELECT @@max_allowed_packet")
@@ -505,14 +518,14 @@ class MySql(Dialect):
         return id
 
     def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:
-        """A row is not inserted if its id would never find it again."""
+        """Insert rows, but refuse an id that the column's type cannot hold, since the row could not be found again."""
         column = relation.id_column
         if not _is_text(column) and any(self._comparable_id(column, id) is None for id in values[0]):
             raise Refused(f"the id does not fit the column '{column.name}' of {relation.quoted}, a {column.type}")
         super()._insert(relation, columns, values, skips)
 
     def _value(self, value: Any, column: Column) -> Any:
-        """A timestamp is stored in UTC, since these types take no offset."""
+        """Return a value as a parameter. A timestamp is converted to UTC, since MySQL's types take no offset."""
         if isinstance(value, str) and column.type.startswith(("date", "timestamp")) and _WITH_ZONE.fullmatch(value):
             with suppress(ValueError):
                 return datetime.fromisoformat(_in_utc(value))
@@ -521,9 +534,9 @@ class MySql(Dialect):
         return super()._value(value, column)
 
     def _checked(self, rows: list[Row]) -> list[Row]:
-        """The server would end the connection, which looks like an outage."""
+        """Refuse a row larger than max_allowed_packet. The server would disconnect, which looks like an outage."""
         for row in rows:
-            is_large = 8 * sum(len(each) for each in row if isinstance(each, str | bytes)) > self._packet_size_bytes
+            is_large = 8 * sum(len(value) for value in row if isinstance(value, str | bytes)) > self._packet_size_bytes
             if (
                 is_large
                 and len(self._cursor.mogrify("%s", [row]).encode(errors="replace")) + 4_096 > self._packet_size_bytes
@@ -537,16 +550,19 @@ class Sqlite(Dialect):
     catalog_class = SqliteCatalog
 
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
-        found = self._cursor.execute("SELECT name, type FROM pragma_table_info(?)", [name]).fetchall()
+        columns = self._cursor.execute("SELECT name, type FROM pragma_table_info(?)", [name]).fetchall()
         kinds = self._cursor.execute("SELECT type FROM sqlite_master WHERE name = ? COLLATE NOCASE", [name]).fetchall()
-        return self._described(quote_name("sqlite", name), id_column, found, is_view=("view",) in kinds)
+        return self._described(quote_name("sqlite", name), id_column, columns, is_view=("view",) in kinds)
 
     def _begin(self) -> None:
         self._cursor.execute("BEGIN IMMEDIATE")
         self._cursor.execute("PRAGMA defer_foreign_keys = ON")
 
     def _value(self, value: Any, column: Column) -> Any:
-        """A column of text keeps all digits of a number."""
+        """Return a value as a parameter.
+
+        A decimal or huge number becomes a float, but keeps its digits in a text column.
+        """
         if isinstance(value, Decimal) or (isinstance(value, int) and not -(2**63) <= value < 2**63):
             is_text = any(word in column.type for word in ("char", "clob", "text"))
             return str(value) if is_text else float(Decimal(value))
@@ -565,7 +581,7 @@ def _is_text(column: Column) -> bool:
 
 
 def _unwrapped(value: Any) -> Any:
-    """RavenDB's scripts state a type as `{Type, Value, Size}`. Here the column decides."""
+    """Return the value inside `{Type, Value, Size}`, a typed value of RavenDB's scripts. The column decides here."""
     is_typed = (
         isinstance(value, dict) and value.keys() - {"Size"} == {"Type", "Value"} and isinstance(value["Type"], str)
     )

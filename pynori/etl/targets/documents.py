@@ -31,7 +31,8 @@ _FAULTS: Final = (
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
 LISTED_IDS: Final = 1_024  # in one response
-DOUBTFUL_DOCUMENTS_MAX: Final = 8  # so many fail with an unknown error, and none is accepted: it is an outage
+# If so many documents fail with an unknown error and none is accepted, the target is taken to have an outage.
+DOUBTFUL_DOCUMENTS_MAX: Final = 8
 
 
 class _Committed(msgspec.Struct, rename="pascal"):
@@ -103,8 +104,8 @@ class DocumentTarget(HalvingTarget):
                 with HttpClient(url, limits.CHANNEL_OPEN_MS, self.setting.tls) as client:
                     with suppress(RequestFailed):
                         nodes = client.get_json(with_query("/topology", name=self._name))["Nodes"]
-                        others = (each["Url"] for each in nodes if is_secure(each["Url"]) or not is_secure(url))
-                        self._urls += [each for each in others if each not in self._urls]
+                        others = (node["Url"] for node in nodes if is_secure(node["Url"]) or not is_secure(url))
+                        self._urls += [node for node in others if node not in self._urls]
                     instance = client.get_json(database_path(self._name, "/stats"))["DatabaseId"]
             except _NO_RESPONSE as error:
                 reasons.append(str(error).partition("\n")[0])
@@ -120,7 +121,10 @@ class DocumentTarget(HalvingTarget):
         self._client = None
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
-        """An unknown error fails a document only if the target takes another one afterwards."""
+        """Write the entries, and return those that failed.
+
+        An unknown error fails a document only if the target takes another one afterwards.
+        """
         self.open()
         self._accepted = ()
         failed: list[Failed] = []
@@ -137,17 +141,21 @@ class DocumentTarget(HalvingTarget):
         return failed
 
     def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
+        """Split the entries into requests. If the script adds extensions, keep one change of them per document."""
         if self._commands.adds:
             last = {change.id: change for change, _ in entries if isinstance(change, Extension) and change.is_alone}
             entries = [
-                each for each in entries if not isinstance(each[0], Extension) or last.get(each[0].id) is each[0]
+                entry for entry in entries if not isinstance(entry[0], Extension) or last.get(entry[0].id) is entry[0]
             ]
         count = limits.ETL_REQUEST_DOCUMENTS
         return (entries[start : start + count] for start in range(0, len(entries), count))
 
     @with_our_errors
     def write(self, entries: Sequence[Entry]) -> None:
-        """A request ends between two documents, unless one of them alone is too large for it."""
+        """Send the commands of the entries, in several requests if they are large.
+
+        A request ends between two documents, unless one of them alone is too large for it.
+        """
         with closing(self.setting.database.snapshot()) as snapshot:
             texts, attached, size_bytes = list[bytes](), list[Command](), 0
             for entry in entries:
@@ -158,7 +166,7 @@ class DocumentTarget(HalvingTarget):
                     if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(texts) == limits.BATCH_COMMANDS_MAX // 2:
                         self._send(snapshot, texts, attached, entries)
                         size_bytes = 0
-                    texts.append(encode({name: each for name, each in command.items() if name != "content"}))
+                    texts.append(encode({name: value for name, value in command.items() if name != "content"}))
                     attached += [command] if "content" in command else []
                     size_bytes += len(texts[-1])
             self._send(snapshot, texts, attached, entries)
@@ -232,6 +240,7 @@ class DocumentTarget(HalvingTarget):
         return document is not None and key_of(document.collection) in self._copied_collections
 
     def _accepts_again(self) -> bool:
+        """Return whether the target still takes a document that it has accepted earlier in this batch."""
         if not self._accepted:
             return False
         try:
@@ -249,7 +258,7 @@ class DocumentTarget(HalvingTarget):
     def _send(
         self, snapshot: DocumentSnapshot, texts: list[bytes], attached: list[Command], entries: Sequence[Entry]
     ) -> None:
-        """Empties both lists."""
+        """Send the encoded commands and the contents of the `attached` ones in one request, and empty both lists."""
         if not texts:
             return
         assert self._client is not None
@@ -280,6 +289,7 @@ class DocumentTarget(HalvingTarget):
         attached.clear()
 
     def _refuse_loop(self, instance: str) -> None:
+        """Raise InvalidArgument if the target is this database and the script would read what it writes."""
         database, transform = self.setting.database, self.setting.transform
         is_own = instance == database.id or (
             self._name.lower() == database.name.lower() and instance in database.change_vector
@@ -290,6 +300,7 @@ class DocumentTarget(HalvingTarget):
 
 
 def _is_fault(error: RequestFailed) -> bool:
+    """Return whether a document, and not the target, is to blame for an error."""
     return error.status in (400, 409, 413, 422) or error.wire_name.endswith(_FAULTS)
 
 

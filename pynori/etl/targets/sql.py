@@ -66,7 +66,7 @@ class SqlTarget(HalvingTarget):
         super().__init__(setting)
         listed = [Table(e["TableName"], e["DocumentIdColumn"], e["InsertOnlyMode"]) for e in setting.task["SqlTables"]]
         loaded = {name.lower() for name in setting.transform.loaded()}
-        self._tables = [each for each in listed if each.name.lower() in loaded]
+        self._tables = [table for table in listed if table.name.lower() in loaded]
         self._task_tables = listed
         self._unsent = UnsentChanges(self.read_unsent, [])  # of the present batch
         self._has_attachments = setting.transform.mentions("loadAttachment")
@@ -88,7 +88,7 @@ class SqlTarget(HalvingTarget):
                 raise InvalidArgument("each of 'SqlTables' must have a 'TableName' and a 'DocumentIdColumn'")
             quote_name("postgresql", *table["TableName"].split("."), table["DocumentIdColumn"])
             tables.append(table | {"InsertOnlyMode": bool(table.get("InsertOnlyMode"))})
-        if not tables or len({each["TableName"].lower() for each in tables}) < len(tables):
+        if not tables or len({listed_table["TableName"].lower() for listed_table in tables}) < len(tables):
             raise InvalidArgument("'SqlTables' must list each table that the scripts load to, once")
         given = {name: default if task.get(name) is None else task[name] for name, default in switches.items()}
         return task | given | {"SqlTables": tables}
@@ -144,7 +144,10 @@ class SqlTarget(HalvingTarget):
             dialect.close()
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
-        """Documents that fail on their own for a unique value get a second attempt together."""
+        """Write the entries, and return those that failed.
+
+        Documents that fail on their own for a unique value get a second attempt together.
+        """
         self.open()
         self._unsent = UnsentChanges(self.read_unsent, entries)
         failed: list[Failed] = []
@@ -221,24 +224,24 @@ class SqlTarget(HalvingTarget):
                     raise Refused(f"the table {layout.name} has no transactions, so a test cannot be rolled back")
 
     def _allowed(self, address: SqlAddress) -> SqlAddress:
-        """The address with the real paths of its files."""
+        """Return the address with the task's timeout and the real paths of its files, if those are allowed."""
         if seconds := self.setting.task.get("CommandTimeout"):
             address = replace(address, options=address.options | {"command_timeout": str(max(0, seconds))})
         return address.with_files(self.setting.folders.allowed)
 
     def _rows(self, entries: Sequence[Entry]) -> dict[Table, Rows]:
-        """Raises: Refused."""
+        """Group the loaded objects by table, and within it by the names of their fields. Raises: Refused."""
         rows: dict[Table, Rows] = {table: {} for table in self._tables}
-        by_name = {table.name: found for table, found in rows.items()}
+        by_name = {table.name: table_rows for table, table_rows in rows.items()}
         for change, loads in entries:
             for load in loads:
-                if (found := by_name.get(load.name)) is None:
-                    found = by_name[load.name] = rows[self._table(load.name)]
-                if (group := found.get(names := tuple(load.fields))) is None:
-                    group = found[names] = [], []
+                if (table_rows := by_name.get(load.name)) is None:
+                    table_rows = by_name[load.name] = rows[self._table(load.name)]
+                if (group := table_rows.get(names := tuple(load.fields))) is None:
+                    group = table_rows[names] = [], []
                 group[0].append(change.id)
                 group[1].append(load.fields)
-        return {table: _without_id(table, found) for table, found in rows.items()}
+        return {table: _without_id(table, table_rows) for table, table_rows in rows.items()}
 
     def _table(self, name: str) -> Table:
         for table in self._tables:
@@ -247,6 +250,7 @@ class SqlTarget(HalvingTarget):
         raise Refused(f"the table '{name[:60]}' is not in 'SqlTables', or is not named by a literal", TRANSFORMATION)
 
     def _commit(self, ids: list[str], rows: dict[Table, Rows], keeps: bool) -> None:
+        """Write the rows in place. If that is refused for a single document that has rows, rebuild its rows instead."""
         assert self._dialect is not None
         try:
             self._commit_in_place(ids, rows, keeps)
@@ -292,7 +296,7 @@ class SqlTarget(HalvingTarget):
 
         skips_repeats: in an insert-only table, a document that has rows gets only those that fit its unique keys.
         deletes_first: rows with a key that has gone make room at once, even if the document's other rows refer to them.
-        keeps_dropped_rows: they stay instead. The documents will be written again, so insert-only tables get nothing.
+        keeps_dropped_rows: such rows stay. The documents will be written again, so insert-only tables get nothing.
         """
         self._has_met_rows = False
         tables = self._parents_first()
@@ -323,6 +327,7 @@ class SqlTarget(HalvingTarget):
         return list(rows.values())
 
     def _append(self, table: Table, ids: list[str], rows: Rows, skips_repeats: bool) -> None:
+        """Insert rows into an insert-only table. skips_repeats: as in `_apply`."""
         dialect, relation = self._dialect, self._relation(table)
         assert dialect is not None
         known = dialect.present(relation, ids) if skips_repeats else set()
@@ -334,7 +339,9 @@ class SqlTarget(HalvingTarget):
                 dialect.insert(relation, owners, same)
 
     def _write_without_dropping(self, entry: Entry, is_held: bool) -> None:
-        """The children of a row that cannot go yet may be waiting for a new row of the same document.
+        """Write a blocked document's new rows and keep the rows that it drops.
+
+        The children of a row that cannot go yet may be waiting for a new row of the same document.
 
         is_held: the row waits only for the task, so it may give up unique values that the new rows need.
         """
@@ -353,7 +360,10 @@ class SqlTarget(HalvingTarget):
                     self._apply(ids, rows, skips_repeats=True, keeps_dropped_rows=True)
 
     def _release_unique_values(self, held_ids: list[str]) -> None:
-        """A held deletion may wait for children, whose new parent waits for a unique value of the deleted one."""
+        """Make the rows of documents whose deletions are held give up their unique values.
+
+        A held deletion may wait for children, whose new parent waits for a unique value of the deleted one.
+        """
         assert self._dialect is not None
         for table in self._tables:
             if held_ids and not table.is_insert_only:
@@ -431,42 +441,46 @@ class SqlTarget(HalvingTarget):
     def _target_table(self, table: Table) -> TargetTable:
         assert self._dialect is not None
         if table not in self._relations:
-            found = self._dialect.relation(table.name, table.id_column, self.setting.task["QuoteTables"])
-            if found is None:
+            relation = self._dialect.relation(table.name, table.id_column, self.setting.task["QuoteTables"])
+            if relation is None:
                 raise SqlFailed(f"there is no table '{table.name}' in {self._dialect.address}. Create it.")
             may_load = partial(self.setting.transform.may_load, table.name)
-            self._relations[table] = TargetTable(self._dialect, found, may_load)
+            self._relations[table] = TargetTable(self._dialect, relation, may_load)
         return self._relations[table]
 
     @with_our_errors
     def _with_attachments(self, ids: list[str], rows: list[Fields]) -> list[Fields]:
+        """Return the rows with each reference to an attachment replaced by its content, or None if it is missing."""
+
         def value_of(id: str, value: Any) -> Any:
-            if (name := _attachment_name(value)) is None or (found := find_attachment(snapshot, id, name)) is None:
+            if (name := _attachment_name(value)) is None or (attachment := find_attachment(snapshot, id, name)) is None:
                 return value if name is None else None
-            if found.content.size_bytes > limits.ETL_VALUE_SIZE_BYTES_MAX:
+            if attachment.content.size_bytes > limits.ETL_VALUE_SIZE_BYTES_MAX:
                 raise Refused(
                     f"the attachment '{name}' exceeds ETL_VALUE_SIZE_BYTES_MAX ({limits.ETL_VALUE_SIZE_BYTES_MAX})"
                 )
-            return read_content(snapshot, found.content)
+            return read_content(snapshot, attachment.content)
 
         with closing(self.setting.database.snapshot()) as snapshot:
-            return [{name: value_of(id, each) for name, each in row.items()} for id, row in zip(ids, rows, strict=True)]
+            return [
+                {name: value_of(id, field) for name, field in row.items()} for id, row in zip(ids, rows, strict=True)
+            ]
 
     def _by_attachments(self, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
         """Runs of entries whose attachments fit into memory together."""
         start = size_bytes = 0
         with closing(self.setting.database.snapshot()) as snapshot:
             for end, (change, loads) in enumerate(entries, 1):
-                for name in filter(None, (_attachment_name(each) for load in loads for each in load.fields.values())):
-                    found = find_attachment(snapshot, change.id, name)
-                    size_bytes += found.content.size_bytes if found else 0
+                for name in filter(None, (_attachment_name(value) for load in loads for value in load.fields.values())):
+                    attachment = find_attachment(snapshot, change.id, name)
+                    size_bytes += attachment.content.size_bytes if attachment else 0
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES or end == len(entries):
                     yield entries[start:end]
                     start, size_bytes = end, 0
 
 
 def _address_of(string: Definition, task: Definition | None = None) -> SqlAddress:
-    """Raises: InvalidArgument. Older clients give the provider in the task."""
+    """Parse a connection string. Older clients give its provider in the task. Raises: InvalidArgument."""
     string = typed(string, FactoryName=TEXT)
     if not isinstance(string.get("ConnectionString"), str):
         raise InvalidArgument("a SQL connection string must have a 'ConnectionString'")
@@ -494,7 +508,7 @@ def _without_moves(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
 
 
 def _without_id(table: Table, rows: Rows) -> Rows:
-    """The id of the document takes the place of a field with the name of its column."""
+    """Remove from the rows any field that is named like the id column, which gets the document's id instead."""
     kept: Rows = {}
     for names, (ids, same) in rows.items():
         own = [name for name in names if name.lower() != table.id_column.lower()]
@@ -512,11 +526,14 @@ def _attachment_name(value: Any) -> str | None:
 
 
 def _shown(row: dict[str, Any]) -> dict[str, Any]:
-    return {name: f"(attachment {found})" if (found := _attachment_name(each)) else each for name, each in row.items()}
+    return {
+        name: f"(attachment {attachment})" if (attachment := _attachment_name(value)) else value
+        for name, value in row.items()
+    }
 
 
 def _statements(is_postgresql: bool, task: Definition, table: Table, id: str, rows: list[dict[str, Any]]) -> list[str]:
-    """In RavenDB's wording, for people. They are never executed."""
+    """Return the statements that a preview shows, in RavenDB's wording. They are never executed."""
 
     def quoted(*parts: str) -> str:
         return quote_name("postgresql", *parts) if is_postgresql else ".".join(parts)
@@ -526,6 +543,6 @@ def _statements(is_postgresql: bool, task: Definition, table: Table, id: str, ro
     texts = [] if table.is_insert_only else [f"DELETE FROM {name} WHERE {quoted(table.id_column)} IN ({ids})"]
     for row in rows:
         columns = [table.id_column, *sorted(filter(None, row.keys() - {table.id_column}))]
-        values = ", ".join(mark + re.sub(r"\W", "_", each) for each in columns)
+        values = ", ".join(mark + re.sub(r"\W", "_", column) for column in columns)
         texts.append(f"INSERT INTO {name} ({', '.join(map(quoted, columns))}) \r\nVALUES({values})")
     return texts

@@ -49,7 +49,7 @@ class UnsentChanges:
 
 
 class Cascades:
-    """Belongs to one transaction. Its arguments are called when they are first needed.
+    """Decides, for one transaction, which deletions must wait. Its arguments are called when first needed.
 
     unsent: returns what each script of the task has not sent.
     task_tables: returns the tables of the task, by the names that its scripts use, in lower case.

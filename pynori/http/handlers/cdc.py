@@ -36,18 +36,21 @@ async def put(request: Request) -> Response:
     if string := CDC_SINK.connection_string(record, task):
         await asyncio.to_thread(source_address, string, request.server.databases.etl_folders)
     await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
-    given, group = task.get("Postgres") or {}, group_id(record)
+    postgres, group = task.get("Postgres") or {}, group_id(record)
     task.pop(STATE_NAME, None)
-    earlier = next((each for each in CDC_SINK.tasks(record) if each["TaskId"] == task["TaskId"]), None)
+    earlier = next(
+        (stored_task for stored_task in CDC_SINK.tasks(record) if stored_task["TaskId"] == task["TaskId"]), None
+    )
     if earlier is None:
-        is_copy = task.get(OWNER) not in (None, group)  # of another database's task, whose slot it must not take
-        asked = {"Postgres": {} if is_copy else given, OWNER: group}
+        # A definition that is copied from another database's task must not take that task's slot.
+        is_copy = task.get(OWNER) not in (None, group)
+        asked = {"Postgres": {} if is_copy else postgres, OWNER: group}
         names = names_of(asked, group, int.from_bytes(request.server.rand.random_bytes(8)))
         _check_slot_is_free(request, names.slot, string)
     else:
         names = names_of(earlier, group, status_id(earlier))
         for field, name in (("SlotName", names.slot), ("PublicationName", names.publication)):
-            if given.get(field) and given[field] not in (name, (earlier.get("Postgres") or {}).get(field)):
+            if postgres.get(field) and postgres[field] not in (name, (earlier.get("Postgres") or {}).get(field)):
                 raise InvalidArgument(f"'{field}' cannot be changed. Remove the task, and create another.")
         if (state_name := earlier.get(STATE_NAME) or earlier["Name"]) != task["Name"]:
             task[STATE_NAME] = state_name
@@ -64,13 +67,13 @@ async def schema(request: Request) -> Response:
 
     body = typed(request.json_object(), Schemas=TEXTS, ConnectionStringName=TEXT)
     try:
-        found = await _at_source(
+        result = await _at_source(
             request, body, body, lambda session: describe_schemas(session, body.get("Schemas") or ["public"])
         )
     except (BadRequest, OperationFailed) as error:
-        found = {"CatalogName": None, "Tables": [], "Errors": [str(error)], "Warnings": []}
-        found |= {"HasPermissionToSetup": False, "Success": False}
-    return json_response(found)
+        result = {"CatalogName": None, "Tables": [], "Errors": [str(error)], "Warnings": []}
+        result |= {"HasPermissionToSetup": False, "Success": False}
+    return json_response(result)
 
 
 async def test(request: Request) -> Response:
@@ -80,12 +83,12 @@ async def test(request: Request) -> Response:
     body, database = request.json_object(), request.server.databases.find(request.database_name).database
     try:
         selection, sink = msgspec.convert(body, Selection, strict=False), _sink(body)
-        found = await _at_source(
+        result = await _at_source(
             request, body, body["Configuration"], lambda session: preview(session, database, sink, selection)
         )
     except (BadRequest, OperationFailed, msgspec.ValidationError) as error:
-        found = {"Results": [], "Errors": [str(error)], "Warnings": []}
-    return json_response(found)
+        result = {"Results": [], "Errors": [str(error)], "Warnings": []}
+    return json_response(result)
 
 
 async def dry_run(request: Request) -> Response:
@@ -96,12 +99,12 @@ async def dry_run(request: Request) -> Response:
     try:
         sink = _sink(body)
         names = _planned_names(request, body["Configuration"], sink)
-        found = await _at_source(
+        result = await _at_source(
             request, body, body["Configuration"], lambda session: check_source(session, sink, names)
         )
     except (BadRequest, OperationFailed) as error:
-        found = {"Success": False, "Error": str(error), "CompletedTables": [], "Warnings": [], "Statements": []}
-    return json_response(found)
+        result = {"Success": False, "Error": str(error), "CompletedTables": [], "Warnings": [], "Statements": []}
+    return json_response(result)
 
 
 def _sink(body: Mapping[str, Any]) -> Sink:
@@ -111,7 +114,7 @@ def _sink(body: Mapping[str, Any]) -> Sink:
 
 
 def _planned_names(request: Request, configuration: Mapping[str, Any], sink: Sink) -> Names:
-    """Those of the task of this name, if it exists. Names that have yet to be generated are shown as placeholders."""
+    """Return the names of the slot and the publication: those of the task with this name, or else placeholders."""
     from pynori.cdc.slots import Names, names_of
 
     record = record_of(request)
@@ -122,7 +125,7 @@ def _planned_names(request: Request, configuration: Mapping[str, Any], sink: Sin
 
 
 def _compile(database: Database, task: Mapping[str, Any]) -> None:
-    """Blocks. Raises: JavaScriptParseError."""
+    """Compile the scripts of a sink, to report syntax errors at once. Blocks. Raises: JavaScriptParseError."""
     from pynori.cdc.definition import parse_sink
     from pynori.documents.patch import PatchScript, patch_realm
 
@@ -132,20 +135,25 @@ def _compile(database: Database, task: Mapping[str, Any]) -> None:
 
 
 def _check_slot_is_free(request: Request, slot: str, string: Mapping[str, Any]) -> None:
-    """Two readers of a slot would each get a part of the changes."""
+    """Refuse a slot that another sink reads at the same server, since each would get only a part of the changes."""
     state = request.server.state
     for record in map(state.records.shared, state.tables["records"]):
         for task in CDC_SINK.tasks(record):
-            places = (CDC_SINK.address(each) for each in (string, CDC_SINK.connection_string(record, task)))
+            addresses = (
+                CDC_SINK.address(connection) for connection in (string, CDC_SINK.connection_string(record, task))
+            )
             is_same = isinstance(task.get("Postgres"), dict) and task["Postgres"].get("SlotName") == slot
-            if is_same and len({place.rpartition("@")[2] for place in places}) == 1:
+            if is_same and len({address.rpartition("@")[2] for address in addresses}) == 1:
                 raise InvalidArgument(f"another CDC sink uses the slot '{slot}'")
 
 
 async def _at_source(
     request: Request, body: Mapping[str, Any], naming: Mapping[str, Any], work: Callable[[Session], dict[str, Any]]
 ) -> dict[str, Any]:
-    """naming: has the name of a connection string, for a body that brings none."""
+    """Connect to the source, and run `work` with that session in a thread.
+
+    The connection string is the body's `Connection`, or else the stored one that `naming` names.
+    """
     from pynori.server.tasks.etl.cdc_sinks import source_address
     from pynori.sql.postgresql import Interrupt, Session
 

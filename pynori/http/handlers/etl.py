@@ -21,16 +21,16 @@ from pynori.server.tasks.etl.kinds import OUTGOING_KINDS, EtlKind, OutgoingKind,
 from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, RETRIES, STEERING, Site
 from pynori.server.tasks.responsible import responsible_node
 
-PARQUET_2_LEVEL = 4  # of the nodes that write version 2 of the Parquet format
+PARQUET_2_LEVEL = 4  # the cluster level from which nodes can write version 2 of the Parquet format
 
 
 async def put(request: Request) -> Response:
     """Create an ETL task, or replace the one that `id` names. `reset` names scripts that start again."""
     from pynori.server.tasks.etl.script_pipeline import check_channel
 
-    given = request.json_object()
-    kind, site = _outgoing_kind(given.get("EtlType")), _site_of(request)
-    task = definition_of(request, kind, given)
+    body = request.json_object()
+    kind, site = _outgoing_kind(body.get("EtlType")), _site_of(request)
+    task = definition_of(request, kind, body)
     if kind.string_type == "Olap":
         _set_parquet_format(request, kind, task)
     target = kind.target_class
@@ -82,7 +82,10 @@ def _site_of(request: Request) -> Site:
 
 
 def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -> None:
-    """A new task gets the newest format that all nodes can write. A replaced one keeps the format of its files."""
+    """Record in a task the version of the Parquet format that it writes.
+
+    A new task gets the newest format that all nodes can write. A replaced one keeps the format of its files.
+    """
     from pynori.etl.targets.parquet import FORMAT, NEWEST_FORMAT, choose_format
 
     state = request.server.state
@@ -93,6 +96,7 @@ def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -
 
 
 def _admit_channel(request: Request, task: dict[str, Any]) -> None:
+    """Require an operator for a task that may send an encrypted database's data without TLS."""
     if task["AllowEtlOnNonEncryptedChannel"] and request.server.state.records.is_encrypted(request.database_name):
         request.require(Permission.OPERATOR, "ETL from an encrypted database without TLS")
 
@@ -130,7 +134,7 @@ def _generations(kind: EtlKind, task: dict[str, Any]) -> dict[str, int]:
 
 
 def _new_generation(record: Record, earlier: int) -> int:
-    """A restored task has brought the generations of another cluster."""
+    """Return a generation higher than any so far. A restored task may have one above this record's etag."""
     return int(max(record["Etag"], earlier) + 1)
 
 
@@ -155,6 +159,7 @@ async def retry(request: Request) -> Response:
 
 
 async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, Any]], None]) -> Response:
+    """Apply a change to the definition of the task that the request names, and return the response."""
     name, task_id = request.required("configurationname"), 0
 
     def change_record(record: Record) -> None:

@@ -63,15 +63,19 @@ def validate_sink(task: dict[str, Any]) -> dict[str, Any]:
 def source_address(string: Definition, folders: Folders) -> SqlAddress:
     """Return the address in a connection string, with the real paths of its files. Blocks. Raises: BadRequest."""
     string = typed(string, ConnectionString=TEXT, FactoryName=TEXT)
-    found = parse_address(string.get("ConnectionString") or "", string.get("FactoryName"))
-    if found.kind != "postgresql":
-        raise InvalidArgument(f"a CDC sink can read only from PostgreSQL, not from {TITLES[found.kind]}")
-    require_driver(found.kind)
-    return found.with_files(folders.allowed)
+    address = parse_address(string.get("ConnectionString") or "", string.get("FactoryName"))
+    if address.kind != "postgresql":
+        raise InvalidArgument(f"a CDC sink can read only from PostgreSQL, not from {TITLES[address.kind]}")
+    require_driver(address.kind)
+    return address.with_files(folders.allowed)
 
 
 class CdcSink(Pipeline):
-    """The only pipeline of a CDC sink. It also implements `Surroundings`, through which its capture calls back."""
+    """The only pipeline of a CDC sink.
+
+    It also implements `Surroundings`, through which its capture calls back. That protocol, in `cdc/writer.py`,
+    describes the methods in the section "for the capture".
+    """
 
     def __init__(self, site: Site, task: Definition, string: Definition) -> None:
         super().__init__(site, task, "", string)
@@ -87,9 +91,10 @@ class CdcSink(Pipeline):
         self._orphan_count = self._orphans_etag = 0
 
     async def run(self) -> None:
+        """Run the capture. If too many documents fail, stay idle until the pipeline is replaced."""
         progress, self.is_working = self.stored(), False
         kept = progress.failures if progress.discards == self.discards else []
-        failures = {each.document_id: _failed_row(each) for each in kept}
+        failures = {failure.document_id: _failed_row(failure) for failure in kept}
         address = await asyncio.to_thread(source_address, self._string, self.site.folders)
         entry = registered_slots(self.site.state).get(self._slot_key)
         self._alterations = alterations_of(entry)
@@ -138,13 +143,13 @@ class CdcSink(Pipeline):
 
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
         before, now = self.stored(), wire_time(self.site.clock.now())
-        since = {(each.document_id, each.error): each.at for each in before.failures}
+        since = {(failure.document_id, failure.error): failure.at for failure in before.failures}
         listed = [
             Failure(
-                id, "Transformation" if "the script" in each.error else "Load", each.error,
-                since.get((id, each.error), now), [each.collection, each.key],
+                id, "Transformation" if "the script" in failure.error else "Load", failure.error,
+                since.get((id, failure.error), now), [failure.collection, failure.key],
             )
-            for id, each in failures.items()
+            for id, failure in failures.items()
         ]  # fmt: skip
         loaded, succeeded_at = before.loaded + row_count, now if row_count else before.succeeded_at
         position, self.is_working = {"LastLsn": lsn}, self.is_working or row_count > 0
@@ -200,7 +205,7 @@ class CdcSink(Pipeline):
             "SecondsSinceLastBatch": (now - batch_at).total_seconds() if batch_at else None,
             "LastActivityTime": heard_at and wire_time(heard_at),
             "SecondsSinceLastActivity": heard_at and (now - heard_at).total_seconds(),
-            "HealthIssue": next((each.text for each in self.problems()), None),
+            "HealthIssue": next((problem.text for problem in self.problems()), None),
         }
 
     def backlog(self) -> dict[str, Any]:
@@ -218,31 +223,35 @@ class CdcSink(Pipeline):
         }
 
     def problems(self) -> list[Problem]:
-        found, slot = super().problems(), self._activity.slot
+        problems, slot = super().problems(), self._activity.slot
         if slot is not None and slot.held_bytes > limits.CDC_HELD_WAL_BYTES_WARN:
             text = f"{self.title} makes PostgreSQL keep {slot.held_bytes // limits.MIB} MB of WAL"
             advice = "Let the task catch up or remove it, before the source's disk is full."
-            found.append(Problem(f"cdc-wal/{self.id}", text, advice, severity=Severity.HINT))
+            problems.append(Problem(f"cdc-wal/{self.id}", text, advice, severity=Severity.HINT))
         if titles := self._activity.restricted_tables:
             text = f"{self.title} cannot load {', '.join(titles)} or repair documents, because of row-level security"
-            found.append(Problem(f"cdc-row-security/{self.id}", text, ROW_SECURITY_ADVICE, severity=Severity.HINT))
+            problems.append(Problem(f"cdc-row-security/{self.id}", text, ROW_SECURITY_ADVICE, severity=Severity.HINT))
         if warnings := self._activity.staleness_warnings:
-            found.append(Problem(f"cdc-stale/{self.id}", f"{self.title}: {'; '.join(warnings)}", _STALE_ADVICE))
+            problems.append(Problem(f"cdc-stale/{self.id}", f"{self.title}: {'; '.join(warnings)}", _STALE_ADVICE))
         if warnings := self._activity.duplicate_warnings:
-            found.append(
+            problems.append(
                 Problem(f"cdc-duplicates/{self.id}", f"{self.title}: {'; '.join(warnings)}", _DUPLICATES_ADVICE)
             )
-        return found
+        return problems
 
     async def measure_backlog(self) -> None:
-        """Count the orphans, and measure the slot unless a stream does. A task that does not stream holds most WAL."""
+        """Count the orphans, and measure the slot unless a running stream does so.
+
+        A task that does not stream is the one that makes PostgreSQL keep the most WAL.
+        """
         await self._count_orphans()
         now_ms, is_streaming = self.site.clock.monotonic_ms(), self._is_running and self._activity.phase == "streaming"
         is_due = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2 and not is_streaming
         is_due = is_due and (self._measuring is None or self._measuring.done())
         if is_due and self._slot_key in registered_slots(self.site.state) and self._host.is_responsible(self):
             self._measured_ms = now_ms
-            # A run does this itself. But a task that is disabled or stopped can harm the source as well.
+            # A running task undoes its harmful alterations itself. But those of a task that is disabled or stopped can
+            # harm the source as well.
             alterations = (
                 None if self._is_running else alterations_of(registered_slots(self.site.state)[self._slot_key])
             )

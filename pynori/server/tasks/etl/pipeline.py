@@ -28,7 +28,8 @@ from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
-# Fields of a definition that the server sets: by pipeline, its generation; how often failures were retried, discarded.
+# Fields of a definition that the server sets: the generation of each pipeline, and how often a user has retried and
+# discarded the failures.
 GENERATIONS, RETRIES, DISCARDS = STEERING = ("Generations", "Retries", "Discards")
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 
@@ -40,16 +41,16 @@ class Failure(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=True):
     step: str  # "Transformation" or "Load"
     error: str
     at: str  # a timestamp
-    origin: Any = None  # what its kind needs to try it again
-    is_waiting: bool = False  # for other documents, so it is tried again by itself
+    origin: Any = None  # what this kind of task needs to try the document again
+    is_waiting: bool = False  # it waits for other documents, and is retried automatically
 
 
 class Progress(msgspec.Struct, rename="pascal", frozen=True):
     """How far a pipeline has come."""
 
     generation: int = 0
-    retries: int = 0  # as in the definition, when they were last carried out
-    discards: int = 0
+    retries: int = 0  # the definition's counter of retries when the last one was carried out
+    discards: int = 0  # the same for discards
     position: dict[str, Any] = {}  # each kind has its own fields
     failures: list[Failure] = []
     loaded: int = 0  # documents and deletions that have reached the target
@@ -58,16 +59,18 @@ class Progress(msgspec.Struct, rename="pascal", frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """Where pipelines run."""
+    """What the pipelines of one instance of a database share."""
 
     database: Database
     group_id: str
     state: ClusterState
     clock: Clock
     folders: Folders
-    replicated: Callable[[], dict[str, int]] = dict  # by node tag, the etag up to which its instance has these writes
+    # Returns, by node tag, the etag up to which that node's instance has the writes of this one.
+    replicated: Callable[[], dict[str, int]] = dict
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)  # the pipelines of a task share one status
-    # By the first id of a task and the name of a script: its generation, and the last etag whose state it has sent.
+    # For each script, by its task's first id and its name: its generation, and the etag up to which it has caught up.
+    # See `siblings.py`.
     caught_up: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
 
 
@@ -82,7 +85,8 @@ class Pipeline(Task):
     def __init__(self, site: Site, task: Mapping[str, Any], name: str, uses: object = None) -> None:
         self.site, self.task, self.name = site, task, name
         self.id = task["TaskId"]
-        self.first_id: int = status_id(task)  # an update changes the id, as in RavenDB, but not this one
+        # The task's original id, which stays when an update gives it a new one, as RavenDB does.
+        self.first_id: int = status_id(task)
         self.key = f"etl/{self.first_id}/{name}"
         self.title = f"the ETL task '{task['Name']}'" + (f" (script '{name}')" if name else "")
         self.definition = (task, uses)

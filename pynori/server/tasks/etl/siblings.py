@@ -43,11 +43,11 @@ class Siblings:
         }
         own_script = next(script for script in pipeline.task["Transforms"] if script["Name"] == pipeline.name)
         self._own_tables = frozenset(map(str.lower, Transform.of(own_script).loaded()))
-        # A deletion that is retried has no etag. By id, this has an etag that is known to come after it.
+        # A deletion that is retried has no etag. For each such id, this holds an etag known to be later than it.
         self._retry_etags: dict[str, int] = {}
 
     def announce(self, etag: int) -> None:
-        """Let the others know that this script has sent the state of an etag."""
+        """Let the other scripts know that this one has sent the database as it was at an etag."""
         pipeline = self._pipeline
         pipeline.site.caught_up[pipeline.first_id, pipeline.name] = pipeline.generation, etag
 

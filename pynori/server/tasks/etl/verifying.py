@@ -47,7 +47,7 @@ _COMPARISONS: Final[dict[type, Callable[[Sides], Comparison]]] = {
 
 
 class Verifying:
-    """One verification of the pipelines of a task. Make it on the event loop. Raises: InvalidArgument."""
+    """One verification of the pipelines of a task. Create it on the event loop. Raises: InvalidArgument."""
 
     def __init__(self, part: DatabaseEtl, pipelines: Sequence[Pipeline], options: Options) -> None:
         self._part = part
@@ -99,6 +99,7 @@ class Verifying:
             future.cancel()
 
     async def why_stopped(self, pipeline: Pipeline) -> str:
+        """Return why a pipeline is not running here, or "" if it is."""
         if pipeline not in self._part.own():
             return "the task was changed or has moved to another node"
         if not pipeline.is_enabled:
@@ -156,7 +157,7 @@ def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
 
 
 class _Watching(Generic[Watched]):
-    """A `WatchedTask`. The thread of the verification calls it."""
+    """Implements `WatchedTask`: gives the verification's thread access to a pipeline on the event loop."""
 
     def __init__(self, verifying: Verifying, pipeline: Watched) -> None:
         self._verifying = verifying
@@ -178,7 +179,7 @@ class _Watching(Generic[Watched]):
         return self._verifying.on_loop(call())
 
     def _request(self, request: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
-        """Have the running task write. Raises: Unavailable."""
+        """Run a request that makes the running task write, and return its result. Raises: Unavailable."""
 
         async def call() -> Result:
             if reason := await self._verifying.why_stopped(self._pipeline):
@@ -193,6 +194,7 @@ class _Watching(Generic[Watched]):
 
 class _Sending(_Watching[ScriptPipeline]):
     def position(self) -> Position:
+        """Return how far the script has read."""
         return Position.of(self._read(self._pipeline.stored).position, self._pipeline.site.database)
 
     def resend(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
