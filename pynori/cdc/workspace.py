@@ -145,8 +145,8 @@ class Workspace:
         try:
             stored = self.database.get(id)
         except DocumentConflict:
-            versions = [each for each in self.database.conflicts(id) if each.json is not None]
-            json = max(versions, key=lambda each: each.last_modified).json if versions else None
+            versions = [version for version in self.database.conflicts(id) if version.json is not None]
+            json = max(versions, key=lambda version: version.last_modified).json if versions else None
             draft = Draft(id, decode(json) if json else None, None, is_changed=True)
         else:
             if stored is None:
@@ -156,7 +156,7 @@ class Workspace:
         self.size_bytes += len(json or b"")
         if draft.body is not None:
             draft.id = draft.body["@metadata"].get("@id", draft.id)
-            names = (each["Name"] for each in draft.body["@metadata"].get("@attachments", ()))
+            names = (attachment["Name"] for attachment in draft.body["@metadata"].get("@attachments", ()))
             draft.stored_attachments = {lower(name): name for name in names}
         return draft
 

@@ -49,9 +49,9 @@ class JsonPatch:
             raise LimitExceeded(
                 f"the patch has more operations than JSON_PATCH_OPERATIONS_MAX ({JSON_PATCH_OPERATIONS_MAX})"
             )
-        if not isinstance(listed, Items) or not all(isinstance(one, Document) for one in listed):
+        if not isinstance(listed, Items) or not all(isinstance(item, Document) for item in listed):
             raise InvalidArgument("a JSON patch must contain 'Operations', a list of objects")
-        return cls([parse_operation(one) for one in listed], len(text))
+        return cls([parse_operation(item) for item in listed], len(text))
 
     def apply(self, document: bytes) -> bytes:
         """The document's JSON after the operations. Raises InvalidArgument when one does not fit, LimitExceeded."""

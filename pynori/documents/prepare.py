@@ -187,7 +187,7 @@ class Preparer:
                     self._waiting.appendleft(request)
                 else:
                     request.fail(error)
-                if len(batch) != sum(len(one.simple) for one in group):
+                if len(batch) != sum(len(member.simple) for member in group):
                     batch = batch_of(group)
                 if not isinstance(error, Exception):
                     raise

@@ -89,7 +89,7 @@ class PatchRequest:
         """The result of each command. Any thread may ask."""
         for patch, position in self.written:
             patch.complete(results[position], None if database is None else database.get)
-        return [results[one] if isinstance(one, int) else one for one in self.results]
+        return [results[result] if isinstance(result, int) else result for result in self.results]
 
     def resolve(self, results: Results) -> None:
         if not self.future.done():

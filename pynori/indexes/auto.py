@@ -286,8 +286,8 @@ class AutoIndexDefinition:
             "Name": self.name,
             "Type": self.type,
             "Collection": self.collection,
-            "MapFields": {name: each.to_json() for name, each in self.fields.items()},
-            "GroupByFields": {each.path: each.to_json() for each in self.group_by},
+            "MapFields": {name: auto_field.to_json() for name, auto_field in self.fields.items()},
+            "GroupByFields": {group.path: group.to_json() for group in self.group_by},
             "LockMode": self.lock_mode,
             "Priority": self.priority,
             "State": self.state,
@@ -297,8 +297,8 @@ class AutoIndexDefinition:
     def from_json(cls, given: Mapping[str, Any]) -> AutoIndexDefinition:
         return cls(
             given["Collection"],
-            {name: AutoField.from_json(each) for name, each in given["MapFields"].items()},
-            tuple(AutoGroup.from_json(each) for each in given["GroupByFields"].values()),
+            {name: AutoField.from_json(auto_field) for name, auto_field in given["MapFields"].items()},
+            tuple(AutoGroup.from_json(group) for group in given["GroupByFields"].values()),
             given["LockMode"],
             given["Priority"],
             given["State"],
@@ -307,12 +307,16 @@ class AutoIndexDefinition:
 
     def shown(self) -> dict[str, Any]:
         """Return the definition in the form of a static one, for clients that list indexes."""
-        fields = dict(self.fields) | {each.path: AutoField(each.path) for each in self.group_by}
+        fields = dict(self.fields) | {group.path: AutoField(group.path) for group in self.group_by}
         fields = fields or {DOCUMENT_ID_FIELD: AutoField(DOCUMENT_ID_FIELD)}
-        for name, each in self.fields.items():
-            fields |= {f"{kind}({name})": each for kind, has in (("search", each.search), ("exact", each.exact)) if has}
+        for name, auto_field in self.fields.items():
+            fields |= {
+                f"{kind}({name})": auto_field
+                for kind, has in (("search", auto_field.search), ("exact", auto_field.exact))
+                if has
+            }
         parts = [f"<Name:{name}>" for name in self.fields]
-        keys = [f"<Name:{each.path}>" for each in self.group_by]
+        keys = [f"<Name:{group.path}>" for group in self.group_by]
         return {
             "Name": self.name,
             "Maps": [f"{self.collection}:[{';'.join(parts or keys)}]"],

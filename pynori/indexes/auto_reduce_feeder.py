@@ -54,17 +54,19 @@ class AutoReduceFeeder(GroupFeeder):
     def __init__(self, definition: AutoIndexDefinition) -> None:
         everything = definition.collection.lower() == ALL_DOCUMENTS
         self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
-        self._keys = [each.path for each in definition.group_by]
+        self._keys = [group.path for group in definition.group_by]
         self._sums = [sum_field(path, self._keys) for path in definition.summed_paths]
         self._count = count_field(self._keys)
-        unknown = [each for each in definition.fields.values() if each.aggregation not in ("None", "Sum", "Count")]
+        unknown = [
+            wanted for wanted in definition.fields.values() if wanted.aggregation not in ("None", "Sum", "Count")
+        ]
         if unknown:
             raise CompilationError(
                 f"an auto index can only sum and count. For '{unknown[0].aggregation}' of '{unknown[0].path}', "
                 "define an index",
                 "Fields",
             )
-        wholes = [each.path for each in definition.group_by if each.as_whole]
+        wholes = [group.path for group in definition.group_by if group.as_whole]
         try:
             self.paths = GroupPaths(self._keys, definition.summed_paths, as_array=wholes)
         except ValueError as error:

@@ -169,14 +169,14 @@ class IndexDefinition:
         asked = self._default_analyzer(options)
         if asked != options.analyzer:
             options = replace(options, analyzer=asked)
-        known = None if asked is None else next((each for each in self.analyzers if is_called(each, asked)), None)
+        known = None if asked is None else next((key for key in self.analyzers if is_called(key, asked)), None)
         return options if known is None else replace(options, analyzer=known, analyzer_code=self.analyzers[known])
 
     def with_analyzers(self, registered: Mapping[str, str]) -> IndexDefinition:
         """This definition with the code of the analyzers that its fields name. registered: all, by name."""
-        asked = [each.analyzer for each in self.fields.values() if each.analyzer is not None]
+        asked = [options.analyzer for options in self.fields.values() if options.analyzer is not None]
         asked += [name for name in map(self._setting, (ANALYZER, SEARCH_ANALYZER)) if name]
-        used = {name: code for name, code in registered.items() if any(is_called(name, each) for each in asked)}
+        used = {name: code for name, code in registered.items() if any(is_called(name, wanted) for wanted in asked)}
         return self if used == self.analyzers else replace(self, analyzers=used)
 
     @property
@@ -286,7 +286,7 @@ def _content(definition: IndexDefinition) -> tuple[Any, ...]:
         {name.lower(): options for name, options in definition.fields.items() if options != FieldOptions()},
         dict(definition.configuration),
         dict(definition.additional_sources),
-        [dict(each) for each in definition.additional_assemblies],
+        [dict(assembly) for assembly in definition.additional_assemblies],
         definition.output_collection,
         definition.output_pattern,
         definition.output_pattern_collection,

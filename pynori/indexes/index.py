@@ -316,12 +316,12 @@ class Index:
         changed = self._database.collection_etags()
         read = self.source_etags(changed)
         loaded = frozenset() if self.feeder is None else self.feeder.loaded_collections
-        names: Collection[str] = changed if None in loaded else [each for each in loaded if each is not None]
+        names: Collection[str] = changed if None in loaded else [name for name in loaded if name is not None]
         positions = [("documents", name, read.get(name, 0), progress.etag_of(name)) for name in self._names(changed)]
         positions += [
             ("document references", name, changed.get(name, 0), progress.references.get(name, 0)) for name in names
         ]
-        return [each for each in positions if each[2] > each[3]]
+        return [position for position in positions if position[2] > position[3]]
 
     def source_etags(self, changed: dict[str, int]) -> dict[str, int]:
         """Return the etag up to which it has to read each collection. changed: the last document etag of each."""

@@ -439,16 +439,18 @@ class PostgreSql(Dialect):
         types = set(map(type, values))
         if types == {str} and not column.type.startswith(_WITHOUT_ZONE):
             joined = "".join(values)
-            if not any(each in joined for each in "\\\t\n\r"):
+            if not any(special in joined for special in "\\\t\n\r"):
                 return values
         elif types <= {int, NoneType} or (
             types <= {int, Decimal, NoneType} and not column.type.endswith(("int", "integer"))
         ):
             return (
-                ["\\N" if each is None else str(each) for each in values] if NoneType in types else [*map(str, values)]
+                ["\\N" if value is None else str(value) for value in values]
+                if NoneType in types
+                else [*map(str, values)]
             )
-        texts = (self._value(_unwrapped(each), column) for each in values)
-        return ["\\N" if each is None else each.translate(_COPY_ESCAPES) for each in texts]
+        texts = (self._value(_unwrapped(value), column) for value in values)
+        return ["\\N" if text is None else text.translate(_COPY_ESCAPES) for text in texts]
 
     def _value(self, value: Any, column: Column) -> str | None:
         """Return a value as a literal of the column's type."""

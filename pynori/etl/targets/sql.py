@@ -82,16 +82,16 @@ class SqlTarget(HalvingTarget):
             task, SqlTables=OBJECTS, CommandTimeout=NUMBER, FactoryName=TEXT, **dict.fromkeys(switches, SWITCH)
         )
         tables: list[dict[str, Any]] = []
-        for given in task.get("SqlTables") or ():
-            table = typed(given, TableName=TEXT, DocumentIdColumn=TEXT, InsertOnlyMode=SWITCH)
+        for supplied in task.get("SqlTables") or ():
+            table = typed(supplied, TableName=TEXT, DocumentIdColumn=TEXT, InsertOnlyMode=SWITCH)
             if not table.get("TableName") or not table.get("DocumentIdColumn"):
                 raise InvalidArgument("each of 'SqlTables' must have a 'TableName' and a 'DocumentIdColumn'")
             quote_name("postgresql", *table["TableName"].split("."), table["DocumentIdColumn"])
             tables.append(table | {"InsertOnlyMode": bool(table.get("InsertOnlyMode"))})
         if not tables or len({listed_table["TableName"].lower() for listed_table in tables}) < len(tables):
             raise InvalidArgument("'SqlTables' must list each table that the scripts load to, once")
-        given = {name: default if task.get(name) is None else task[name] for name, default in switches.items()}
-        return task | given | {"SqlTables": tables}
+        supplied = {name: default if task.get(name) is None else task[name] for name, default in switches.items()}
+        return task | supplied | {"SqlTables": tables}
 
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
@@ -201,7 +201,7 @@ class SqlTarget(HalvingTarget):
             commands = _statements(kind == "postgresql", self.setting.task, table, entry[0].id, listed)
             shown = {"Rows": [_shown(row) for row in listed]} if options.get("IncludeRows") else {}
             if commands:
-                texts = [{"CommandText": each, "Params": None} for each in commands]
+                texts = [{"CommandText": command, "Params": None} for command in commands]
                 summary.append({"TableName": table.name, "Commands": texts, **shown})
         if options.get("PerformRolledBackTransaction"):
             try:
