@@ -1,4 +1,4 @@
-"""THE table of limits: every queue, batch, buffer, recursion and wait has its bound here, with a name and a reason.
+"""The table of limits: every queue, batch, buffer, recursion and wait has its bound here, with a name and a reason.
 
 The unit and the qualifier stand last in a name: `_MAX` and `_MIN` bound what comes from outside, `_STEP` and `_BATCH`
 cut long work into parts, `_POLL_MS` is the time between two looks, `_RETRY_MS` the time between two tries. A number
@@ -35,34 +35,37 @@ BULK_INSERT_COMMIT_COMMANDS: Final = 8_192  # a bulk insert commits after this m
 BULK_INSERT_COMMIT_SIZE_BYTES: Final = 16 * MIB  # or after this many bytes, whichever comes first
 HILO_TRIES_MAX: Final = 64  # tries to take a range of ids while others write its document
 UPDATE_TRIES_MAX: Final = 1_000  # tries of an embedded update while others write its document
-TRANSACTION_OUTSIDE_READS_MAX: Final = 1_000  # documents that a transaction guards if they are read past its session
+TRANSACTION_OUTSIDE_READS_MAX: Final = 1_000  # documents read without its session that a transaction still guards
 TOMBSTONES_PER_PURGE: Final = 1_024  # tombstones of one transaction; other writes wait for it, some milliseconds
 TOMBSTONE_PURGE_INTERVAL_MS: Final = 5 * 60_000
-COMPACTION_LAST_ROWS: Final = 2_000  # a compaction with fewer rows to catch up with refuses writes, and finishes
+# With fewer rows left to catch up with, a compaction blocks writes and finishes.
+COMPACTION_LAST_ROWS: Final = 2_000
 BACKUP_PIECE_SIZE_BYTES: Final = 1 * MIB  # read from one snapshot and compressed at once; one row may be larger
 BACKUP_PIECE_SIZE_BYTES_MAX: Final = 128 * MIB  # twice the largest document; a larger piece is damage
 BACKUP_COMPRESSION_LEVEL: Final = 1  # of Zstandard; higher levels take the processor from the writers
 BACKUP_THREAD_NICE: Final = 10  # a backup takes the time that requests leave, and a tenth of a busy processor
-BACKUP_PAUSE_MS_MAX: Final = 5  # after a piece, while others write; a slow destination makes pauses enough
+# The longest pause after a piece while others write. A slow destination already causes enough pauses.
+BACKUP_PAUSE_MS_MAX: Final = 5
 BACKUP_BLOCK_ENTRIES: Final = 1_024  # keys in an average block, which an incremental backup writes whole or not at all
-BACKUP_ROUNDS_MAX: Final = 16  # in which a backup catches up with the writers before it takes its last snapshot
+BACKUP_ROUNDS_MAX: Final = 16  # rounds of catching up with the writers before a backup takes its last snapshot
 BACKUP_SEARCH_DEPTH: Final = 2  # levels of folders in which a restore looks for backups
 BACKUP_POLL_MS: Final = 100  # between two questions of the command line about a backup or a restore
-BACKUP_BY_HOLDER_MS_MAX: Final = 86_400_000  # for the process that holds a folder to back it up
+BACKUP_BY_HOLDER_MS_MAX: Final = 86_400_000  # the wait for a backup by the process that has a folder open
 RESTORE_IDENTITIES_STEP: Final = 256  # proposed at once
 RESTORE_FUTURE_MS_MAX: Final = 300_000  # a backup that is dated further ahead was made with a wrong clock
 RESTORE_PROGRESS_MS: Final = 500  # between two reports of a restore
 RESTORE_STEP_SIZE_BYTES: Final = 8 * MIB  # rows of one transaction
-COMPACTION_WAIT_MS: Final = 60_000  # for the running operations of a database, which the end of a compaction cancels
+# The wait for a database's running operations, which the end of a compaction cancels.
+COMPACTION_WAIT_MS: Final = 60_000
 COMPACTION_ROUNDS_MAX: Final = 16  # after this many rounds of catching up it finishes in any case
-CLOSE_POLL_MS: Final = 5  # a closing database looks for its last reader
+CLOSE_POLL_MS: Final = 5  # between two checks whether a closing database still has readers
 
 # ---- revisions
 CONFLICT_REVISIONS_KEPT: Final = 1_024  # of one document, unless configured; the engine has the same number
 REVISIONS_STEP: Final = 256  # revisions that one read or one command takes; documents of one step of an operation
 REVERT_STEP_SIZE_BYTES: Final = 8 * MIB  # of reverted documents that are in memory together
 REVERT_WARNINGS_MAX: Final = 1_000  # documents that the result of a revert names as left alone
-REVISION_AGE_STEP_MS: Final = 5_000  # a clock that jumps removes revisions at most twice so much too early
+REVISION_AGE_STEP_MS: Final = 5_000  # a clock jump removes revisions at most twice this much too early
 REVISION_RULES_RETRY_MS: Final = 200  # after the writer has refused a new configuration
 INCLUDED_REVISIONS_SIZE_BYTES_MAX: Final = 128 * MIB  # of one answer: they are in memory at once
 
@@ -71,7 +74,7 @@ NAME_SIZE_BYTES_MAX: Final = 512  # of an attachment, its content type, or a cou
 ATTACHMENT_SIZE_BYTES_MAX: Final = 64 * 1024 * MIB  # a download first counts the chunks, on the event loop
 UPLOAD_STEP_SIZE_BYTES: Final = 2 * MIB  # of contents: what an upload keeps in memory, and writes in one transaction
 UPLOAD_CHECKPOINT_STEPS: Final = 16  # such transactions between two checkpoints, which free their memory
-CONTENT_SWEEP_INTERVAL_MS: Final = 10_000  # between two looks for contents that nothing names
+CONTENT_SWEEP_INTERVAL_MS: Final = 10_000  # between two sweeps for contents that no attachment refers to
 CONTENT_DROPS_STEP: Final = 32  # contents of which one transaction drops chunks
 CHECKED_ROWS_STEP: Final = 64  # rows in memory while attachments are verified; revisions may be large
 INCLUDED_COUNTERS_MAX: Final = 250_000  # of one answer: they are in memory at once
@@ -88,10 +91,11 @@ TASK_RETRY_MS_MIN: Final = 1_000  # after a background task has failed; it doubl
 TASK_RETRY_MS_MAX: Final = 60_000
 CLOCK_SKEW_MS_MAX: Final = 10_000  # between two nodes; well above what a late message accounts for
 CLOCK_JUMP_MS_MAX: Final = 300_000  # a smaller step of the time of day counts as a correction
-CLOCK_JUMP_DISTRUST_MS: Final = 3_600_000  # after a larger one that no other node confirms, nothing is deleted by time
+# After a larger step that no other node confirms, nothing is deleted by time for this long.
+CLOCK_JUMP_DISTRUST_MS: Final = 3_600_000
 TIME_RULE_INTERVAL_MS: Final = 60_000  # between two sweeps, unless the configuration says otherwise
 TIME_RULE_DOCUMENTS_STEP: Final = 256  # read or written between two turns of the event loop
-TIME_RULE_POSITION_ETAGS: Final = 10_000  # a sweep that finds no moments stores its position after so many
+TIME_RULE_POSITION_ETAGS: Final = 10_000  # a sweep that finds no timestamps stores its position after this many etags
 
 # ---- time series
 SERIES_NAME_SIZE_BYTES_MAX: Final = 256  # in UTF-8; with the name of a policy it fits the bound of an id
@@ -103,7 +107,7 @@ SERIES_PERCENTILE_VALUES_MAX: Final = 4_000_000  # values of one group, which ar
 SERIES_SCRIPT_ENTRIES_MAX: Final = 100_000  # entries that one call of a script reads
 SERIES_POLICIES_MAX: Final = 32  # of one collection
 SERIES_POLICY_INTERVAL_MS: Final = 600_000  # between rounds of the policies, unless the configuration says otherwise
-SERIES_POLICY_INTERVAL_MS_MIN: Final = 100  # whatever it says
+SERIES_POLICY_INTERVAL_MS_MIN: Final = 100  # a shorter configured interval is raised to this
 SERIES_POLICY_ROWS_STEP: Final = 1_024  # changed segments, or documents, that a round lists at a time
 SERIES_POLICY_DOCUMENTS_AT_ONCE: Final = 16  # documents whose rollups wait for one commit
 
@@ -118,7 +122,9 @@ UNREAD_BODY_SIZE_BYTES_MAX: Final = 1 * MIB  # a body that its route does not us
 LOOP_BODY_SIZE_BYTES_MAX: Final = 512 * KIB  # a larger document or batch is parsed or written in a thread
 WHOLE_ANSWER_SIZE_BYTES_MAX: Final = 4 * MIB  # a larger load, listing or multi-get is streamed
 BODY_SHARED_PAUSE_MS: Final = 2  # between two pieces of a large body, while several databases are in use
-BUDGET_PARTS: Final = 8  # of the memory budget; bodies get one, answers another. A body is copied on its way to disk
+# The memory budget is divided into this many parts: one is for request bodies, one for responses. A body is copied on
+# its way to disk.
+BUDGET_PARTS: Final = 8
 BUDGET_FREE_SIZE_BYTES: Final = 64 * KIB  # a smaller body, or document of an answer, never waits for memory
 BUDGET_WAIT_MS_MAX: Final = 60_000  # a larger one is refused after this wait
 HEADER_TIMEOUT_MS: Final = 10_000  # from the first byte of a request to the end of its head
@@ -127,13 +133,14 @@ IDLE_TIMEOUT_MS: Final = 120_000  # a connection without a request is closed
 LINGER_MS: Final = 2_000  # a refused connection may go on sending, so that its client reads the answer
 CONNECTIONS_MAX: Final = 10_000
 HANDSHAKES_MAX: Final = 2_048  # of TLS, under way at one address; each holds about 50 KB
-HANDSHAKE_STEPS_PER_TURN: Final = 4  # of the event loop; a handshake has two steps of about 2 ms
+HANDSHAKE_STEPS_PER_TURN: Final = 4  # per turn of the event loop; a handshake has two steps of about 2 ms
 HANDSHAKE_TIMEOUT_MS: Final = 30_000  # from the connection to the end of its handshake
 HANDSHAKE_SIZE_BYTES_MAX: Final = 64 * 1024  # what a client sends in it; a long chain of certificates has 10 KB
 CERTIFICATE_FILE_SIZE_BYTES_MAX: Final = MIB  # all authorities of a system have 220 KB
 CERTIFICATE_WATCH_MS: Final = 2_000  # how often a server reads the file of its certificate
-CERTIFICATE_URGENT_DAYS: Final = 3  # before the expiry; then a replacement waits for no node, as in RavenDB
-CERTIFICATE_GRACE_MS: Final = 10_000  # how long a certificate still counts that no node shows any more
+# This close to the expiry, a replacement of the certificate waits for no node, as in RavenDB.
+CERTIFICATE_URGENT_DAYS: Final = 3
+CERTIFICATE_GRACE_MS: Final = 10_000  # how long a certificate stays valid after the last node has stopped using it
 PROBE_CONNECTIONS_MAX: Final = 256  # at the address for health probes
 LISTEN_BACKLOG: Final = 1_024  # connections that the kernel keeps until the server accepts them
 PIPELINED_REQUESTS_MAX: Final = 64  # waiting requests of one connection; the server stops reading at this number
@@ -153,14 +160,14 @@ MULTI_GET_STREAM_SIZE_BYTES_MAX: Final = 4 * MIB  # of a streamed answer within 
 LISTED_DOCUMENTS_MAX: Final = 1_024  # documents in one piece of a streamed load or listing
 BULK_INSERT_TURN_MS: Final = 1  # after which a bulk insert lets the event loop do other work
 BULK_INSERT_SHARED_STEP_BYTES: Final = 32 * KIB  # parsed at a time, while several databases are in use
-BULK_INSERT_SHARED_COMMIT_BYTES: Final = 256 * KIB  # then it commits after so many
+BULK_INSERT_SHARED_COMMIT_BYTES: Final = 256 * KIB  # per commit, while several databases are in use
 BULK_INSERT_END_WAIT_MS: Final = 25  # after the closing bracket, until the body has to end
 
 # ---- gRPC, and the client of the key-value service
 RPC_MESSAGE_SIZE_BYTES_MAX: Final = 4 * MIB  # of a request; gRPC's clients take as much by default
 RPC_CALLS_MAX: Final = 1_024  # open calls of one connection; a client keeps further ones waiting
 RPC_CALLS_PER_TURN: Final = 96  # that one turn of the event loop begins, so that a flood leaves time for HTTP
-RPC_SMALL_SIZE_BYTES: Final = 32 * KIB  # a larger message needs room
+RPC_SMALL_SIZE_BYTES: Final = 32 * KIB  # a larger message counts against RPC_CONNECTION_ROOM_BYTES
 RPC_CONNECTION_ROOM_BYTES: Final = 32 * MIB  # for the large messages of one connection; further ones wait
 RPC_RESPONSE_SIZE_BYTES: Final = 3 * MIB  # a response with several values ends before it passes this
 RPC_BATCH_KEYS_MAX: Final = 1_000  # of a batch, or of a page of a scan
@@ -176,8 +183,8 @@ RPC_CLIENT_MESSAGE_SIZE_BYTES_MAX: Final = 64 * MIB  # of a response
 RPC_CLIENT_CONNECT_TIMEOUT_MS: Final = 3_000
 RPC_CLIENT_LATE_MS: Final = 250  # after a deadline, for the server's own error
 RPC_CLIENT_TICK_MS: Final = 500
-RPC_CLIENT_PING_TICKS: Final = 2  # of silence with calls open
-RPC_CLIENT_SILENT_TICKS_MAX: Final = 6  # then the connection is closed, and its calls go to another node
+RPC_CLIENT_PING_TICKS: Final = 2  # silent ticks, with calls open, after which the client sends a ping
+RPC_CLIENT_SILENT_TICKS_MAX: Final = 6  # silent ticks after which a connection closes and its calls go to another node
 RPC_CLIENT_ATTEMPT_MS: Final = 2_000  # for the first attempt of a call; it doubles when it was too short
 RPC_CLIENT_PREPARE_MS: Final = 250  # for which a new client waits for its connections to the other nodes
 RPC_CLIENT_RETRY_MS_MAX: Final = 500  # the pause between two attempts doubles up to this
@@ -200,14 +207,14 @@ SUBSCRIPTION_NAME_SIZE_BYTES_MAX: Final = 256
 SUBSCRIPTION_BATCH_DOCUMENTS_MAX: Final = 16_384  # a worker that asks for more gets so many
 SUBSCRIPTION_BATCH_SIZE_BYTES: Final = 4 * MIB  # a batch ends with the document that goes beyond it
 SUBSCRIPTION_MESSAGE_SIZE_BYTES_MAX: Final = 64 * KIB  # from a worker; holds the longest change vector
-SUBSCRIPTION_STEP_ITEMS: Final = 256  # that the event loop reads itself, or that a script gets at once
+SUBSCRIPTION_STEP_ITEMS: Final = 256  # items that the event loop reads itself, or that a script gets at once
 SUBSCRIPTION_READ_ITEMS_MAX: Final = 262_144  # that one read examines, so that its snapshot ends soon
 SUBSCRIPTION_READ_MS: Final = 1_000  # after so long, slow scripts send what they have
 SUBSCRIPTION_PREVIEW_MS: Final = 15_000  # `try` looks so long for a first document
 SUBSCRIPTION_LAG_ITEMS_MAX: Final = 200_000  # that one request for statuses counts, in a few milliseconds
 SUBSCRIPTION_STORE_MS: Final = 5_000  # between stores of a position that has only passed over documents
 SUBSCRIPTION_PAUSE_MS: Final = 2  # after a read without a match, for each other subscription with workers
-SUBSCRIPTION_VACANCY_MS: Final = 500  # a worker waits so long for one that may be leaving
+SUBSCRIPTION_VACANCY_MS: Final = 500  # how long a new worker waits for a present one that may be leaving
 SUBSCRIPTION_HEARTBEAT_MS: Final = 2_000
 SUBSCRIPTION_SILENCE_MS: Final = 30_000  # a peer that receives or sends nothing for so long is gone
 
@@ -229,17 +236,17 @@ ETL_RETRY_MS_MAX: Final = 15_000  # between two attempts to reach a target
 ETL_CONFIRMED_MS: Final = 500  # so long after it has stored a position, a node writes without asking the majority
 ETL_STOP_MS: Final = 2_000  # a task that has to end waits so long for the batch that it is writing
 ETL_PARQUET_FILE_SIZE_BYTES: Final = 16 * MIB  # of the documents that go into one set of files
-ETL_PARQUET_ITEMS: Final = 65_536  # their number
+ETL_PARQUET_ITEMS: Final = 65_536  # documents that go into one set of files
 ETL_PARQUET_PAUSE_MS: Final = 10_000  # between two sets of files, unless the task has a schedule or a backlog
 ETL_COLUMNS_MAX: Final = 2_000  # of all Parquet tables of a script; their types are stored with each position
 ETL_VALUE_SIZE_BYTES_MAX: Final = 64 * MIB  # an attachment that goes into a SQL column
 ETL_REQUEST_DOCUMENTS: Final = 256  # in one request to a document database
 ETL_EXTENSION_ITEMS: Final = 1_024  # changed counters, attachments or segments in a batch
-ETL_FIRST_BATCH_ITEMS: Final = 1_024  # later batches grow while what the script makes of them fits
+ETL_FIRST_BATCH_ITEMS: Final = 1_024  # items of the first batch; later batches grow while the script's output fits
 ETL_SCRIPT_CALLS: Final = 32  # calls of the engine, each with many documents, that are under way together
 ETL_RECENT_LOADS: Final = 64  # loaded documents that come with the first calls of the next batch
 ETL_STANDBY_ITEMS: Final = 64  # changes that one step of moving the hold on tombstones looks at
-ETL_OUTPUT_KEPT_MS: Final = 600_000  # an instance that stands by keeps the tombstones of index output so long
+ETL_OUTPUT_KEPT_MS: Final = 600_000  # how long a standby instance keeps the tombstones of index output
 
 # ---- queries
 RQL_SIZE_BYTES_MAX: Final = 64 * KIB
@@ -250,35 +257,37 @@ RQL_CACHED_SIZE_MAX: Final = 8 * KIB  # characters; longer queries are parsed ea
 QUERY_WAIT_MS_DEFAULT: Final = 15_000  # a query waits for its index, unless the client names a time
 QUERY_WAIT_MS_MAX: Final = 10 * 60_000
 QUERY_THREADS: Final = 4  # queries of one database that read at the same time; with more processors, one for each
-QUERY_THREADS_MAX: Final = 64  # the same of all databases together
-QUERY_NEIGHBOUR_MS: Final = 2_000  # for so long after a use of another database, long work takes turns
-QUERY_TURN_MS: Final = 250  # then the next one begins beside it
+QUERY_THREADS_MAX: Final = 64  # queries of all databases together that read at the same time
+QUERY_NEIGHBOUR_MS: Final = 2_000  # for this long after another database was used, long queries take turns
+QUERY_TURN_MS: Final = 250  # the length of such a turn; after it, the next query starts beside the running one
 QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one of its pieces to the next
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
 LOOP_EXTENSIONS_MAX: Final = 256  # time series entries or revisions in a response; a thread takes more
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more
 COLD_READS_MS: Final = 1_000  # the period over which the waits of a database's loads for the disk are added up
-COLD_WAIT_MS_MAX: Final = 1  # counted of one request on the loop, which may have waited for a module's file instead
-COLD_WAITS_MS_MIN: Final = 5  # in one period, from which threads fetch the pages of loads
+# The most that one request on the loop adds to those waits, since it may have waited for a module's file instead.
+COLD_WAIT_MS_MAX: Final = 1
+COLD_WAITS_MS_MIN: Final = 5  # with this much waiting in one period, threads fetch the pages of loads
 GIL_STEP_ITEMS: Final = 1_024  # of a long list, for one native call that keeps the GIL
-GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # the same of long bytes
-SERVING_SLICE_US: Final = 300  # of the threads that requests wait for; the kernel gives others 700 or more
+GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # bytes that one native call processes while it keeps the GIL
+# The scheduler's time slice for threads that requests wait for. The kernel gives others 700 or more.
+SERVING_SLICE_US: Final = 300
 SWITCH_INTERVAL_MS: Final = 0.2  # the event loop waits so long for a thread that runs Python, several times a request
 LEFT_CLIENT_WAIT_MS: Final = 25  # between two looks for the client of a query, once it has stopped sending
 QUERY_SHORT_MS: Final = 1.0  # a query with a shorter mean time is answered without a thread
 QUERY_SHORT_RUNS: Final = 16  # answers from which that mean is taken
-QUERY_DOUBTED_RUNS: Final = 256  # answers in threads after which a query that was slow on the loop may try it again
+QUERY_DOUBTED_RUNS: Final = 256  # runs in threads after which a query that was slow on the loop may try the loop again
 QUERY_SHORT_TEXTS: Final = 1_024  # queries whose mean time is remembered
 QUERY_SHORT_TEXT_SIZE_MAX: Final = 4 * KIB  # characters; the time of longer queries is not remembered
 QUERY_BRIEF_MS: Final = 0.05  # a prepared query with more CPU time on average goes from a busy event loop to a worker
-QUERY_BRIEF_MS_MAX: Final = 2  # up to this mean; workers neither list nor cancel their queries
+QUERY_BRIEF_MS_MAX: Final = 2  # the highest mean for a worker, since workers neither list nor cancel their queries
 QUERY_WORKER_MS_MAX: Final = 50  # after this time in a worker, a query begins again in a thread
 QUERY_ROWS_BATCH: Final = 256  # rows that become results together
 QUERY_PIECES_SIZE_BYTES: Final = 256 * KIB  # a thread hands an answer over in pieces of this size
 QUERY_SCAN_SIZE_BYTES: Final = 768 * KIB  # such a piece of a whole collection, which is made fastest
 QUERY_INCLUDED_DOCUMENTS_MAX: Final = 100_000
 QUERY_SORTED_STEP: Final = 4_096  # entries whose values are read together, for a sorter of the user's
-QUERY_SORT_VALUES_MAX: Final = 1_000_000  # different values of such an order
+QUERY_SORT_VALUES_MAX: Final = 1_000_000  # distinct values that a user's sorter orders
 # Of the text in startsWith() and endsWith(), and of a pattern in search(): an index keeps so much of a longer text.
 QUERY_TEXT_PART_SIZE_BYTES_MAX: Final = 512
 QUERY_PATTERN_TERMS_STEP: Final = 4_096  # terms that one call of the script engine compares with a regular expression
@@ -317,8 +326,9 @@ VECTOR_DIMENSIONS_MAX: Final = 16_384  # as the engine's DIMENSIONS_MAX
 VECTOR_ENTRY_VECTORS_MAX: Final = 1_000  # in one field of an entry, whose record has at most 64 MB; and of one search
 VECTOR_CANDIDATES_DEFAULT: Final = 16  # as in RavenDB
 VECTOR_CANDIDATES_MAX: Final = 100_000  # a search takes 528 bytes for each
-VECTOR_EXACT_ENTRIES_MAX: Final = 200_000  # a search among more reads only the nearest lists, but at least so many
-VECTOR_COMPARED_ONE_IN: Final = 16  # entries, at least
+# A search among more entries reads only the nearest lists, but at least this many entries.
+VECTOR_EXACT_ENTRIES_MAX: Final = 200_000
+VECTOR_COMPARED_ONE_IN: Final = 16  # such a search also compares at least one in this many entries
 VECTOR_LIST_SKETCHES_MAX: Final = 2_048  # a longer list is split
 VECTOR_SWEEP_SKETCHES_MAX: Final = 65_536  # that one commit checks for replaced and deleted vectors
 VECTOR_BATCH_DOCUMENTS_MAX: Final = 8_192  # of one commit of an automatic index, whose vectors wait in memory
@@ -352,15 +362,19 @@ INDEX_HISTORY_MAX: Final = 10  # earlier definitions that the database's record 
 INDEX_THREADS: Final = 2  # batches of all databases that run at the same time
 INDEX_THREAD_NICE: Final = 5  # lowers their priority below that of the threads that serve
 INDEX_BATCH_DOCUMENTS_MAX: Final = 262_144  # documents of one commit of an index
-INDEX_BATCH_DOCUMENTS_ENOUGH: Final = 16_384  # a batch goes beyond them only while that pays; also those of one step
+# A batch takes more documents only while that saves work. This is also the size of one step.
+INDEX_BATCH_DOCUMENTS_ENOUGH: Final = 16_384
 INDEX_BATCH_DOCUMENTS_MANY: Final = 65_536  # enough with a reduce, or for a slow disk; a step of scattered changes
-INDEX_DOCUMENT_REWRITTEN_BYTES: Final = 256  # of old pages for each document, from which a larger batch pays
-INDEX_BACKLOG_REWRITTEN_BYTES: Final = 1_024  # the same, from which the documents that a batch leaves are reordered
-INDEX_BACKLOG_SIZE_BYTES_MAX: Final = 128 * MIB  # to order them, which is enough for 1.5 million
+# If a batch rewrites this much of old pages per document, a larger batch saves work.
+INDEX_DOCUMENT_REWRITTEN_BYTES: Final = 256
+# If it rewrites this much per document, the documents that it leaves for later are reordered.
+INDEX_BACKLOG_REWRITTEN_BYTES: Final = 1_024
+INDEX_BACKLOG_SIZE_BYTES_MAX: Final = 128 * MIB  # memory for that reordering, enough for 1.5 million documents
 INDEX_BATCH_LONG_MS: Final = 3_000  # after which a batch with enough documents ends, whether more would pay or not
 INDEX_BATCH_CHANGED_BYTES_MAX: Final = 768 * MIB  # below the 953 MB that the engine lets a transaction change
 INDEX_BATCH_CHANGED_BYTES_MIN: Final = 8 * MIB  # a batch that the engine finds too large is halved down to this
-INDEX_REFED_DOCUMENTS_MAX: Final = 65_536  # that one batch puts again, since something that they load has changed
+# Documents that one batch indexes again because a document that they load has changed.
+INDEX_REFED_DOCUMENTS_MAX: Final = 65_536
 INDEX_BATCH_SIZE_BYTES_MAX: Final = 64 * MIB  # memory for the terms of one commit
 INDEX_DOCUMENT_BUDGET_BYTES: Final = 16 * KIB  # of the budget for pages, for each document that one commit may have
 INDEX_BATCH_BUDGET_PARTS: Final = 4  # of the budget for pages; a batch ends when its changed pages fill one
@@ -374,15 +388,18 @@ INDEX_SCRIPT_DOCUMENTS_MAX: Final = 1_024  # documents of one commit that script
 INDEX_DECLINED_DOCUMENTS_MAX: Final = 2_000  # after a native map has left so many to the interpreter, a commit follows
 INDEX_BATCH_INTERVAL_MS: Final = 25  # between two commits of an index for which nobody waits
 INDEX_BATCH_INTERVAL_LOW_MS: Final = 250  # the same for an index with low priority, or under a heavy stream of writes
-INDEX_STREAM_DOCUMENTS_MIN: Final = 64  # in a batch that has caught up, from which the stream counts as heavy
-INDEX_STREAM_STEP_MS: Final = 15  # without a write, after which it has ended; also the delay for a waiting query
+# If a batch that has caught up has this many documents, the stream of writes counts as heavy.
+INDEX_STREAM_DOCUMENTS_MIN: Final = 64
+# A heavy stream has ended after this long without a write. This is also the delay for a waiting query.
+INDEX_STREAM_STEP_MS: Final = 15
 INDEX_WRITE_BACK_BATCH: Final = 1_024  # documents of a reduce that one transaction writes
 REGISTERED_DEFINITIONS_MAX: Final = 1_024  # analyzers or sorters of one database, or of the server
 INDEX_ERRORS_KEPT_MAX: Final = 500  # errors of one index; the oldest are dropped
 INDEX_ERROR_SIZE_MAX: Final = 1_000  # characters of one error
 INDEX_GROUP_SUMS_MAX: Final = 32  # sums of one automatic index, as many as the engine adds up; more get another index
 INDEX_FAILED_PERCENT_MAX: Final = 15  # share of failed documents; an index with more stops
-INDEX_FAILED_ATTEMPTS_MIN: Final = 100  # documents before an index that is behind is stopped for that
+# An index that is behind is stopped for failures only after this many documents.
+INDEX_FAILED_ATTEMPTS_MIN: Final = 100
 INDEX_FAILED_SHARE_ATTEMPTS_MIN: Final = 6  # an index with fewer documents stops only when all of them fail
 INDEX_WAIT_MS_MAX: Final = 10 * 60_000  # how long a query or a save may wait for an index
 INDEX_CREATE_TRIES_MAX: Final = 16  # tries to find or make an automatic index while other queries make theirs
@@ -393,7 +410,8 @@ INDEX_CLOSE_POLL_MS: Final = 10  # a closing index looks for its last reader
 INDEX_TERMS_PAGE_MAX: Final = 1_024  # terms of a field that are read at a time
 INDEX_TERMS_ANSWER_MAX: Final = 262_144  # terms of a field that one request lists
 INDEX_IDLE_MS: Final = 30 * 60_000  # without a query, after which an automatic index is idle
-INDEX_SUPERSEDED_KEPT_MS: Final = 15_000  # of an automatic index, after a wider one has caught up; as in RavenDB
+# How long an automatic index is kept after a wider one has caught up, as in RavenDB.
+INDEX_SUPERSEDED_KEPT_MS: Final = 15_000
 INDEX_IDLE_KEPT_MS: Final = 72 * 3_600_000  # after which an idle index is deleted
 INDEX_WAKE_MS: Final = 1  # from a commit to the indexes' look at it, which covers all commits until then
 INDEX_REST_MS: Final = 10  # from a look that has found nothing to index to the next one
@@ -414,23 +432,24 @@ SCRIPT_SIZE_BYTES_MAX: Final = 256 * KIB  # all sources of one program
 SIMPLE_SCRIPTS_MAX: Final = 512  # patches whose native steps a process keeps, about 30 KB each
 SCRIPT_CONTEXTS_MAX: Final = 64  # compiled programs that a process keeps, about 300 KB each
 SCRIPT_MEMORY_SIZE_BYTES_MAX: Final = 64 * MIB  # memory of one compiled program
-SCRIPT_GROWN_MEMORY_SIZE_BYTES_MAX: Final = 512 * MIB  # to which that grows for a call with large documents
+SCRIPT_GROWN_MEMORY_SIZE_BYTES_MAX: Final = 512 * MIB  # the most that a call with large documents may use
 SCRIPT_STACK_SIZE_BYTES_MAX: Final = 1 * MIB  # about 580 calls deep
 THREAD_STACK_SIZE_BYTES_MIN: Final = (
     8 * MIB
 )  # of new threads, as glibc gives them; the expression engine recurses deeply
 SCRIPT_TIME_MS_MAX: Final = 1_000  # processor time of one call
-SCRIPT_SERVER_TIME_MS_MAX: Final = 50  # of that within the server's process; a child repeats a longer call
+SCRIPT_SERVER_TIME_MS_MAX: Final = 50  # CPU time of a call in the server's process; a child repeats a longer call
 SCRIPT_SHORT_SOURCE_SIZE_MAX: Final = 4 * KIB  # characters of a program that may run within the server's process
 SCRIPT_SHORT_INPUT_SIZE_MAX: Final = 64 * KIB  # characters that go into such a call
-SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX: Final = 4 * MIB  # its memory, so that no text grows long; 0.4 are the program's
-SCRIPT_SHORT_CALLS_MAX: Final = 64  # such calls one after the other; a child makes more
+# Memory of such a call, kept small so that no string grows long. The program itself takes 0.4 MB.
+SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX: Final = 4 * MIB
+SCRIPT_SHORT_CALLS_MAX: Final = 64  # such calls in a row; more than this run in a child process
 SCRIPT_MANY_SIZE_BYTES: Final = 64 * KIB  # documents of plain calls that go into one call of the engine
 SCRIPT_AHEAD_SIZE_BYTES_MAX: Final = 1 * MIB  # of a batch with which a child begins while the next one is read
 SCRIPT_MANY_PAUSE_BATCHES: Final = 7  # after calls that were not plain, so many batches go call by call
 SCRIPT_LOAD_ROUNDS_MAX: Final = 64  # repeats of one call, each with the documents for which the last one asked
 SCRIPT_LOADS_MAX: Final = 10_000  # documents that one call loads
-SCRIPT_LOADS_SIZE_BYTES_MAX: Final = 64 * MIB  # their size
+SCRIPT_LOADS_SIZE_BYTES_MAX: Final = 64 * MIB  # the total size of the documents that one call loads
 SCRIPT_REPEATS: Final = 4  # rounds after which a call fetches its documents while it runs, where there are children
 SCRIPT_FETCH_COST_BYTES: Final = 1 * KIB  # counted for each such document beside its size, when the limits grow
 SCRIPT_PART_SIZE_BYTES: Final = 8 * MIB  # input of the calls that run together; one call may have more
@@ -442,9 +461,10 @@ SCRIPT_PROCESSES_MAX: Final = 8  # child processes of all databases
 SCRIPT_WORKER_NICE: Final = 5  # lowers their priority below that of the threads that serve
 SCRIPT_THREADS_MAX: Final = 32  # threads in which patches wait for children; as many for indexes
 SCRIPT_TURN_MS: Final = 250  # after which a child begins no further call, and may go to another database
-SCRIPT_POLL_MS: Final = 10  # a thread that waits for a child looks at its job
+SCRIPT_POLL_MS: Final = 10  # how often a thread that waits for a child checks whether its job is cancelled
 SCRIPT_IDLE_MS: Final = 5_000  # after which children that a busy moment has left are ended
-SCRIPT_STEP_TIME_MS_MAX: Final = 500  # of processor time beyond that, until a child in one long step is killed
+# CPU time beyond SCRIPT_TIME_MS_MAX after which a child that is stuck in one step is killed.
+SCRIPT_STEP_TIME_MS_MAX: Final = 500
 SCRIPT_WORKER_WAIT_MS: Final = 10_000  # of CPU time, or of standing still, after which a silent child is killed
 SCRIPT_WORKER_BATCH_CALLS: Final = 1_024  # calls that are on their way to one child
 SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX: Final = 256 * MIB  # one message between the processes
@@ -468,11 +488,13 @@ REPLICATION_RETRY_MS_MIN: Final = 50  # between two tries to reach another insta
 REPLICATION_RETRY_MS_MAX: Final = 2_000
 REPLICATION_FAILING_MS: Final = 3_000  # a link that fails for so long is a problem
 REPLICATION_SETTLED_MS: Final = 1_000  # a link that holds for so long has recovered
-POSITION_ASK_MS: Final = 1_000  # for a receiver to tell an instance that opens how far it has that instance's id
+# How long an opening instance waits for a receiver to report its position for that instance's id.
+POSITION_ASK_MS: Final = 1_000
 REBOOT_PEERS_WAIT_MS: Final = 20_000  # after a reboot, for all receivers; then the instance takes a new id
 POWER_CUT_WAIT_MS: Final = 5_000  # a majority that has rebooted together waits so long for the other nodes
 REBOOT_VOTE_WAIT_MS: Final = 120_000  # after a reboot, for a leader or all voters; then the node votes anyway
-INSTANCE_IDS_MAX: Final = 64  # ids in a database's change vector, from which on a mere doubt adds none
+# With this many ids in a database's change vector, a merely suspected rollback adds no new one.
+INSTANCE_IDS_MAX: Final = 64
 COMPARISON_PAGE_ITEMS: Final = 250_000  # hashes that an instance lists in one pass over its items
 COMPARISON_DIFFERENCES_MAX: Final = 100_000  # items that one comparison looks at closely, and repairs
 COMPARISON_CATCH_UP_MS: Final = 10_000  # for the members to get what the others had
@@ -516,7 +538,7 @@ CLUSTER_REMOVED_KEPT: Final = 64  # removed nodes that the cluster remembers, to
 # ---- the cluster: who can be reached (SWIM)
 SWIM_PERIOD_MS: Final = 1_000  # between two probes
 SWIM_HELPERS: Final = 3  # nodes that probe another one on behalf of the first
-SWIM_CONFIRMATIONS: Final = 3  # further nodes whose suspicion makes the time of a suspicion shortest
+SWIM_CONFIRMATIONS: Final = 3  # confirmations by other nodes that cut a suspicion to its shortest time
 SWIM_SUSPICION_PERIODS: Final = 1.5  # that shortest time for ten nodes; it grows with the logarithm of their number
 SWIM_SUSPICION_SPREAD: Final = 3  # an unconfirmed suspicion lasts this many times the shortest time
 SWIM_NEWS_REPEATS: Final = 2  # times that a node repeats news, for each doubling of the number of nodes
@@ -564,8 +586,8 @@ CLUSTER_TRANSACTIONS_STEP: Final = 64  # transactions that are read together to 
 CLUSTER_TRANSACTIONS_REPORTED: Final = 64  # applied transactions that are removed together
 
 # ---- the process
-POOL_THREADS: Final = 6  # of one database, for what is too long for the event loop and no query
-POOL_THREADS_MAX: Final = 64  # the same of all databases together
+POOL_THREADS: Final = 6  # threads of one database for work, other than queries, that is too long for the event loop
+POOL_THREADS_MAX: Final = 64  # such threads of all databases together
 DATABASES_OPENING_MAX: Final = 4  # databases that open at the same time
 DATABASES_PRELOADED_MAX: Final = 32  # a node with no more databases opens all at its start, and so knows their faults
 DATABASE_IDLE_POLL_MS: Final = 1_000
@@ -575,15 +597,16 @@ FILES_UNLOAD_PERCENT: Final = 25  # with fewer of the process's open files free,
 FILES_WARN_PERCENT: Final = 20  # with fewer, health is degraded
 FILES_RESERVED_PERCENT: Final = 15  # for connections: no database or index is opened with these
 DATABASE_REOPENS_MAX: Final = 1  # times that a database is opened again after a failed sync
-MEMORY_QUIET_MS: Final = 5_000  # without writes to speak of, after which a database or an index gives its memory back
-MEMORY_POLL_MS: Final = 500  # the same while memory is short
+# After this long with hardly any writes, a database or an index gives its memory back.
+MEMORY_QUIET_MS: Final = 5_000
+MEMORY_POLL_MS: Final = 500  # replaces MEMORY_QUIET_MS while memory is short
 MEMORY_HEAP_KEPT_SIZE_BYTES: Final = 8 * MIB  # of free memory at the end of each of the allocator's heaps
 MEMORY_HEAP_KEPT_AMPLE_SIZE_BYTES: Final = 16 * MIB  # the same where memory is ample: the next batch of an index fits
-MEMORY_AMPLE_SIZE_BYTES: Final = 2_048 * MIB  # of the budget
+MEMORY_AMPLE_SIZE_BYTES: Final = 2_048 * MIB  # the memory budget from which memory counts as ample
 GARBAGE_POLL_MS: Final = 500  # between two looks for a moment to collect all garbage
-GARBAGE_BUSY_BLOCKS: Final = 50_000  # objects beyond the usual ones, which tell that a large request is at work
-GARBAGE_WAIT_MS: Final = 30_000  # a collection waits so long for their end
-GARBAGE_REST_TIMES: Final = 500  # from one collection to the next, in its durations
+GARBAGE_BUSY_BLOCKS: Final = 50_000  # this many objects beyond the usual number mean that a large request is running
+GARBAGE_WAIT_MS: Final = 30_000  # how long a collection waits for such a request to end
+GARBAGE_REST_TIMES: Final = 500  # the pause between two collections, as a multiple of a collection's duration
 OPERATIONS_RUNNING_MAX: Final = 1_024  # operations of one database, or of the server
 OPERATIONS_KEPT_MAX: Final = 4_096  # finished operations whose result can be read
 OPERATION_ID_FOLLOWED_MAX: Final = 2**30  # new ids follow a client's own up to here, so no client can use them up
@@ -602,8 +625,8 @@ LIMIT_SIZE_WARN_PERCENT: Final = 90  # of Limits.MaxSizeInMb, from which health 
 LIMIT_HINT_MS: Final = 60_000  # for so long health names a limit that has refused a request
 PRESSURE_WATCH_MS: Final = 20_000  # the time over which pressure from outside is measured
 PRESSURE_STEAL_PERCENT: Final = 10  # of the processors' time; from here on health has a hint
-PRESSURE_WRITE_MS: Final = 100  # the same for the mean time of a write
-PRESSURE_STALL_PERCENT: Final = 70  # and for the time in which all work waits for disks
+PRESSURE_WRITE_MS: Final = 100  # the mean time of a write from which health has a hint
+PRESSURE_STALL_PERCENT: Final = 70  # the share of time with all work waiting for disks from which health has a hint
 DISK_RECOVERY_MS_MAX: Final = 30_000  # between two tries to reopen what a full disk has stopped
 DAMAGE_RECHECK_MS: Final = 60_000  # between two reads of the pages that are known to be damaged
 DISK_WATCH_MS: Final = 500  # between two looks at free space and at databases that stopped writing
@@ -619,7 +642,7 @@ CERTIFICATE_NAME_SIZE_MAX: Final = 128  # characters
 CERTIFICATE_RENEWALS_KEPT: Final = 32  # further thumbprints by which one registration can be named
 CERTIFICATES_CACHED_MAX: Final = 1_024  # read certificates, and checked signatures
 CALLERS_REVIEW_MS: Final = 1_000  # between two looks at the certificates of open connections
-STRANGERS_MAX: Final = 256  # connections without a known certificate; the oldest makes room
+STRANGERS_MAX: Final = 256  # connections without a known certificate; beyond this, the oldest is closed
 STRANGER_TIME_MS: Final = 5_000  # for which such a connection stays open
 STRANGER_CATCH_UP_MS: Final = 1_000  # for which it waits until this node knows what the cluster knows
 LOG_MESSAGE_SIZE_MAX: Final = 8_192  # characters; longer messages are cut
@@ -633,7 +656,7 @@ SHARD_REPLICAS_MAX: Final = 9
 SHARD_LOOK_MS: Final = 250  # between two looks at the liveness of nodes, the disk, and the moves to begin
 SHARD_REPORT_MS: Final = 50  # over which new leaders are collected, and between two looks at a moving shard
 SHARD_MOVES_RUNNING_MAX: Final = 32  # in the whole cluster
-SHARD_REGISTRATION_WAIT_MS: Final = 1_000  # of the first use, for nodes that have just joined
+SHARD_REGISTRATION_WAIT_MS: Final = 1_000  # how long the service's first use waits for nodes that have just joined
 SHARD_DRAIN_WAIT_MS: Final = 20_000  # of a request that removes a node; the draining goes on afterwards
 SHARD_TRANSFER_WAIT_MS: Final = 600_000  # of a request that moves one shard
 SHARD_EXPORT_TRIES_MAX: Final = 8  # of one shard in a snapshot; a change of its leader ends a try
@@ -671,7 +694,7 @@ SHARD_EXPIRY_MS: Final = 1_000  # between two entries of a shard that delete exp
 SHARD_TIME_STORE_MS: Final = 60_000  # between two writes of the time of an idle shard that has keys with a TTL
 SHARD_CALLS_MAX: Final = 131_072  # that wait on one node; a page of a scan takes one for each shard
 SHARD_CALLS_SIZE_BYTES_MAX: Final = 256 * MIB
-SHARD_QUICK_ATTEMPTS: Final = 4  # of a call, after which each redirection costs it a tick
+SHARD_QUICK_ATTEMPTS: Final = 4  # attempts of a call after which each further redirection waits for a tick
 SHARD_UNSYNCED_SIZE_BYTES_MAX: Final = 64 * MIB  # of entries that wait for the disk; then further ones wait elsewhere
 SHARD_SYNC_HANG_MS: Final = 10_000  # a sync of the shards that takes longer counts as a failure of the disk
 SHARD_THROTTLE_MS: Final = 100  # by which a round is delayed just before compaction stalls the writes
@@ -686,7 +709,8 @@ SHARD_MOVES_MAX: Final = 8  # moves, and snapshots, that one leader node runs at
 SHARD_CHECK_MS: Final = 1_000  # between two questions about a shard that is not where it belongs
 SHARD_STEADY_MS: Final = 3_000  # for which a node must be up before it gets its leads back
 SHARD_TRANSFERS_MAX: Final = 128  # leads that are given back in one sweep
-SHARD_BRIDGE_MS: Final = 20_000  # for which a node keeps a lead that it took because of a broken link of two others
+# How long a node keeps a lead that it took because the link between two other nodes is broken.
+SHARD_BRIDGE_MS: Final = 20_000
 SHARD_TRANSFER_PAUSE_MS: Final = 10_000  # after a transfer has failed, since writes wait during each
 
 # ---- import, and the command line
@@ -705,7 +729,7 @@ IMPORT_UNFINISHED_KEPT_MS: Final = 7 * 24 * 3_600_000  # how long the server rem
 IMPORT_SEGMENT_ROWS: Final = 10_000  # rows of one bulk insert; an interrupted import repeats no more
 IMPORT_SEGMENT_SIZE_BYTES: Final = 16 * MIB
 IMPORT_ROW_SIZE_BYTES_MAX: Final = DOCUMENT_SIZE_BYTES_MAX
-IMPORT_STEP_LINES: Final = 256  # lines of what documents carry that wait for the writer together
+IMPORT_STEP_LINES: Final = 256  # lines of extensions, such as counters, that wait for the writer together
 IMPORT_REFUSED_MAX: Final = 1_000  # rows that the server refuses; an import with more ends
 IMPORT_REJECTED_SHOWN_MAX: Final = 20  # rejected rows on the screen; a file holds all
 BACKUP_TASKS_MAX: Final = 32  # of a database, and of the server-wide ones; each is looked at all the time
@@ -746,11 +770,13 @@ CHUNK_SIZE_BYTES: Final = 256 * KIB  # pieces in which files and streams are rea
 PUT_MANY_DOCUMENTS: Final = 4_096  # of one transaction of put_many
 PUT_MANY_SIZE_BYTES: Final = 4 * MIB  # such a transaction ends with the document that goes beyond it
 MIGRATION_STEP_DOCUMENTS: Final = 256  # of one transaction of a migration, which any other write to them repeats
-UPDATE_TURN_WAIT_MS: Final = 5_000  # for other threads that update a document; then it tries beside them
+# How long an update waits for other threads that update the document, before it tries anyway.
+UPDATE_TURN_WAIT_MS: Final = 5_000
 TRANSACTION_PAUSE_MS_MAX: Final = 50  # before a transaction runs again after a conflict
 UNIQUE_RESERVATION_KEPT_S: Final = 7 * 86_400  # a write that has not been replicated by then may get a duplicate
 UNIQUE_KEYS_STEP: Final = 64  # reservations of unique values that one URL names
-NEW_IDS_CHECKED: Final = 64  # that a batch or session looks up at a time, since it cannot pass over a taken one
+# New ids that a batch or session checks at a time, since it cannot skip a taken one later.
+NEW_IDS_CHECKED: Final = 64
 DECIMAL_SUM_DIGITS: Final = 1_000  # the sum of stored decimals is exact within so many
 ATTACHMENT_READ_SIZE_BYTES: Final = MIB  # that a Python program fetches at a time
 SERIES_ARRAY_ENTRIES: Final = 65_536  # that a Python program writes or fetches at a time
@@ -784,7 +810,8 @@ KNOWN_VECTOR_AGE_MS_MAX: Final = 60_000  # of the database's change vector, whic
 WRITE_TRIES_MAX: Final = 3  # of a write whose answer was lost
 OUTCOME_WAIT_MS: Final = 10_000  # a client asks what became of such a write; enough for a node to start again
 OUTCOME_RELAY_MS: Final = 1_000  # a node waits for the node that got the write
-RECEIPT_SIZE_BYTES_MAX: Final = 8 * MIB  # of the result that is kept under a request id; all have 32 MB and 10 minutes
+# The largest result that is kept under a request id. All results share 32 MB, and are kept for 10 minutes.
+RECEIPT_SIZE_BYTES_MAX: Final = 8 * MIB
 NEW_DATABASE_COPIES: Final = 3  # of a database that a client makes on a cluster with as many members
 CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB
 
@@ -806,9 +833,9 @@ ALERT_TEXT_SIZE_MAX: Final = 2_000  # characters
 MEMORY_ALERT_PERCENT: Final = 90  # of the process's limit
 MEMORY_FREE_PERCENT_MIN: Final = 5  # of the machine's memory
 SLOW_SYNC_MS: Final = 64  # the median from which a disk is slow; a rotating one takes 10
-SLOW_SYNCS_MIN: Final = 5  # for a verdict
-SLOW_SYNC_LOOKS_MAX: Final = 12  # without so many, the last verdict lapses
-HUGE_RESULTS: Final = 2_048  # of one response, beyond which there is a hint
+SLOW_SYNCS_MIN: Final = 5  # syncs that are needed to judge whether a disk is slow
+SLOW_SYNC_LOOKS_MAX: Final = 12  # after this many checks without enough syncs, the last judgement lapses
+HUGE_RESULTS: Final = 2_048  # a response with more results than this causes a hint
 SLOW_QUERIES_KEPT: Final = 500
 SLOW_QUERIES_OF_DATABASE_KEPT: Final = 50
 LIVE_REQUESTS_STEP: Final = 500  # recorded between two polls

@@ -57,7 +57,8 @@ class Database(Closing):
     """
 
     directory: Path | None = None
-    read: Callable[[str], Stored | None]  # in the holder the engine's own method: a wrapper would double the time
+    # In the process that holds an embedded database, this is the engine's own method: a wrapper would double the time.
+    read: Callable[[str], Stored | None]
 
     def __init__(self, backend: Backend, options: Options) -> None:
         self._use(Connected(backend, options))
@@ -123,17 +124,17 @@ class Database(Closing):
 
     def get(self, id: str) -> Document | None:
         """Return the document with this id from any collection, or `None`. Ids are case-insensitive."""
-        found = self.read(id if type(id) is str else plain_id(id))
+        stored = self.read(id if type(id) is str else plain_id(id))
         if running_transactions.get():
-            self._documents.guard([plain_id(id)], [found])
-        return None if found is None else Document.of(found)
+            self._documents.guard([plain_id(id)], [stored])
+        return None if stored is None else Document.of(stored)
 
     def get_json(self, id: str) -> bytes | None:
         """Return the document as JSON, including its `@metadata`, or `None`."""
-        found = self.read(id if type(id) is str else plain_id(id))
+        stored = self.read(id if type(id) is str else plain_id(id))
         if running_transactions.get():
-            self._documents.guard([plain_id(id)], [found])
-        return None if found is None else found.json
+            self._documents.guard([plain_id(id)], [stored])
+        return None if stored is None else stored.json
 
     def __contains__(self, id: str) -> bool:
         head = self.backend.head(plain_id(id))
@@ -415,7 +416,7 @@ class Database(Closing):
 
     def indexes(self) -> dict[str, dict[str, Any]]:
         """Return the definitions of all static and automatic indexes, by name."""
-        return {each["Name"]: each for each in self.backend.indexes()}
+        return {definition["Name"]: definition for definition in self.backend.indexes()}
 
     def index_state(self, name: str) -> IndexState:
         """Return the state of an index and its errors. `Results.index` names the index that a query used.
@@ -426,7 +427,7 @@ class Database(Closing):
         from pynori.api.extensions import IndexState
 
         statistics = self.backend.operations.index_state(name)
-        errors = [(each["Document"] or "", each["Error"]) for each in statistics["Errors"]]
+        errors = [(error["Document"] or "", error["Error"]) for error in statistics["Errors"]]
         return IndexState(
             statistics["Name"], statistics["State"], statistics["IsStale"], statistics["EntriesCount"], errors
         )
@@ -493,8 +494,8 @@ class Database(Closing):
 
 
 def _over(kind: type[Database], connected: Connected, directory: Path | None) -> Database:
-    """A database that was sent to this process."""
-    made = kind.__new__(kind)
-    made.directory = directory
-    made._use(connected)
-    return made
+    """Rebuild a Database that was pickled and sent to this process."""
+    database = kind.__new__(kind)
+    database.directory = directory
+    database._use(connected)
+    return database

@@ -22,10 +22,10 @@ REQUESTS, LATENCY, COMPACTIONS, LEADERS, DISK = METRICS = (
     "kv_requests_total", "kv_request_duration_ms_bucket", "lsm_compaction_duration_ms_count",
     "raft_leader_changes_total", "pynori_disk_free_bytes",
 )  # fmt: skip
-COPIES_MIN = 3  # of nodes and of replicas: a majority of fewer survives no loss
+COPIES_MIN = 3  # the fewest nodes, or replicas, that keep a majority when one is lost
 VISITS_SECONDS = 300  # two scrapes or probes in this time are regular ones
-ROUND_TRIPS_MIN = 10  # in an election timeout
-TREND_SECONDS_MIN = 600  # of history, for a forecast
+ROUND_TRIPS_MIN = 10  # the election timeout must be at least this many round trips long
+TREND_SECONDS_MIN = 600  # the history of free space that a forecast needs
 FULL_HOURS_MIN = 24
 DRILL_DAYS_MAX = 90
 NO_SHARDS = "no node runs the key-value service, and databases need no compaction"
@@ -33,13 +33,17 @@ NO_SHARDS = "no node runs the key-value service, and databases need no compactio
 
 @dataclass(frozen=True, slots=True)
 class Prometheus:
-    instances: dict[str, int] = field(default_factory=dict)  # that have series of a metric
+    """What a Prometheus server has reported, or the error that prevented asking it."""
+
+    instances: dict[str, int] = field(default_factory=dict)  # by metric: the number of instances that report it
     rules: dict[str, str] = field(default_factory=dict)  # the expression of each alert
     error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
+    """Everything that the checks look at."""
+
     facts: Json  # the body of /admin/monitoring/checklist
     prometheus: Prometheus | None
     drill_record: Path
@@ -47,13 +51,20 @@ class Evidence:
     @property
     def nodes(self) -> list[Json]:
         """The facts of the nodes that have responded."""
-        return [each for each in self.facts["Nodes"] if not each["Error"]]
+        return [node for node in self.facts["Nodes"] if not node["Error"]]
 
     def of_each_node(self, check: Callable[[Json], Result]) -> Result:
-        """The worst status of all nodes. Nodes with the same sentence share it."""
-        results = {e["Tag"]: (UNKNOWN, "no report") if e["Error"] else check(e) for e in self.facts["Nodes"]}
+        """Run a check on every node, and return the worst status with the sentences of all nodes.
+
+        Nodes with the same sentence are listed together.
+        """
+        results = {
+            node["Tag"]: (UNKNOWN, "no report") if node["Error"] else check(node) for node in self.facts["Nodes"]
+        }
         texts = dict.fromkeys(text for _, text in results.values())
-        sentences = (f"{', '.join(tag for tag, each in results.items() if each[1] == text)}: {text}" for text in texts)
+        sentences = (
+            f"{', '.join(tag for tag, result in results.items() if result[1] == text)}: {text}" for text in texts
+        )
         return _worst(*(status for status, _ in results.values())), "; ".join(sentences)
 
 
@@ -70,6 +81,7 @@ def _both(first: Result, second: Result) -> Result:
 
 
 def _some(names: list[str]) -> str:
+    """Join the first five names, and count the rest."""
     return ", ".join(names[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")
 
 
@@ -87,6 +99,8 @@ def _disk_space(evidence: Evidence) -> Result:
 
 
 def _visited(key: str, what: str, evidence: Evidence) -> Result:
+    """Check that each node has had two recent requests for `what`. `node[key]` lists their ages in seconds."""
+
     def check(node: Json) -> Result:
         if sum(age <= VISITS_SECONDS for age in node[key]) >= 2:
             return DONE, f"regular requests for {what}"
@@ -107,14 +121,14 @@ def _compaction_settings(evidence: Evidence) -> Result:
     def check(node: Json) -> Result:
         if (lsm := node["Lsm"]) is None:
             return DONE, "has no shards"
-        given = ", ".join(f"{name}={value}" for name, value in lsm["Settings"].items()) or "the defaults"
+        settings_text = ", ".join(f"{name}={value}" for name, value in lsm["Settings"].items()) or "the defaults"
         if lsm["Pressure"]:
-            return MISSING, f"compaction throttles writes with {given}"
+            return MISSING, f"compaction throttles writes with {settings_text}"
         if not is_uniform:
-            return MISSING, f"{given}, unlike another node"
+            return MISSING, f"{settings_text}, unlike another node"
         if not lsm["Settings"]:
             return UNKNOWN, "the defaults, without throttling; set an Lsm setting once you have reviewed them"
-        return DONE, f"{given}, without throttling"
+        return DONE, f"{settings_text}, without throttling"
 
     return evidence.of_each_node(check)
 
@@ -150,6 +164,7 @@ def _json_logs(evidence: Evidence) -> Result:
 
 
 def _collected(metric: str, evidence: Evidence) -> Result:
+    """Check that Prometheus has a metric from all nodes or, without a Prometheus to ask, that the nodes are scraped."""
     prometheus, wanted = evidence.prometheus, len(evidence.facts["Nodes"])
     if metric == COMPACTIONS:
         if evidence.facts["Shards"] is None:
@@ -165,6 +180,7 @@ def _collected(metric: str, evidence: Evidence) -> Result:
 
 
 def _alerted(metric: str, evidence: Evidence) -> Result:
+    """Check that a metric is collected, and that an alert rule uses it."""
     status, text = _collected(metric, evidence)
     if status != DONE:
         return status, text
@@ -195,12 +211,12 @@ def _growth(evidence: Evidence) -> Result:
 
 def _three_nodes(evidence: Evidence) -> Result:
     voters = evidence.facts["Voters"]
-    up = [each["Tag"] for each in evidence.nodes if each["Tag"] in voters]
+    up = [node["Tag"] for node in evidence.nodes if node["Tag"] in voters]
     return _status(len(up) >= COPIES_MIN), f"voting members: {', '.join(voters)}; responding: {', '.join(up) or 'none'}"
 
 
 def _replication_factor(evidence: Evidence) -> Result:
-    factors = {f"database {each['Name']}": len(each["Nodes"]) for each in evidence.facts["Databases"]}
+    factors = {f"database {database['Name']}": len(database["Nodes"]) for database in evidence.facts["Databases"]}
     if (shards := evidence.facts["Shards"]) is not None:
         factors["the key-value service"] = min(shards["ReplicationFactor"], shards["NodeCount"])
     if not factors:
@@ -223,7 +239,7 @@ def _zones(evidence: Evidence) -> Result:
 
 
 def _backups(evidence: Evidence) -> Result:
-    states = {f"database {each['Name']}": each["Backup"] for each in evidence.facts["Databases"]}
+    states = {f"database {database['Name']}": database["Backup"] for database in evidence.facts["Databases"]}
     if (shards := evidence.facts["Shards"]) is not None:
         states["the key-value service"] = shards["Backup"]
     if not states:
@@ -250,7 +266,7 @@ def _drill(evidence: Evidence) -> Result:
         return UNKNOWN, f"{path} cannot be read: {error}"
     days = max(0, (SystemClock().now() - drill.finished.astimezone()).days)
     text = f"{path}: {'passed' if drill.passed else 'failed'} {days} days ago, with {', '.join(drill.faults)}"
-    if lacking := [each for each in ("kill", "partition") if not any(each in fault for fault in drill.faults)]:
+    if lacking := [kind for kind in ("kill", "partition") if not any(kind in fault for fault in drill.faults)]:
         return MISSING, f"{text}, but no {' and no '.join(lacking)}"
     return _status(drill.passed and days <= DRILL_DAYS_MAX), text
 

@@ -57,11 +57,12 @@ def dump_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def has_dump_name(file: Path | None) -> bool:
-    """Such as .ravendbdump, .ravendump and .ravendb-full-backup."""
+    """Return whether a file has the suffix of a RavenDB dump: .ravendbdump, .ravendump, .ravendb-full-backup etc."""
     return file is not None and file.suffix.lower().startswith(".ravend")
 
 
 def check_target(database: str | None, given: Mapping[str, Any]) -> None:
+    """Require --database or --folder, and refuse a folder's options together with --database."""
     if database is None and not given.get("folder"):
         raise click.UsageError("Missing option '--database'.")
     if database is not None:
@@ -74,6 +75,7 @@ def has_folder_key() -> bool:
 
 
 def refuse_options(given: Mapping[str, Any], names: Sequence[str], what: str) -> None:
+    """Raise UsageError if one of the named options is set, saying that it does not apply to `what`."""
     for name in names:
         if given.get(name):
             raise click.UsageError(f"--{name.replace('_', '-')} does not apply to {what}")
@@ -89,7 +91,7 @@ def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFo
 
 
 def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
-    """The options as a server takes them."""
+    """Convert the command's options to the JSON that a server's import and export take."""
     options: dict[str, Any] = {"SkipRevisionCreation": True, "Collections": [collection] if collection else []}
     if given.get("gzip"):
         options["CompressionAlgorithm"] = "Gzip"
@@ -110,7 +112,7 @@ def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
 
 @contextmanager
 def watched(file: IO[bytes], size_bytes: int | None) -> Iterator[IO[bytes]]:
-    """The same file, which shows how far it has been read."""
+    """Wrap a file so that reading it shows progress."""
     offset = 0
 
     def read(size: int) -> bytes:
@@ -125,7 +127,7 @@ def watched(file: IO[bytes], size_bytes: int | None) -> Iterator[IO[bytes]]:
 
 
 def show_sections(file: IO[bytes], options: bytes) -> None:
-    """The dry run of an import."""
+    """Check a dump and print the number of items in each section. This is the dry run of an import."""
     from pynori.dumps.reader import check_dump
 
     with ending_on_errors():
@@ -134,7 +136,7 @@ def show_sections(file: IO[bytes], options: bytes) -> None:
 
 
 class RemoteDump:
-    """One import or export of a server, which may be RavenDB."""
+    """One import into or export from a server, which may be RavenDB."""
 
     def __init__(self, client: HttpClient, database: str) -> None:
         self._client = client
@@ -162,7 +164,10 @@ class RemoteDump:
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
-        """A server that fails in the middle can only end the connection. Its operation has the reason."""
+        """If the connection breaks during the block, raise the error of the server's operation, if it has one.
+
+        A server that fails in the middle of a transfer can only close the connection.
+        """
         try:
             yield
         except ServerNotReachable:

@@ -20,12 +20,13 @@ from pynori.runtime.scheduling import threads
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
 STALL_MS = 45_000  # a copy whose source or target is down for so long is not waited for
-LOOK_MS = 250
+LOOK_MS = 250  # between two polls of the server
 ON_NODE = "/admin/databases/on-node"
 WAIT = click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the copies are complete.")
 NODE = click.option("--node", metavar="TAG", help="Only this node. By default, every node that holds the database.")
 JSON_FILE = click.File("rb")
-_STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")  # of an instance that is not fed
+# the statuses of an instance whose copy makes no progress
+_STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")
 
 
 @click.command()
@@ -43,17 +44,17 @@ def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: 
     with server_at(url, CALL_WAIT_MS) as client:
         route = "/admin/cluster/node/replace" + ("/preview" if dry_run else "")
         path = with_query(route, nodeTag=tag, url=address, force=str(force).lower())
-        found = client.call("GET" if dry_run else "POST", path)
-        _show_moves(found["Moves"])
-        if found["EmptyShards"]:
-            show(f"shards that start empty: {' '.join(map(str, found['EmptyShards']))}")
-        if moving := found.get("MovingShards"):
+        response = client.call("GET" if dry_run else "POST", path)
+        _show_moves(response["Moves"])
+        if response["EmptyShards"]:
+            show(f"shards that start empty: {' '.join(map(str, response['EmptyShards']))}")
+        if moving := response.get("MovingShards"):
             show(f"of these, shards that were moving and may have arrived whole: {' '.join(map(str, moving))}")
         if dry_run:
-            show_dry_run(f"replace node {tag} with the node at {address}", found["Losses"])
+            show_dry_run(f"replace node {tag} with the node at {address}", response["Losses"])
             return
-        say_losses(found.get("Losses", ()))
-        new, blocked = found["NodeTag"], found["Blocked"]
+        say_losses(response.get("Losses", ()))
+        new, blocked = response["NodeTag"], response["Blocked"]
         say(f"node {new} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
         if wait:
             _until(lambda: new not in client.get_json("/cluster/topology")["Topology"]["Promotables"])
@@ -73,9 +74,9 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
     """
     with server_at(url, CALL_WAIT_MS) as client:
         path = with_query("/admin/cluster/spread", without=without, **{"dry-run": str(dry_run).lower()})
-        found = client.call("POST", path)
-        _show_moves(moves := found["Moves"])
-        blocked = found["Blocked"]
+        response = client.call("POST", path)
+        _show_moves(moves := response["Moves"])
+        blocked = response["Blocked"]
         if wait and not dry_run:
             blocked |= _wait_for_copies(client, lambda name: name not in blocked)
             left = [name for name, nodes in groups_of(client).items() if without in nodes["Status"]]
@@ -188,8 +189,8 @@ def move_journals(url: str, name: str, folder: str | None, node: str | None) -> 
 )
 def set_limits(url: str, name: str, priority: str | None, background_mb: int | None) -> None:
     """Set the priority of database NAME or its limit on background I/O, and show its limits."""
-    given = {"Limits.Priority": priority, "Limits.MaxBackgroundMbPerSecond": background_mb}
-    changed = {key: str(value) for key, value in given.items() if value is not None}
+    requested = {"Limits.Priority": priority, "Limits.MaxBackgroundMbPerSecond": background_mb}
+    changed = {key: str(value) for key, value in requested.items() if value is not None}
     with server_at(node_with(url, name)) as client:
         stored = client.get_json(with_query("/admin/databases", name=name))["Settings"]
         settings = {key: value for key, value in stored.items() if key.lower() not in map(str.lower, changed)} | changed
@@ -213,16 +214,16 @@ def try_merge(
         raise click.UsageError("name either the files of the versions or --id")
     try:
         source = script.read_text("utf-8-sig")
-        documents = [msgspec.json.decode(each.read().decode("utf-8-sig"), type=msgspec.Raw) for each in versions]
+        documents = [msgspec.json.decode(version.read().decode("utf-8-sig"), type=msgspec.Raw) for version in versions]
     except ValueError as error:
         end(exit_codes.FAILED, f"the script must be UTF-8 text, and each version a JSON object: {error}")
     with server_at(node_with(url, name)) as client:
         if id:
-            found = client.get_json(with_query(database_path(name, "/replication/conflicts"), docId=id))["Results"]
-            if len(found) < 2:
+            conflicts = client.get_json(with_query(database_path(name, "/replication/conflicts"), docId=id))["Results"]
+            if len(conflicts) < 2:
                 end(exit_codes.NOT_FOUND, f"document '{id}' is not in conflict")
-            documents = [each["Doc"] for each in found if each["Doc"] is not None]
-            tombstone |= len(documents) < len(found)
+            documents = [version["Doc"] for version in conflicts if version["Doc"] is not None]
+            tombstone |= len(documents) < len(conflicts)
         body = {"Script": source, "Documents": documents, "HasTombstone": tombstone}
         path = database_path(name, "/admin/replication/conflicts/solver/test")
         tried = msgspec.json.decode(client.request("POST", path, msgspec.json.encode(body)), type=_Tried)
@@ -263,9 +264,9 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     route = "/admin/databases/repair" if is_reached else ON_NODE
     passed_on = {} if is_reached else {"node": node, "action": "repair"}
     with server_at(address if is_reached else url, CALL_WAIT_MS) as client:
-        found = client.call("POST", with_query(route, name=name, force=str(force).lower(), **passed_on))
-        say_losses(found.get("Losses", ()))
-        say(f"the files were deleted, and node {found['From']} sends a new copy")
+        response = client.call("POST", with_query(route, name=name, force=str(force).lower(), **passed_on))
+        say_losses(response.get("Losses", ()))
+        say(f"the files were deleted, and node {response['From']} sends a new copy")
         _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
     say(f"node {node} has a new copy of {name}")
 
@@ -291,20 +292,20 @@ def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:
 
 
 def _show_moves(moves: list[dict[str, Any]]) -> None:
-    for each in moves:
-        show(f"{each['Database']:24} {'from ' + each['From'] if each['From'] else 'a new copy'} to {each['To']}")
+    for move in moves:
+        show(f"{move['Database']:24} {'from ' + move['From'] if move['From'] else 'a new copy'} to {move['To']}")
 
 
 def groups_of(client: HttpClient) -> dict[str, Any]:
     """The nodes of each database, by its name."""
-    return {each["Name"]: each["NodesTopology"] for each in client.get_json("/databases")["Databases"]}
+    return {database["Name"]: database["NodesTopology"] for database in client.get_json("/databases")["Databases"]}
 
 
 def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
     """The URLs of the nodes that hold a database, by tag."""
     with server_at(url) as client:
-        found = client.get_json(with_query("/topology", name=name))
-    urls = {each["ClusterTag"]: each["Url"] for each in (*found["Nodes"], *found["Promotables"])}
+        topology = client.get_json(with_query("/topology", name=name))
+    urls = {node["ClusterTag"]: node["Url"] for node in (*topology["Nodes"], *topology["Promotables"])}
     if only is not None and only not in urls:
         end(exit_codes.NOT_FOUND, f"node '{only}' has no instance of {name}; these have one: {', '.join(urls)}")
     return urls if only is None else {only: urls[only]}
@@ -325,7 +326,10 @@ def _call(url: str, method: str, path: str) -> Any:
 
 
 def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> dict[str, str]:
-    """Until no database has an instance that is new or leaving. Returns those that have stalled, with the reason."""
+    """Wait until no awaited database has an instance that is being copied or removed.
+
+    If all remaining ones have stalled for STALL_MS, give up and return the reasons by database name.
+    """
     if client.get_json("/admin/cluster/observer/decisions")["Suspended"]:
         say("the supervisor is suspended, so this waits until you run: pynori cluster resume")
     already_shown: set[str] = set()

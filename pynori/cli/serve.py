@@ -147,7 +147,7 @@ async def _serve(loaded: Loaded) -> None:
 
 
 def _require_addresses(settings: Settings, address: Address | None) -> None:
-    """Before a data directory is made. Raises: CannotStart."""
+    """Raise CannotStart if an address is in use. This runs first, so that a failed start creates no data directory."""
     if address is not None:
         with _named("ServerUrl", address):
             require_free(address)
@@ -203,7 +203,7 @@ async def _listen_for_workers(main: Listener, url: str | None, listeners: contex
 
 @contextlib.asynccontextmanager
 async def _probes(main: Listener, url: str | None) -> AsyncIterator[str | None]:
-    """Answer health probes during the block, if they have an address. Gives that address."""
+    """Serve health probes at `url` during the block, and yield the bound address. Without a URL, yield None."""
     if url is None:
         yield None
         return
@@ -219,6 +219,7 @@ async def _probes(main: Listener, url: str | None) -> AsyncIterator[str | None]:
 def _greet(
     settings: Settings, url: str, node_tag: str, databases: list[str], probe_url: str | None, rpc: Listener | None
 ) -> None:
+    """Print the start-up lines, and warn if an unsecured server listens beyond the loopback address."""
     where = "in memory, lost when the server stops" if settings.run_in_memory else str(settings.data_dir.absolute())
     lines = [
         f"Pynori {pynori.__version__}, node {node_tag}, {'secured' if settings.secured else 'unsecured'}",
@@ -251,7 +252,10 @@ def _is_output_full() -> bool:
 
 
 def _write_when_read(text: bytes) -> None:
-    """Write past `sys.stdout`, whose lock the end of the process would wait for."""
+    """Write to the standard output, blocking until its reader makes room.
+
+    This bypasses `sys.stdout`, whose lock the exit of the process would wait for.
+    """
     with contextlib.suppress(OSError):
         os.write(STDOUT, text)
 

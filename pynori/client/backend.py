@@ -58,7 +58,7 @@ def connect(addresses: Sequence[str], **keywords: Unpack[Keywords]) -> Database:
 
 
 class _Inner(msgspec.Struct, rename="pascal"):
-    """One answer of several."""
+    """The response to one of the requests in a multi_get."""
 
     result: msgspec.Raw
     status_code: int
@@ -76,7 +76,8 @@ class ServerBackend(Backend):
         self.router = Router(given, self.name, options)
         self._options = options
         self._cache = Cache(self.router, options.cache, self.changes_after)
-        self._unique: tuple[Rules, str] = {}, "0"  # as they were last read, and the marks of their indexes
+        # The unique fields as last read from the server, and the marks that identify their indexes ("0": none).
+        self._unique: tuple[Rules, str] = {}, "0"
         self._ids = ServerIds(self.router, self.name)
         self.operations = ServerOperations(self.router, self.name, self._cache.note_change)
 
@@ -97,6 +98,10 @@ class ServerBackend(Backend):
         return self.router.preferred().url
 
     def worker_socket(self, turn: int) -> socket.socket:
+        """Connect to the subscription port of a node.
+
+        `turn` counts the attempts, so that the nodes are tried in turn.
+        """
         self.router.check_open()
         nodes, timeout_ms = self.router.nodes, min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
         node = nodes[turn % len(nodes)]
@@ -110,7 +115,10 @@ class ServerBackend(Backend):
         return node.dial(address.host, address.port, timeout_ms)
 
     def is_encrypted(self) -> bool:
-        """Only a secured server encrypts, whatever a server of the first release says."""
+        """Return whether the database is encrypted.
+
+        Only a secured server encrypts, although a server of the first release may claim otherwise.
+        """
         call = Call("GET", with_query("/databases", name=self.name))
         return is_secure(self.server_url()) and bool(self.router.send(call)[0].json()["IsEncrypted"])
 
@@ -157,6 +165,7 @@ class ServerBackend(Backend):
         writes.await_replicas(self.router, self.name)
 
     def _ask(self, calls: list[Call]) -> list[bytes]:
+        """Send read requests, several of them as one multi_get, and return the bodies of their responses."""
         if len(calls) == 1:
             return [_body_of(self._cache.read(calls[0]))]
         requests = []
@@ -164,13 +173,13 @@ class ServerBackend(Backend):
             path, _, query = call.path.partition("?")
             content = msgspec.Raw(call.body) if isinstance(call.body, bytes) else None
             requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content})
-        body, more_ms = msgspec.json.encode({"Requests": requests}), max(each.more_ms for each in calls)
+        body, more_ms = msgspec.json.encode({"Requests": requests}), max(item.more_ms for item in calls)
         whole = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
         reply, _ = self.router.send(whole, is_balanced=True)
-        answers = [msgspec.json.decode(each, type=_Inner) for each in read_answer(reply.body).results]
+        answers = [msgspec.json.decode(item, type=_Inner) for item in read_answer(reply.body).results]
         return [
-            _body_of(Reply(each.status_code, {k.lower(): v for k, v in each.headers.items()}, bytes(each.result)))
-            for each in answers
+            _body_of(Reply(item.status_code, {k.lower(): v for k, v in item.headers.items()}, bytes(item.result)))
+            for item in answers
         ]
 
     def collections(self) -> dict[str, int]:
@@ -237,7 +246,10 @@ class ServerBackend(Backend):
         return self._with_unique_fields(attempt)
 
     def _with_unique_fields(self, attempt: Callable[[Rules, str], T]) -> T:
-        """A write names the unique fields that it was checked for, and a node that knows of more refuses it."""
+        """Call `attempt` with the known unique fields and their marks. If it is refused, reload them and try again.
+
+        A write names the unique fields that it was checked for, and a node that knows of more refuses it.
+        """
         for wait_ms in UNIQUE_WAITS_MS:
             with suppress(PreconditionFailed, IndexDoesNotExist):
                 return attempt(*self._unique)
@@ -248,8 +260,8 @@ class ServerBackend(Backend):
     def unique_fields(self) -> Rules:
         from pynori.api.unique import rules_of
 
-        indexes = [each for each in self.indexes() if each["Name"].startswith(UNIQUE_PREFIX)]
-        known = self._unique = rules_of(indexes), "-".join(unique_mark(each["Name"]) for each in indexes) or "0"
+        indexes = [index for index in self.indexes() if index["Name"].startswith(UNIQUE_PREFIX)]
+        known = self._unique = rules_of(indexes), "-".join(unique_mark(index["Name"]) for index in indexes) or "0"
         return known[0]
 
     def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
@@ -276,7 +288,7 @@ class ServerBackend(Backend):
                 return cluster_wide.write(self.router, self.name, list(map(self._numbered, commands)), checks, marks)
             results = writes.write(self.router, self.name, commands, checks, marks) if commands or checks else []
         except ConcurrencyError as error:
-            if any(each.is_generated and each.id == error.document_id for each in transaction.commands):
+            if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
                 self._ids.forget(error.document_id)
             raise
         finally:
@@ -284,7 +296,10 @@ class ServerBackend(Backend):
         return results[len(results) - len(transaction.commands) :]
 
     def _numbered(self, command: Command) -> Command:
-        """A node numbers an id that ends with a slash, but a cluster-wide write must have the whole id."""
+        """Complete an id that ends with a slash.
+
+        A node would number it, but a cluster-wide write needs the whole id.
+        """
         if command.body is None or not command.id.endswith("/"):
             return command
         return msgspec.structs.replace(command, id=self.new_ids(command.id, 1)[0], expected="")
@@ -292,7 +307,11 @@ class ServerBackend(Backend):
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
-        """By a patch, which the server orders among others. What a script cannot add exactly goes the usual way."""
+        """Add amounts to fields of a document with a patch script, which the server runs atomically.
+
+        The base class's method takes over for cluster-wide writes, unique fields, and values that a script cannot add
+        exactly (9e15 is just below 2**53).
+        """
         if self._options.cluster_wide:
             return super().increment(id, collection, amounts)
         values: dict[str, Any] = {"collection": folded(collection)}
@@ -371,7 +390,7 @@ def _document_in(reply: Reply) -> ReceivedDocument | None:
 
 
 def _item_in(line: bytes) -> Any:
-    """A stream that fails midway ends with its error."""
+    """Return the document in a line of a query stream, if any. A stream that fails midway ends with its error."""
     members = members_of(line)
     if "Error" in members:
         raise OperationFailed(f"the scan was interrupted: {msgspec.json.decode(members['Error'])}")

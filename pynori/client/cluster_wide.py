@@ -34,7 +34,11 @@ Versions = Mapping[str, ReceivedDocument]  # by lower-case id
 def write(
     router: Router, database: str, given: Sequence[Command], checks: Mapping[str, str], unique: str
 ) -> list[ReceivedResult]:
-    """The results of the commands. Raises: ConcurrencyError, and the server's errors."""
+    """Commit the commands by consensus and return their results. Raises: ConcurrencyError, and the server's errors.
+
+    `checks` maps the ids of documents that must be unchanged to their change vectors. `unique` is as for
+    `writes.write`.
+    """
     commands = list(map(with_whole_id, given))
     written = {folded(command.id) for command in commands}
     for attempt in range(limits.UPDATE_TRIES_MAX):
@@ -59,6 +63,7 @@ def _read(router: Router, database: str, ids: list[str]) -> Versions:
 
 
 def _compare(commands: Sequence[Command], checks: Mapping[str, str], versions: Versions) -> None:
+    """Raise an error if a stored document has an unexpected change vector, or belongs to another collection."""
     for id, expected in (*checks.items(), *((command.id, command.expected) for command in commands)):
         stored = versions.get(folded(id))
         actual = "" if stored is None else stored.change_vector
@@ -75,6 +80,7 @@ def _compare(commands: Sequence[Command], checks: Mapping[str, str], versions: V
 
 
 def _unchanged(id: str, versions: Versions) -> Command:
+    """Return a command that writes a document again as it is, or deletes it if it is missing."""
     if (stored := versions.get(folded(id))) is None:
         return Command(id, None)
     members, metadata = stored_members(stored.json)
@@ -82,13 +88,17 @@ def _unchanged(id: str, versions: Versions) -> Command:
 
 
 def _shape(command: Command, versions: Versions) -> dict[str, Any]:
+    """Return the JSON form of a command, which expects the version that was read."""
     stored = versions.get(folded(command.id))
     shape = {"Type": "DELETE", "Id": command.id, "OriginalChangeVector": "" if stored is None else stored.change_vector}
     return shape if command.body is None else shape | {"Type": "PUT", "Document": msgspec.Raw(command.body)}
 
 
 def _send(router: Router, database: str, shapes: list[dict[str, Any]], unique: str) -> list[dict[str, Any]]:
-    """Any node applies a request id once, so the router may repeat the request."""
+    """Send a cluster-wide batch and return its results.
+
+    The cluster applies a request id once, so the router may repeat the request at any node.
+    """
     query = {"raft-request-id": SystemRand().random_bytes(16).hex(), UNIQUE_KEY: unique}
     body = msgspec.json.encode({"Commands": shapes, "TransactionMode": "ClusterWide"})
     reply, node = router.send(Call("POST", database_path(database, "/bulk_docs", query), body))

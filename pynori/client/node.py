@@ -22,7 +22,7 @@ from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
-# Properties of an error's body, and the attributes that they stand for.
+# Maps the properties of an error response to the attributes of the exception.
 ATTRIBUTES = {
     "Id": "document_id", "DocId": "document_id", "ExpectedChangeVector": "expected", "ActualChangeVector": "actual",
     "LargestEtag": "largest_etag", "IndexDefinitionProperty": "property_name", "ProblematicText": "problematic_text",
@@ -36,14 +36,14 @@ class Call:
     method: str
     path: str
     body: bytes | Iterable[bytes] | None = None
-    more_ms: int = 0  # what it may take beyond the timeout
+    more_ms: int = 0  # how much longer than the client's timeout the response may take
     streams: bool = False
-    tells_ticket: bool = False  # its answer has the ticket, if the node takes request ids
+    tells_ticket: bool = False  # the response has the node's ticket, if the node takes request ids
 
 
 @dataclass(slots=True)
 class Reply:
-    """An answer. fields: by lower-case name. pieces: the body of a stream."""
+    """A response. `fields` holds its headers by lower-case name, and `pieces` yields the body of a streamed one."""
 
     status: int
     fields: dict[str, str]
@@ -72,7 +72,7 @@ class Reply:
 
 
 class NoAnswer(Exception):
-    """A node did not respond. was_sent: it may have carried out the request. is_pending: it still may."""
+    """A node did not respond. If `was_sent`, it may have carried out the request; if `is_pending`, it still may."""
 
     def __init__(self, message: str, was_sent: bool, is_pending: bool = False) -> None:
         super().__init__(message)
@@ -81,15 +81,16 @@ class NoAnswer(Exception):
 
 
 class Node:
-    """Any thread may send."""
+    """A server node with its idle connections. Any thread may send requests to it."""
 
     def __init__(self, address: Address, tls: ClientTls | None = None) -> None:
         self.url = str(address)
         self.has_failed = False
-        self.is_member = True  # the cluster counts on it
-        self.answer_ms = 0.0  # of the last probes
-        self.has: Counts = {}  # what it is known to have
-        self.ticket: str | None = None  # begins its request ids; "": it takes none; None: it was not asked yet
+        self.is_member = True  # it is a full member of the database's group
+        self.answer_ms = 0.0  # the moving average of the probes' response times
+        self.has: Counts = {}  # the change vector of the writes that it is known to have
+        # The prefix that the node has issued for request ids. "": it takes no request ids. None: it was not asked yet.
+        self.ticket: str | None = None
         self._address = address
         self._tls = tls
         self._idle: IdlePool[Connection] = IdlePool()
@@ -132,7 +133,7 @@ class Node:
             readable.register(connection.socket, select.POLLIN)
             if not readable.poll(0):
                 return connection
-            connection.close()  # as the server has
+            connection.close()  # an idle connection is readable when the server has closed it
         try:
             connected = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:

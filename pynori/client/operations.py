@@ -89,7 +89,7 @@ class ServerOperations:
             self._changed()
 
     def _note_writes_on(self, node: Node) -> None:
-        """Balanced reads must go to nodes that have them."""
+        """Count all of this node's writes as this client's, so that reads go to nodes that have them."""
         if len(self._router.nodes) > 1:
             with contextlib.suppress(NoAnswer, KeyError):
                 statistics = self._router.exchange(node, self._call("GET", "/stats"), {}).json()
@@ -121,12 +121,12 @@ class ServerOperations:
     def reset_index(self, name: str) -> None:
         self._send("RESET", "/indexes", name=name)
 
-    # ---- what documents carry
+    # ---- counters, attachments, revisions and time series
 
     def counters(self, id: str) -> dict[str, int]:
         return {
-            each["CounterName"]: each["TotalValue"]
-            for each in self._send("GET", "/counters", docId=id).json()["Counters"]
+            counter["CounterName"]: counter["TotalValue"]
+            for counter in self._send("GET", "/counters", docId=id).json()["Counters"]
         }
 
     def _count(self, id: str, **operation: object) -> dict[str, Any]:
@@ -154,7 +154,7 @@ class ServerOperations:
         try:
             reply, _ = self._router.send(call, fields={"Range": f"bytes={start}-{end - 1}"})
         except PynoriError as error:
-            if "416" not in str(error):  # it has become shorter
+            if "416" not in str(error):  # 416 means that the attachment has become shorter than `start`
                 raise
             return "", b""
         return reply.fields.get("attachment-hash", ""), reply.body if reply.status == 206 else reply.body[start:end]
@@ -194,19 +194,24 @@ class ServerOperations:
         self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Deletes": deletes}})
 
     def subscriptions(self, name: str) -> list[dict[str, Any]]:
-        """Only the node that serves a subscription knows its workers."""
+        """Return the state of the named subscription, or of all if `name` is empty.
+
+        For the whole list all nodes are asked, since only the node that serves a subscription knows its workers.
+        """
         call = self._call("GET", "/subscriptions", name=name or None)
         try:
             reply, first = self._router.send(call)
         except SubscriptionDoesNotExist:
             return []
-        found = {each["SubscriptionId"]: each for each in reply.json()["Results"]}
+        states_by_id = {state["SubscriptionId"]: state for state in reply.json()["Results"]}
         others = [node for node in self._router.nodes if node is not first and not node.has_failed]
-        for node in others if found and not name else ():
+        for node in others if states_by_id and not name else ():
             with suppress(NoAnswer):
                 if (reply := self._router.exchange(node, call, {})).status == 200:
-                    found |= {each["SubscriptionId"]: each for each in reply.json()["Results"] if each["IsOnThisNode"]}
-        return list(found.values())
+                    states_by_id |= {
+                        state["SubscriptionId"]: state for state in reply.json()["Results"] if state["IsOnThisNode"]
+                    }
+        return list(states_by_id.values())
 
     def change_subscription(self, action: str, options: dict[str, Any]) -> None:
         if action == "create":

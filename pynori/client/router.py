@@ -42,8 +42,8 @@ class Router:
         self.options = options
         self._balance = options.read_balance
         self._topology_etag = self._configuration_etag = 0
-        self._written: Counts = {}
-        self._existing: Counts = {}  # what a node had when it was last asked
+        self._written: Counts = {}  # the merged change vectors of this client's writes
+        self._existing: Counts = {}  # the change vector that a node had when it was last asked
         self._turns = itertools.count()
         self._lock = threading.Lock()  # guards nodes, _written, what nodes have, the configuration, and _prober
         self._prober: threading.Thread | None = None
@@ -69,7 +69,9 @@ class Router:
         is_once: bool = False,
         fields: Mapping[str, str] | None = None,
     ) -> tuple[Reply, Node]:
-        """The first answer of a node. A 404 is an answer.
+        """Try the nodes in order, and return the first successful response with its node.
+
+        A 404 counts as successful.
 
         call: the request, or what makes it for a node.
         is_once: the call must not reach a second node after one may have carried it out.
@@ -99,7 +101,10 @@ class Router:
         raise not_reachable(self._name, reasons)
 
     def exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
-        """The answer of one node, whatever its status. Raises: NoAnswer."""
+        """Send a request to one node, and return its response whatever the status. Raises: NoAnswer.
+
+        If the response says that the topology or the client configuration has changed, they are fetched again.
+        """
         known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
         reply = node.send(call, self.options.timeout_ms, {**known, **trace_fields(), **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
@@ -119,10 +124,10 @@ class Router:
         with self._lock:
             known = {node.url: node for node in self.nodes}
             nodes = []
-            for each in topology.nodes:
-                address = Address.parse(each.url)
+            for listed_node in topology.nodes:
+                address = Address.parse(listed_node.url)
                 nodes.append(known.get(str(address)) or Node(address, self._discovery.tls))
-                nodes[-1].is_member = each.server_role == "Member"
+                nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
 
     def _configure(self, node: Node) -> None:
@@ -141,7 +146,7 @@ class Router:
         return min(self.nodes, key=lambda node: node.has_failed)
 
     def _candidates(self, is_balanced: bool) -> Iterator[Node]:
-        """Each node once, also those that become known on the way."""
+        """Yield each node once, best first, including those that a new topology adds meanwhile."""
         self._used_ms = _now_ms()
         self._return_to_preferred()
         tried: set[str] = set()
@@ -163,6 +168,10 @@ class Router:
             self._probe(node)
 
     def _order(self, is_balanced: bool) -> list[Node]:
+        """Return the nodes, best first: failed ones come last, and before them those that lack this client's writes.
+
+        A balanced read puts its chosen node in front. This also starts the probing thread when it is needed.
+        """
         if len(self.nodes) == 1:
             return self.nodes
         with self._lock:
@@ -195,7 +204,10 @@ class Router:
         return merged(self._existing, self._written)
 
     def ticket_of(self, node: Node) -> str:
-        """How the next request id for a node begins; "": it takes none. Raises: NoAnswer, of a write not sent."""
+        """Return the prefix for a node's request ids, asking the node if necessary; "" if it takes no request ids.
+
+        Raises NoAnswer with `was_sent` false, because the write itself has not been sent.
+        """
         if node.ticket is None:
             try:
                 self.exchange(node, self._statistics, {})

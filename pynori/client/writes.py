@@ -82,12 +82,17 @@ def write(
     router: Router, database: str, given: Sequence[Command | dict[str, Any]], checks: dict[str, str] | None = None,
     unique: str = "",
 ) -> list[ReceivedResult]:  # fmt: skip
-    """checks: as of a Transaction; their result may come first. unique: the value of UNIQUE_KEY, if it applies.
+    """Write the commands as one transaction, exactly once, and return their results.
+
+    `checks` maps the ids of documents that must be unchanged to their change vectors; a result for them may precede the
+    others. `unique` names the unique fields that the write was checked for, and is sent as UNIQUE_KEY.
 
     Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
     """
     # A dict is any other command of a batch, as it is sent. Only its request id can tell what became of it.
-    commands: list[Any] = [_marked(with_whole_id(each)) if isinstance(each, Command) else each for each in given]
+    commands: list[Any] = [
+        _marked(with_whole_id(command)) if isinstance(command, Command) else command for command in given
+    ]
     known, send = router.known_versions(), partial(_send, router, database, checks, unique)
     can_be_read = not (checks and any(checks.values()))  # no document shows that another was unchanged
     for _ in range(limits.WRITE_TRIES_MAX + 1):
@@ -115,9 +120,13 @@ def _replicas_query(router: Router) -> str:
 def _recovered(
     router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send | None
 ) -> list[ReceivedResult] | None:
-    """The results of a lost write. None: it is not stored, and never will be. send: None if documents cannot tell."""
+    """Find out what became of a write whose response was lost, and return its results.
+
+    None means that it is not stored and never will be. `known` covers versions that existed before the write. `send`
+    sends commands again; it is None if reading the documents cannot reveal the outcome.
+    """
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
-    can_be_read = all(isinstance(each, Command) and not each.id.endswith("/") for each in commands)
+    can_be_read = all(isinstance(command, Command) and not command.id.endswith("/") for command in commands)
     while True:
         for node in sorted(router.nodes, key=lambda node: ((node is lost.node) == lost.is_pending, node.has_failed)):
             outcome = _outcome(router, database, node, lost.request_id) if lost.request_id else UNKNOWN
@@ -141,6 +150,7 @@ def _recovered(
 
 
 def _outcome(router: Router, database: str, node: Node, request_id: str) -> str:
+    """Ask a node whether the write with this request id is stored. Return UNKNOWN if it does not say."""
     call = Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
     try:
         reply = node.send(call, min(router.options.timeout_ms, limits.NODE_CONNECT_MS))
@@ -153,12 +163,12 @@ def _outcome(router: Router, database: str, node: Node, request_id: str) -> str:
 
 
 def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] | None:
-    """The first results, from a node that has them."""
+    """Repeat the request at a node that has its results, and return them; None if that fails."""
     with suppress(NoAnswer):
         reply = router.exchange(node, lost.call, {})
         if reply.status < 300:
             return _results(router, node, reply)
-        if isinstance(error := reply.error(), TimeoutExpired):  # they were too large to keep
+        if isinstance(error := reply.error(), TimeoutExpired):  # the results were too large for the node to keep
             lost.request_id, lost.reason = "", str(error)
     return None
 
@@ -166,7 +176,7 @@ def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] |
 def _by_documents(
     router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send
 ) -> list[ReceivedResult] | None:
-    """The results, if the documents show the write or allow it to be sent again."""
+    """Return the results if the documents show the write, or if it can safely be sent again; otherwise None."""
     for _ in range(limits.WRITE_TRIES_MAX):
         # In this order, a first try that arrives meanwhile is either shown or makes the next one fail.
         again = None if lost.is_pending or lost.is_stored else _guarded(router, database, commands, known)
@@ -176,14 +186,18 @@ def _by_documents(
         try:
             return send(again)
         except _Lost as second:
-            lost.request_id, lost.is_pending = "", second.is_pending  # the first id does not speak for both
+            # The first request id says nothing about the second try.
+            lost.request_id, lost.is_pending = "", second.is_pending
         except ConcurrencyError:
             continue
     return None
 
 
 def _guarded(router: Router, database: str, commands: list[Command], known: Counts) -> list[Command] | None:
-    """The commands in a form that fails if they were written. None: a document may be newer than their first try."""
+    """Return the commands with expected change vectors, so that they fail if the first try was stored.
+
+    Return None if a document may be newer than the first try.
+    """
     if any(each.expected for each in commands):
         return commands
     ids = msgspec.json.encode([each.id for each in commands])
@@ -206,6 +220,7 @@ def _guarded(router: Router, database: str, commands: list[Command], known: Coun
 
 
 def _marked(command: Command) -> Command:
+    """Add a random `@write-id` to a put that expects a change vector, so that it can be recognised when stored."""
     if command.body is None or command.expected is None or command.is_generated:
         return command
     body = with_metadata(command.body, WRITE_ID, _random_bytes(8).hex())
@@ -219,7 +234,7 @@ def _send(
 
     If the load is so high that every request id expires on its way, the last try is sent without one.
     """
-    shapes = [_shape(each) if isinstance(each, Command) else each for each in commands]
+    shapes = [_shape(command) if isinstance(command, Command) else command for command in commands]
     first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
     body = msgspec.json.encode({"Commands": first + shapes})
     path, more = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
@@ -252,8 +267,8 @@ def _send(
 
 
 def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
-    results = [_result(each) for each in _decode(reply.body)["Results"]]
-    router.note_written(node, (each.change_vector for each in results))
+    results = [_result(result) for result in _decode(reply.body)["Results"]]
+    router.note_written(node, (result.change_vector for result in results))
     return results
 
 

@@ -48,7 +48,7 @@ class Limit(NamedTuple):
 
     name: str  # in limits.py
     bounds: str  # what it counts or measures
-    beyond: str  # what to do about it
+    beyond: str  # the advice: what a user can do on reaching the limit
 
 
 LIMITS: dict[str, tuple[Limit, ...]] = {
@@ -256,11 +256,11 @@ def page() -> str:
 
 
 def explained(message: str) -> str:
-    """The message of an error, with the value and the way out of each limit that it names, where it lacks them."""
+    """Add to an error message the value and the advice of each limit that it names, unless it has them already."""
     for name in re.findall(r"\b[A-Z_]{6,}\b", message):
         if name not in WAYS_OUT:
             continue
-        if not any(each in message for each in (f"{name} (", value_of(name), str(getattr(limits, name)))):
+        if not any(spelling in message for spelling in (f"{name} (", value_of(name), str(getattr(limits, name)))):
             message = message.replace(name, f"{name} = {value_of(name)}", 1)
         if WAYS_OUT[name] not in message:
             message = f"{message.removesuffix('.')}. {WAYS_OUT[name]}"

@@ -31,7 +31,7 @@ class Documents(Workload):
     def clients(self, round: Round) -> list[Callable[[], None]]:
         self._clients = [_Client(number, self.nodes, round) for number in range(CLIENTS)]
         self._stories = Stories(self.nodes, round)
-        return [self._stories.run, *(each.run for each in self._clients)]
+        return [self._stories.run, *(client.run for client in self._clients)]
 
     def checks(self, round: Round) -> Iterator[Check]:
         history = [each for client in self._clients for each in client.history]
@@ -40,7 +40,8 @@ class Documents(Workload):
         yield Check("replicas are equal, item by item", len(self.nodes.holders), unequal)
         writes = [each for client in self._clients for each in client.writes if not round.is_forgotten(each)]
         versions = self._versions(1, round)
-        # Without a version it was deleted; a deletion that did not know of the write would have been a conflict.
+        # A document without a version was deleted. That loses no write: a deletion that had not seen the write would
+        # have caused a conflict.
         lost = [
             f"{each} is in none of {covering}"
             for each in writes
@@ -52,14 +53,15 @@ class Documents(Workload):
         yield from self._stories.checks()
 
     def _unequal(self, round: Round) -> list[str]:
+        """Return the differences between the replicas; the list is empty if they are equal."""
         states = [self._versions(node, round) for node in self.nodes.holders]
         if any(each != states[0] for each in states):
             return [f"the instances differ: {states}"]
-        found = self.nodes.ask(1, "POST", f"/admin/databases/verify?name={DATABASE}", timeout_s=120)
-        return [str(each) for each in (*found["Differences"], *found["NotCompared"].items())]
+        verification = self.nodes.ask(1, "POST", f"/admin/databases/verify?name={DATABASE}", timeout_s=120)
+        return [str(each) for each in (*verification["Differences"], *verification["NotCompared"].items())]
 
     def _versions(self, node: int, round: Round) -> dict[str, list[tuple[str, Any]]]:
-        """Change vector and content of all versions, by id."""
+        """Return, by id, the change vector and value of each version that a node has. A conflict has several."""
         versions: dict[str, list[tuple[str, Any]]] = {}
         for id in (f"docs/{round.number}/{number}" for number in range(IDS)):
             try:
@@ -68,17 +70,19 @@ class Documents(Workload):
             except RequestFailed as failure:
                 if failure.status not in (404, 409):
                     raise
-                found = self.nodes.ask(node, "GET", f"{PATH}/replication/conflicts?docId={id}")["Results"]
-                versions[id] = sorted((each["ChangeVector"], (each["Doc"] or {}).get("n")) for each in found)
+                conflicts = self.nodes.ask(node, "GET", f"{PATH}/replication/conflicts?docId={id}")["Results"]
+                versions[id] = sorted(
+                    (conflict["ChangeVector"], (conflict["Doc"] or {}).get("n")) for conflict in conflicts
+                )
         return versions
 
 
 class _Client:
-    """One request after the other."""
+    """A client that sends one random request at a time, and records the outcomes."""
 
     def __init__(self, number: int, nodes: Nodes, round: Round) -> None:
         self.history: list[Operation] = []
-        self.writes: list[Observation] = []  # that were acknowledged, with their change vectors
+        self.writes: list[Observation] = []  # the acknowledged puts; each value is a change vector
         self._number = number
         self._round = round
         self._random = round.random_for(f"documents/{number}")
@@ -100,13 +104,13 @@ class _Client:
     def _read(self, node: int, unused: str) -> None:
         key, begin = self._key(), time.monotonic()
         try:
-            found = self._ask(node, "GET", f"{PATH}/cmpxchg?key={key}")["Results"]
+            results = self._ask(node, "GET", f"{PATH}/cmpxchg?key={key}")["Results"]
         except RequestFailed as failure:
             if failure.status != 404:
                 raise
-            found = []
-        index = self._known[key] = found[0]["Index"] if found and found[0] else 0
-        value = found[0]["Value"]["Object"] if index else None
+            results = []
+        index = self._known[key] = results[0]["Index"] if results and results[0] else 0
+        value = results[0]["Value"]["Object"] if index else None
         self.history.append(Operation(self._number, "read", key, begin, time.monotonic(), value, index=index))
 
     def _write(self, node: int, value: str) -> None:
@@ -117,7 +121,7 @@ class _Client:
         except FAILURES as failure:
             if not (
                 isinstance(failure, RequestFailed) and failure.status == 503
-            ):  # which promises that it had no effect
+            ):  # a 503 promises that the write had no effect
                 self.history.append(Operation(self._number, "write", key, begin, NEVER, value, expected))
             return
         self._known[key] = index = done["Index"]

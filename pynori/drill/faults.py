@@ -35,11 +35,11 @@ class Fault(NamedTuple):
     kind: str
     victims: tuple[int, ...]
     seconds: float
-    variant: int
+    variant: int  # 0 to 3: selects a form of the fault, such as the delay of a slow link
 
 
 def plan(kinds: Sequence[str], members: Sequence[int], random: Random) -> list[Fault]:
-    """Each kind once. It depends on the seed alone."""
+    """Return one fault of each kind, in random order. The plan depends only on the seed of `random`."""
     fixed = {
         "full-disk": SMALL_DISK_NODE,
         "old-copy": FORGETFUL_NODE,
@@ -59,7 +59,7 @@ def plan(kinds: Sequence[str], members: Sequence[int], random: Random) -> list[F
 
 
 def obstacle(kind: str, node_count: int) -> str:
-    """Why this machine cannot make a fault; "": it can."""
+    """Return why a kind of fault cannot be injected here, or "" if it can."""
     if node_count < 3 and kind not in OF_ONE_NODE:
         return "it needs three nodes"
     if kind == "clock" and _faketime() is None:
@@ -79,7 +79,7 @@ def _faketime() -> Path | None:
 
 
 class Faults:
-    """Make it before the nodes start. With "full-disk", the process must have a mount namespace of its own."""
+    """Injects faults. Create it before the nodes start. For "full-disk", the process needs its own mount namespace."""
 
     def __init__(self, nodes: Nodes, kinds: Sequence[str]) -> None:
         self._nodes = nodes
@@ -105,7 +105,7 @@ class Faults:
                 )
 
     def close(self) -> None:
-        """After the nodes have ended. The files of the small disk are kept beside the others."""
+        """Unmount the small disk, and keep its files beside the other nodes'. Call this after the nodes have ended."""
         if self._has_mount:
             shutil.copytree(place := self._nodes.directory(SMALL_DISK_NODE), kept := place.with_suffix(".kept"))
             subprocess.run(["umount", "--lazy", place], check=True)
@@ -176,7 +176,10 @@ class Faults:
 
     @contextlib.contextmanager
     def _full_disk(self, fault: Fault) -> Iterator[None]:
-        """Another program takes all the space; in half of the cases also the reserve that the node then frees."""
+        """Fill the small disk with a file.
+
+        Odd variants keep filling, and so also take the reserve that the node frees.
+        """
         ballast = self._nodes.directory(SMALL_DISK_NODE) / "ballast"
         with ballast.open("wb", 0) as file:
             for _ in range(1 + fault.variant % 2 * 10):
@@ -199,7 +202,10 @@ class Faults:
 
     @contextlib.contextmanager
     def _clone(self, fault: Fault) -> Iterator[None]:
-        """A server on a copy of a node's files must end, or be refused by the others if its original is slow."""
+        """Start a second server on a copy of a node's files.
+
+        It must exit or, if the original is slow, be refused by the other nodes.
+        """
         nodes = self._nodes
         copy = self._copy_files(fault, nodes.directory(nodes.clone))
         process = nodes.spawn(nodes.clone, named_as=CLONED_NODE)
@@ -223,7 +229,10 @@ class Faults:
 
     @contextlib.contextmanager
     def _old_copy(self, fault: Fault) -> Iterator[None]:
-        """The copy takes the place of the folder, or is written over its files. The node may come up cut off."""
+        """Copy a node's files, and later restart the node from that old copy.
+
+        Odd variants replace the folder, and even ones overwrite its files. In variants 2 and 3 the node starts cut off.
+        """
         nodes, folder = self._nodes, self._nodes.directory(FORGETFUL_NODE)
         copy = self._copy_files(fault, folder.with_name("copy"))
         yield

@@ -17,7 +17,7 @@ from pynori.drill.key_history import ABSENT, Call
 
 TRIES_MAX = 12
 
-Version = tuple[int, int]
+Version = tuple[int, int]  # the Raft term and index of a write
 
 
 class Request(NamedTuple):
@@ -44,7 +44,9 @@ class Clients:
         self.history: list[Call] = []
         self.counts: Counter[str] = Counter()
         first = random.randrange(10**9)  # the keys of an earlier run would not be absent
-        self.keys = [b"%s/%d" % (b"mixed" if each % 3 else b"exchanged", first + each) for each in range(key_count)]
+        self.keys = [
+            b"%s/%d" % (b"mixed" if number % 3 else b"exchanged", first + number) for number in range(key_count)
+        ]
         self.is_stopping = False
         self.now = now
         self._send = send
@@ -52,7 +54,7 @@ class Clients:
         self._written = 0
 
     async def work(self, pause_s: float) -> None:
-        """One client, until `is_stopping`."""
+        """Run one client until `is_stopping` is set. `pause_s` is the mean pause between its requests."""
         known: dict[bytes, Version] = {}
         while not self.is_stopping:
             key = self._random.choice(self.keys)
@@ -73,6 +75,7 @@ class Clients:
         return Request("put", key, token.encode(), known if kind == "put if" else None, token)
 
     async def perform(self, request: Request, send: Send | None = None) -> Reply | None:
+        """Send a request, retrying a write, and record it in the history. Return None if no response came."""
         begin, expected = self.now(), None if request.if_match is None else request.if_match[1]
         for _ in range(1 if request.kind == "get" else TRIES_MAX):
             reply = await (send or self._send)(request)
@@ -92,7 +95,7 @@ class Clients:
         return None
 
     def note_snapshot(self, begin: float, held: dict[bytes, tuple[bytes, int]]) -> None:
-        """A snapshot of all shards has read every key once. held: value and index by key."""
+        """Record a snapshot of all shards as one read of every key. `held` maps its keys to their value and index."""
         for key in self.keys:
             value, index = held.get(key, (None, ABSENT))
             self.history.append(Call("get", key, begin, self.now(), value, None, index))

@@ -53,6 +53,7 @@ class Keys(Workload):
         return [lambda: self.nodes.thread.run(work()), take_snapshots]
 
     def _snapshot(self, node: int, round: Round) -> None:
+        """Take a snapshot of all shards through a node, and add its contents to the history as reads."""
         begin, body = time.monotonic(), {"LocalSettings": {"FolderPath": str(self.nodes.folder / "snapshots")}}
         ask = partial(self.nodes.ask, node, timeout_s=TIMEOUT_S)
         path = f"/operations/state?id={ask('POST', '/admin/shards/snapshot', body)['OperationId']}"
@@ -83,7 +84,7 @@ class Keys(Workload):
 
 
 async def send(channel: Channel, request: Request, timeout_s: float = TIMEOUT_S) -> Reply | None:
-    """One try, without routing. Raises: OperationFailed for an internal error of the server."""
+    """Send a request once, to one node; return None if it fails. An internal server error raises OperationFailed."""
     key, if_match = request.key, None if request.if_match is None else Version(*request.if_match)
     try:
         if request.kind == "get":

@@ -52,7 +52,10 @@ class Nodes:
         return self.folder / f"node{node}"
 
     def _free_ports(self) -> int:
-        """Below those that the kernel gives to callers, so that none is taken while its node is down."""
+        """Return the first of three consecutive ports that are free at every node's address.
+
+        They are below the kernel's ephemeral range, so that no client takes one while its node is down.
+        """
         for port in Random().sample(range(10_000, 32_000), 100):
             self._port = port
             try:
@@ -112,18 +115,18 @@ class Nodes:
         self.relays.cuts.clear()
         self.signal(self.processes, signal.SIGCONT)
         self.signal(self.processes, signal.SIGTERM)
-        found = []
+        problems = []
         for node, process in self.processes.items():
             try:
                 if code := process.wait(WAIT_S):
-                    found.append(f"node {node} ended with exit code {code}")
+                    problems.append(f"node {node} ended with exit code {code}")
             except subprocess.TimeoutExpired:
-                found.append(f"node {node} does not stop on SIGTERM")
+                problems.append(f"node {node} does not stop on SIGTERM")
                 continue
             damage = find_damage(self.directory(node))
             if damage is not None:
-                found.append(f"the files of node {node} are not sound: {damage}")
-        return found
+                problems.append(f"the files of node {node} are not sound: {damage}")
+        return problems
 
     def close(self) -> None:
         self.kill(*self.processes)
@@ -138,14 +141,17 @@ class Nodes:
         await asyncio.gather(*others, return_exceptions=True)
 
     def memory_bytes(self, node: int) -> int:
-        """Without the pages of mapped files, which the kernel may take back."""
+        """Return a node's anonymous memory.
+
+        The pages of mapped files do not count, since the kernel may reclaim them.
+        """
         lines = Path(f"/proc/{self.processes[node].pid}/status").read_text().splitlines()
         return sum(int(line.split()[1]) * 1_024 for line in lines if line.startswith("RssAnon:"))
 
     # ------------------------------------------------------------ requests
 
     def ask(self, node: int, method: str, path: str, body: object = None, timeout_s: float = 20.0) -> Any:
-        """One try, on a new connection. Raises: FAILURES."""
+        """Send one request to a node on a new connection, and return the decoded response. Raises: FAILURES."""
         with HttpClient(str(self.address(node)), int(timeout_s * 1_000)) as client:
             return client.call(method, path, body)
 
@@ -170,7 +176,7 @@ class Nodes:
         return str(self.ask(node, "GET", "/cluster/node-info")["NodeTag"])
 
     def unhealthy(self) -> list[str]:
-        """Return what the members report that are not healthy."""
+        """Return a description of each member that does not report itself healthy."""
         states = {node: self.ask(node, "GET", "/health") for node in self.members}
         return [
             f"node {node} stays {state['status']}: {state.get('problems')}"
@@ -185,19 +191,21 @@ class Nodes:
 
     def require(self, what: str, holds: Callable[[], object]) -> None:
         """Wait until something is true. Raises: OperationFailed."""
-        if found := self.settle(lambda: [] if holds() else ["it did not happen in time"]):
-            raise OperationFailed(f"expected that {what}, but {found[0]}")
+        if problems := self.settle(lambda: [] if holds() else ["it did not happen in time"]):
+            raise OperationFailed(f"expected that {what}, but {problems[0]}")
 
     def settle(self, problems: Callable[[], list[str]]) -> list[str]:
         """Wait until there are no problems. Returns those that are left after WAIT_S, or at once if a node has died."""
         until = time.monotonic() + WAIT_S
         while True:
-            if ended := [(node, each.returncode) for node, each in self.processes.items() if each.poll() is not None]:
+            if ended := [
+                (node, process.returncode) for node, process in self.processes.items() if process.poll() is not None
+            ]:
                 return [f"node {node} has ended by itself with exit code {code}" for node, code in ended]
             try:
-                found = problems()
+                remaining = problems()
             except FAILURES as error:
-                found = [f"a request fails: {error}"]
-            if not found or time.monotonic() > until:
-                return found
+                remaining = [f"a request fails: {error}"]
+            if not remaining or time.monotonic() > until:
+                return remaining
             time.sleep(0.2)

@@ -37,8 +37,8 @@ class Peaks(Workload):
                     "@metadata": {"@collection": "Loads"},
                 }
                 puts = [
-                    {"Type": "PUT", "Id": f"loads/{first + each}", "Document": document}
-                    for each in range(BATCH_DOCUMENTS)
+                    {"Type": "PUT", "Id": f"loads/{first + offset}", "Document": document}
+                    for offset in range(BATCH_DOCUMENTS)
                 ]
                 with contextlib.suppress(*FAILURES):
                     self.nodes.ask(node, "POST", f"{PATH}/bulk_docs", {"Commands": puts}, PEAK_S)
@@ -54,8 +54,8 @@ class Peaks(Workload):
             return stored, self.nodes.ask(node, "POST", f"{PATH}/queries", query)["TotalResults"]
 
         def unequal() -> list[str]:
-            found = [count for node in self.nodes.holders for count in counts(node)]
-            return [f"the nodes have these numbers of documents and index entries: {found}"] * (len(set(found)) > 1)
+            totals = [count for node in self.nodes.holders for count in counts(node)]
+            return [f"the nodes have these numbers of documents and index entries: {totals}"] * (len(set(totals)) > 1)
 
         problems = self.nodes.settle(unequal)
         yield Check("replicas and indexes catch up after peaks", 0 if problems else counts(1)[0], problems)

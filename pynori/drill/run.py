@@ -38,10 +38,10 @@ class Outcome:
     memory: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))  # bytes by node, after each round
 
     def note(self, workload: str, checks: Iterable[Check]) -> None:
-        for each in checks:
-            self.checked[workload, each.claim] += each.checked
-            if each.problems:
-                self.problems.setdefault((workload, each.claim), []).extend(each.problems)
+        for check in checks:
+            self.checked[workload, check.claim] += check.checked
+            if check.problems:
+                self.problems.setdefault((workload, check.claim), []).extend(check.problems)
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +85,11 @@ class Drill:
         self, round: Round, nodes: Nodes, faults: Faults, workloads: dict[str, Workload], outcome: Outcome
     ) -> None:
         clients, random = (
-            [each for workload in workloads.values() for each in workload.clients(round)],
+            [client for workload in workloads.values() for client in workload.clients(round)],
             round.random_for("faults"),
         )
         with ThreadPoolExecutor(len(clients)) as pool:
-            running = [pool.submit(each) for each in clients]
+            running = [pool.submit(client) for client in clients]
             try:
                 time.sleep(QUIET_S)
                 for fault in plan(self.faults, nodes.members, random):
@@ -101,8 +101,8 @@ class Drill:
                 time.sleep(QUIET_S)
             finally:
                 round.stop.set()
-        for each in running:
-            each.result()
+        for client in running:
+            client.result()
         outcome.note(
             "nodes",
             [Check("nodes become healthy by themselves", len(nodes.members), nodes.settle(nodes.unhealthy))],
@@ -114,11 +114,14 @@ class Drill:
 
 
 def memory_growth(memory: dict[int, list[int]]) -> list[str]:
-    """Compares the last third of the rounds with the middle one. In the first, caches fill."""
-    found = []
+    """Describe the nodes whose memory has grown from the middle third of the rounds to the last third.
+
+    The first third is ignored, because caches fill in it.
+    """
+    problems = []
     for node, sizes in memory.items():
         third = len(sizes) // 3
         before, after = statistics.median(sizes[-2 * third : -third]), statistics.median(sizes[-third:])
         if after > before * MEMORY_GROWTH_MAX + MEMORY_NOISE_BYTES:
-            found.append(f"node {node} has grown from {before / MIB:.0f} MB to {after / MIB:.0f} MB")
-    return found
+            problems.append(f"node {node} has grown from {before / MIB:.0f} MB to {after / MIB:.0f} MB")
+    return problems

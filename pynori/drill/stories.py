@@ -32,7 +32,7 @@ class Stories:
     def __init__(self, nodes: Nodes, round: Round) -> None:
         self._edits: list[Observation] = []  # the value of `n`; None: deleted
         self._leases: list[Observation] = []
-        self._payments: list[Observation] = []  # whether the client has learnt that it is stored
+        self._payments: list[Observation] = []  # the value says whether the payment was acknowledged
         self._random = round.random_for("stories")
         self._nodes = nodes
         self._round = round
@@ -96,13 +96,13 @@ class Stories:
                 observation.end, observation.value = time.monotonic(), True
 
     def checks(self) -> Iterator[Check]:
-        """Once the members are equal."""
+        """Check how the scenarios have ended. Call this only after the replicas have become equal."""
         for claim, observations in (
             ("an edit survives a concurrent counter or attachment", self._edits),
             ("a document does not expire early", self._leases),
         ):
             kept = [each for each in observations if not self._round.is_forgotten(each)]
-            wrong = [f"{each}: found {found}" for each in kept if (found := self._field(each.id)) != each.value]
+            wrong = [f"{each}: found {actual}" for each in kept if (actual := self._field(each.id)) != each.value]
             yield Check(claim, len(kept), wrong)
         wrong = []
         for observation in self._payments:
@@ -115,6 +115,7 @@ class Stories:
         yield Check("a repeated request is applied once", len(self._payments), wrong)
 
     def _field(self, id: str) -> object:
+        """Return the field `n` of a document on node 1: None if the document is missing, or the text of an error."""
         try:
             return self._ask(1, "GET", f"/docs?id={id}", None, 20)["Results"][0]["n"]
         except RequestFailed as failure:

@@ -84,10 +84,11 @@ class Subscriptions(Workload):
         yield Check("every last version is processed", 2 * len(last), missed)
 
     def _stored(self, node: int, round: Round) -> dict[str, str]:
-        found = self.nodes.ask(node, "GET", f"{PATH}/docs?startsWith=tasks/{round.number}/&pageSize={DOCUMENTS}")
-        return {each["@metadata"]["@id"]: str(each["n"]) for each in found["Results"]}
+        response = self.nodes.ask(node, "GET", f"{PATH}/docs?startsWith=tasks/{round.number}/&pageSize={DOCUMENTS}")
+        return {document["@metadata"]["@id"]: str(document["n"]) for document in response["Results"]}
 
     def _missed(self, name: str, last: dict[str, str], round: Round) -> list[str]:
+        """Describe the last versions, and the deletions, that the workers of a subscription have not processed."""
         lines = map(str.split, self._file(name).read_text().split("\n"))
         done = {
             (words[0], words[1]) for words in lines if len(words) == 3 and words[0].startswith(f"tasks/{round.number}/")
@@ -97,13 +98,16 @@ class Subscriptions(Workload):
         return [f"subscription '{name}' has missed {each}" for each in sorted({*last.items(), *gone} - done)]
 
     def close(self) -> None:
-        for each in self._workers:
-            each.kill()
-            each.wait()
+        for worker in self._workers:
+            worker.kill()
+            worker.wait()
 
 
 def work(name: str, file: Path, urls: list[str]) -> None:
-    """Note what each batch has before it is acknowledged. A line that a kill has cut lacks its full stop."""
+    """Run a worker that appends a line for each item to `file`, before its batch is acknowledged.
+
+    A line is the id, the value and a full stop, so a line that a kill has cut short can be recognised.
+    """
     parent = os.getppid()
     while os.getppid() == parent:
         with contextlib.suppress(Unavailable), pynori.open(urls, create=False) as db, file.open("ab", 0) as notes:

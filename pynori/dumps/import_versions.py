@@ -29,7 +29,11 @@ _ODD_DATABASE_ID = re.compile(r"(?<=-)[A-Za-z0-9+/]{21}(?![AQgw])[A-Za-z0-9+/]")
 
 
 def _vector_of(text: str) -> str:
-    """A sharded database writes two vectors, of which the second is the version. RavenDB takes any id of 22 letters."""
+    """Convert a dump's change vector to the form that this database accepts.
+
+    A sharded database writes two vectors joined by `|`, of which the second is the version. RavenDB takes any 22
+    characters as a database id, so ids are rewritten as canonical base64.
+    """
     return _ODD_DATABASE_ID.sub(
         lambda id: base64.b64encode(base64.b64decode(id[0] + "=="))[:22].decode(), text.rpartition("|")[2]
     )
@@ -40,7 +44,10 @@ def _write_of(kind: str, what: str, item: bytes) -> Write:
 
 
 class VersionImport:
-    """`flush_revisions` ends their section, and `flush_conflicts` the import."""
+    """Stores the revisions, conflicts and tombstones of one dump.
+
+    Call `flush_revisions` at the end of the revisions' section, and `flush_conflicts` at the end of the import.
+    """
 
     def __init__(self, writes: Writes, contents: ContentImport) -> None:
         self._writes = writes
@@ -48,10 +55,11 @@ class VersionImport:
         self._revisions: list[tuple[str, bytes]] = []  # ids and items of the next frame
         self._revisions_bytes = 0
         self._begun: set[str] = set()  # ids in conflict of which one version is stored
-        self._rivals: list[Write] = []
+        self._rivals: list[Write] = []  # the other versions of those ids, which wait for `flush_conflicts`
         self._conflicts_bytes = 0
 
     def _takes(self, kind: str, text: bytes, collection: str | None) -> bool:
+        """Count an item as read, and return whether the options include its collection."""
         self._writes.result.count(kind, 1, len(text))
         is_taken = collection is None or self._writes.options.has_collection(collection)
         self._writes.result.skip(kind, not is_taken)
@@ -85,14 +93,18 @@ class VersionImport:
             self._writes.add(Write("RevisionDocuments", "revisions", partial(add_items, items=items), each))
 
     def add_conflict(self, text: bytes) -> None:
-        """A document in conflict takes no counters and series. So all versions but one wait until those are stored."""
+        """Store or queue one version of a document in conflict.
+
+        A document in conflict accepts no counters or time series. So only its first version is stored now, and the
+        others wait until those have been imported.
+        """
         version = decoded(text, ConflictVersion)
         collection = version.collection or "@empty"
         if not self._takes("Conflicts", text, collection):
             return
         json = None if bytes(version.doc) == b"null" else bytes(version.doc)
-        for each in (json and metadata_of(json).attachments) or ():
-            what = f"attachment '{each.name}' of '{version.id}'"
+        for attachment in (json and metadata_of(json).attachments) or ():
+            what = f"attachment '{attachment.name}' of '{version.id}'"
             self._writes.result.leave_out("Conflicts", what, "a dump lacks the attachments of documents in conflict")
         ticks = moment_ticks(version.last_modified, "'LastModified'")
         with closing(self._writes.database.snapshot()) as snapshot:
@@ -158,11 +170,12 @@ class VersionImport:
             return None
         if tombstone.type == "Counter":
             return counter_command(id, [(CounterAction.DELETE, rest[0], 0)])
-        # One that was replaced leaves a tombstone too, with the hash and the type that it had.
-        found = find_attachment(snapshot, id, rest[1]) if rest[0] == "d" and len(rest) == 4 else None
-        if found is None or [found.content.hash, lower(found.content_type)] != rest[2:]:
+        # A replaced attachment leaves a tombstone too, so delete only one with the tombstone's hash and content type.
+        # The key of a document's attachment is id, "d", name, hash, type.
+        attachment = find_attachment(snapshot, id, rest[1]) if rest[0] == "d" and len(rest) == 4 else None
+        if attachment is None or [attachment.content.hash, lower(attachment.content_type)] != rest[2:]:
             return None
-        return delete_attachment(id, found.name)
+        return delete_attachment(id, attachment.name)
 
     def _revision_removal(self, revision: StreamItem) -> ExtensionCommand:
         if not self._writes.options.is_admin:

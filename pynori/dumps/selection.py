@@ -35,6 +35,7 @@ class Selection:
             self._plain_calls = PlainCalls(self._scripts, self._program, b"{}")
 
     def takes(self, metadata: Metadata) -> bool:
+        """Return whether the options include a document, given that it may be expired, artificial or archived."""
         options = self._options
         if not options.include_expired and isinstance(metadata.expires, str):
             ticks = ticks_of_due_date(metadata.expires)
@@ -45,7 +46,10 @@ class Selection:
         )
 
     def transformed(self, documents: Sequence[tuple[Metadata, bytes]]) -> Iterator[tuple[Metadata, bytes | None]]:
-        """Each document as the script leaves it; None: it has thrown 'skip'. Raises: JavaScriptError."""
+        """Yield each document as the script leaves it, or None for it if the script throws 'skip'.
+
+        Raises JavaScriptError if the script fails.
+        """
         if not self._options.script:
             yield from documents
             return

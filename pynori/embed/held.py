@@ -83,7 +83,7 @@ class Held(Backend):
         self._unique: Rules | None = None if directory else {}  # None: not read yet
         self._unique_writes: UniqueWriter | None = None
         self._queries: EmbeddedQueries | None = None
-        self._sleepers: set[Callable[[], object]] = set()  # each is called once, after the next commit
+        self._sleepers: set[Callable[[], object]] = set()  # callbacks, each called once after the next commit
         if self._directory is not None and (self._directory / CONFIGURATION).exists():
             try:
                 self.parts()
@@ -133,7 +133,7 @@ class Held(Backend):
             if self._parts is not None:
                 self._parts.close()
                 self._parts = self._queries = None
-        with contextlib.suppress(PynoriError):  # the numbers stay unused then
+        with contextlib.suppress(PynoriError):  # on failure, the reserved id numbers stay unused
             self._ids.give_back()
 
     def database_id(self) -> str:
@@ -146,6 +146,8 @@ class Held(Backend):
         return self._reader.get(id)
 
     def reader(self, kept: object) -> Callable[[str], StoredDocument | None]:
+        """Return the engine's own `get` method, which keeps `kept` alive for as long as it is referenced."""
+
         def translate(error: EngineError, _: object = kept) -> PynoriError:
             return from_engine(error)
 
@@ -158,9 +160,9 @@ class Held(Backend):
     @with_our_errors
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
         return [
-            self._reader.load(list(each.ids), list(each.includes)).body if isinstance(each, Load)
-            else self._answer(each.body)
-            for each in questions
+            self._reader.load(list(question.ids), list(question.includes)).body if isinstance(question, Load)
+            else self._answer(question.body)
+            for question in questions
         ]  # fmt: skip
 
     def _answer(self, body: bytes) -> bytes:
@@ -178,13 +180,13 @@ class Held(Backend):
 
     @with_our_errors
     def snapshot(self) -> DocumentSnapshot:
-        made = DocumentSnapshot(self.store)
+        snapshot = DocumentSnapshot(self.store)
         with self._lock:
             if not self._closing:
-                self._snapshots.add(made)
-                return made
-        made.close()  # `close` has its list of snapshots already
-        return made
+                self._snapshots.add(snapshot)
+                return snapshot
+        snapshot.close()  # `close` has its list of snapshots already
+        return snapshot
 
     @property
     def change_vector(self) -> str:
@@ -311,7 +313,7 @@ class Held(Backend):
 
     @with_our_errors
     def checkpoint(self) -> None:
-        """Wait for older reads for as long as the option `timeout` says. The engine itself gives up sooner."""
+        """Make a checkpoint, retrying until the option `timeout` has passed while older reads prevent it."""
         clock = SystemClock()
         end_ms = clock.monotonic_ms() + self._options.timeout_ms
         while True:
@@ -353,7 +355,10 @@ class Held(Backend):
         return rules
 
     def _read_unique(self) -> Rules:
-        """Without the query service, and in most folders without an import."""
+        """Read the unique fields from the index definitions, without starting the query service.
+
+        Most folders have none, and then no further module is imported.
+        """
         if self._queries is None and not self._may_declare_unique():
             return {}
         from pynori.api.unique import rules_of
@@ -420,7 +425,7 @@ class Held(Backend):
         return back_up(self, self._directory, self.key, order).path
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
-        """Make a call while the files of an index do not change. False: no sound index has them."""
+        """Make a call while the files of an index do not change. Return False if no healthy index has those files."""
         with self._loading:
             if (queries := self._queries) is None:
                 call()

@@ -81,7 +81,7 @@ class EmbeddedParts:
         async with contextlib.AsyncExitStack() as opened:
             self.database = database = Database(store, directory, name, chosen, self.clock, writer)
             opened.push_async_callback(database.close)
-            await database.tombstones.stop()  # `changes` and `watch` may begin anywhere
+            await database.tombstones.stop()  # keep all tombstones: `changes` and `watch` may start at any etag
             self.parts = Parts(database, Host(self.clock, ClockWatch(self.clock)))
             opened.push_async_callback(self.cancel_calls)
             opened.push_async_callback(self.parts.close)
@@ -160,11 +160,11 @@ class EmbeddedParts:
     # ---- the configuration
 
     def configuration(self, field: str) -> dict[str, Any] | None:
-        """A field of CONFIGURATIONS, as a server's record has it. None: it is not set."""
+        """Return a copy of one of the CONFIGURATIONS, in the form of a server's record, or None if it is not set."""
         return copy.deepcopy(self._record.get(field))
 
     def configure(self, field: str, value: Mapping[str, Any]) -> None:
-        """Set such a field. It is durable, and holds for later writes. Raises: InvalidArgument, OperationFailed."""
+        """Durably set one of the CONFIGURATIONS, for all later writes. Raises: InvalidArgument, OperationFailed."""
         if field not in CONFIGURATIONS:
             raise InvalidArgument(f"the field must be one of {', '.join(CONFIGURATIONS)}, got {field!r:.60}")
         checked, directory = CONFIGURATIONS[field](value), self.database.directory
@@ -194,7 +194,7 @@ class EmbeddedParts:
     # ---- subscriptions
 
     def workers(self) -> FolderWorkers:
-        """On the loop. The first call adds the subscriptions to the parts; a folder keeps all tombstones anyway."""
+        """Return the subscription workers, starting the subscriptions at the first call. Call it on the event loop."""
         if self._workers is None:
             from pynori.cluster.commands.subscriptions import RECORD_FIELD
             from pynori.embed.subscriptions import FolderStore, FolderWorkers
@@ -228,7 +228,10 @@ class EmbeddedParts:
     # ---- commits, in both directions
 
     def _tell_parts(self) -> None:
-        """Let them read what is new, and again a while after the next write. A query wakes its index itself."""
+        """Wake the background parts to read new writes, and arrange to do so again shortly after the next write.
+
+        A query does not wait for this: it wakes its index itself.
+        """
         if not self.is_closed:
             self._after_commit(self._tell_parts_soon)
             self.database.note_commit()
@@ -241,7 +244,7 @@ class EmbeddedParts:
             loop.call_soon_threadsafe(loop.call_later, delay_ms / 1_000, self._tell_parts)
 
     def _tell_program(self) -> None:
-        """Wake its watches, for a part may have written."""
+        """Wake the program's watches if the last etag has changed, since a background part may have written."""
         if (etag := self.database.last_etag) != self._announced_etag:
             self._announced_etag = etag
             self._committed()

@@ -25,7 +25,7 @@ COLUMN_MAX: Final = (1 << LINE_SHIFT) - 1
 
 
 def position_of(line: int, column: int) -> int:
-    """Line and column, both from 1, as one number."""
+    """Pack a line and a column, both counted from 1, into one number."""
     return (min(line, (1 << 20) - 1) << LINE_SHIFT) | min(column, COLUMN_MAX)
 
 
@@ -57,7 +57,10 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """`source.name`; missing when there is none. every: an array gives the list of its items' members."""
+    """`source.name`, which is missing if there is no such member.
+
+    With `every`, an array gives the list of its items' members.
+    """
 
     source: Expression
     name: str
@@ -262,7 +265,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """One after the other; the value is that of the last."""
+    """Evaluates its items in order, and has the value of the last."""
 
     items: tuple[Expression, ...]
     position: int = field(default=0, compare=False)
@@ -270,7 +273,7 @@ class Block:
 
 @dataclass(frozen=True, slots=True)
 class Assign:
-    """Give a variable of a routine another value, which is the value of this too."""
+    """Assigns a value to a variable of a routine, and has that value."""
 
     name: str
     value: Expression
@@ -279,7 +282,7 @@ class Assign:
 
 @dataclass(frozen=True, slots=True)
 class Repeat:
-    """The body again and again, until it jumps."""
+    """Evaluates the body repeatedly, until a Jump leaves it."""
 
     body: Expression
     position: int = field(default=0, compare=False)
@@ -330,7 +333,7 @@ class Invoke:
 
 @dataclass(frozen=True, slots=True)
 class Let:
-    """Bind a value, go on."""
+    """Binds a value to a name, and continues with the next stage."""
 
     name: str
     value: Expression
@@ -349,7 +352,7 @@ class Filter:
 
 @dataclass(frozen=True, slots=True)
 class Each:
-    """Go on once for each item; index_name: of its position, "" for none."""
+    """Runs the next stage once for each item, bound to `name`. Its position is bound to `index_name`, unless ""."""
 
     name: str
     source: Expression
@@ -360,7 +363,7 @@ class Each:
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """An entry with these fields."""
+    """Emits an index entry with these fields."""
 
     fields: tuple[tuple[str, Expression], ...]
     position: int = field(default=0, compare=False)

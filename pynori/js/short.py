@@ -12,7 +12,7 @@ stops it. So a program runs in a child process unless all of this holds:
   that search when the values are long after all.
 - It has no regular expression, no BigInt, and nothing else that this module does not know.
 
-The rule reads tokens. It may refuse a harmless program, which costs that program the way to a child.
+The rule reads tokens. It may refuse a harmless program, which then merely runs in a child process.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Final
 from pynori.js.engine import Program
 from pynori.limits import SCRIPT_SHORT_SOURCE_SIZE_MAX
 
-# Given by prelude.js; of arrays; of texts; of numbers and objects; of dates.
+# The functions that a short program may call: those of prelude.js, then of arrays, strings, numbers, objects, dates.
 _CALLS = """
     id getMetadata load loadPath put del output log include createField createSpatialField boost lastModified archived
     attachmentsFor counterNamesFor timeSeriesNamesFor map groupBy aggregate startsWith endsWith
@@ -45,7 +45,7 @@ _REFUSED = """
 """
 CALLS: Final = frozenset(_CALLS.split())
 REFUSED: Final = frozenset(_REFUSED.split())
-HEADS: Final = frozenset(["if", "switch", "catch"])  # their parentheses stand before a block
+HEADS: Final = frozenset(["if", "switch", "catch"])  # keywords whose parentheses are followed by a block
 VALUES_FOLLOW: Final = frozenset(["return", "typeof", "in", "of", "case", "throw", "delete", "void", "new", "else"])
 PUNCTUATION: Final = frozenset("{}()[];,<>+-*/%&|^!~?:=.")
 
@@ -66,9 +66,10 @@ def is_short(program: Program) -> bool:
 
 
 def _is_short_source(source: str) -> bool:
+    """Return whether one source obeys the rules in this module's docstring, judging by its tokens."""
     if "<!--" in source or "-->" in source:  # comments of old browsers
         return False
-    divides_once = source.count("/") == 1  # an expression has two slashes
+    divides_once = source.count("/") == 1  # a regular expression needs two slashes
     before = ""  # the token before; "text" for a text
     parentheses: list[str] = []  # the word before each open one
     closed = ""  # the word before the parenthesis that was closed last
@@ -77,7 +78,7 @@ def _is_short_source(source: str) -> bool:
         if kind == "space":
             continue
         if kind == "text":
-            if token[0] == "`" and before not in PUNCTUATION:  # a function may stand before it
+            if token[0] == "`" and before not in PUNCTUATION:  # a tagged template calls a function
                 return False
             before = "text"
             continue
@@ -110,7 +111,7 @@ def _is_short_source(source: str) -> bool:
 
 
 def _may_open(before: str) -> bool:
-    """Whether a parenthesis behind this token groups, or calls something that is known."""
+    """Return whether a parenthesis after this token only groups, or calls one of CALLS."""
     if before in CALLS or before in HEADS or before in VALUES_FOLLOW or before == "function":
         return True
     return before == "=>" or before == "" or (before in PUNCTUATION and before not in (")", "]", "}", "."))

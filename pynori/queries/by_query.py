@@ -44,7 +44,7 @@ DETAILS_CLASS = "Raven.Client.Documents.Operations.BulkOperationResult+{}Details
 
 @dataclass(frozen=True, slots=True)
 class ByQueryOptions:
-    """Options of the operation. operations_max: documents a second; 0: no limit."""
+    """The options of the operation. `operations_max` limits the documents per second; 0 means no limit."""
 
     allow_stale: bool = False
     details: bool = False
@@ -114,16 +114,19 @@ def _require_documents(planned: PlannedQuery) -> None:
 
 
 async def batches_of(execution: Execution, size: int, threads: QueryThreads, job: jobs.Job) -> AsyncIterator[list[str]]:
-    """The ids of the results. They are read ahead: while the query is open, no written page can leave memory."""
+    """Yield the ids of the results in batches.
+
+    They are read ahead so that the query can close early: while it is open, no written page can leave memory.
+    """
     ids = execution.ids()
     has_more = True
     while has_more:
-        ahead: list[bytes] = []  # JSON, which is a fifth of the strings
+        ahead: list[bytes] = []  # kept as JSON, which takes a fifth of the memory of Python strings
         size_bytes = 0
         while has_more and size_bytes < BY_QUERY_AHEAD_SIZE_BYTES:
-            found = await threads.run(lambda: take(ids, BY_QUERY_BATCH), job)
-            has_more = len(found) == BY_QUERY_BATCH
-            ahead.append(encode(found))
+            next_ids = await threads.run(lambda: take(ids, BY_QUERY_BATCH), job)
+            has_more = len(next_ids) == BY_QUERY_BATCH
+            ahead.append(encode(next_ids))
             size_bytes += len(ahead[-1])
         if not has_more:
             job.brake_with(None)
@@ -138,13 +141,13 @@ def take(ids: Iterator[str], count: int = BY_QUERY_BATCH) -> list[str]:
 
 
 async def keep_pace(count: int, operations_max: int, passed_ms: float) -> None:
-    """Wait until the batch has taken as long as the wished rate allows."""
+    """Sleep until a batch of `count` documents has taken as long as `operations_max` per second requires."""
     if operations_max:
         await asyncio.sleep(max(0.0, count / operations_max - passed_ms / 1_000))
 
 
 def deletion(database: Database) -> Work:
-    """Delete documents."""
+    """Return the Work that deletes a batch of documents."""
     kind = DETAILS_CLASS.format("Delete")
 
     async def work(ids: list[str]) -> list[dict[str, Any]]:
@@ -189,7 +192,10 @@ def patching(
 
 
 class _Patching:
-    """The work of a patch. following: the ids of the next call, which a plain script prepares beside the writer."""
+    """The Work that patches a batch of documents.
+
+    `run` sets `following` to the ids of the next batch, so that they can be prepared while this one is written.
+    """
 
     def __init__(self, database: Database, script: PatchScript, threads: QueryThreads | None, details: bool) -> None:
         self._database = database
@@ -241,6 +247,7 @@ class _Patching:
         return await self._one_by_one(part.ids, job)
 
     async def _one_by_one(self, ids: Sequence[str], job: jobs.Job | None) -> Sequence[object]:
+        """Patch documents with one command each, halving the batch whenever it exceeds a limit."""
         try:
             return await self._database.patches.submit([PatchCommand(id, self._script) for id in ids], job)
         except LimitExceeded:

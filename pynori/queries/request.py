@@ -35,7 +35,7 @@ class ProjectionBehavior(Enum):
 
 @dataclass(frozen=True, slots=True)
 class QueryRequest:
-    """One query. Of its page and the `limit` of its text, the later start and the smaller size hold."""
+    """One query. If both its page and its text's `limit` are set, the later start and the smaller size apply."""
 
     text: str
     parameters: Mapping[str, Any] = field(default_factory=dict)
@@ -50,7 +50,8 @@ class QueryRequest:
     time_series_names: bool = False
     streams: bool = False  # the answer is one of /streams/queries
     patches: bool = False  # the `update` of the text is carried out
-    written: Mapping[str, msgspec.Raw] = field(default_factory=dict)  # parameters whose digits a float may have lost
+    # The original JSON of the parameters whose digits a float may have lost.
+    written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False  # conditions compare those digits too
     trace_id: str = ""  # of the caller, for the slow-query log
 
@@ -75,7 +76,7 @@ _encode: Callable[[QueryRequest], bytes] = msgspec.json.Encoder().encode
 
 
 def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
-    """The index query object of a request's body. json: its text, which has all digits of the parameters."""
+    """Build a QueryRequest from a decoded body. `json` is the body's text, which keeps all digits of the parameters."""
     text = body.get("Query")
     if not isinstance(text, str) or not text.strip():
         raise InvalidQuery("the request body must have 'Query', a non-empty string")
@@ -118,9 +119,9 @@ def names_passed_on(text: str) -> set[str]:
 
 
 def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bool) -> dict[str, msgspec.Raw]:
-    """The JSON of the parameters that may hold decimals, and that a projection or a patch may pass on.
+    """Return the original JSON of the parameters that may hold decimals and that a projection or a patch may use.
 
-    is_exact: also of those in conditions.
+    With `is_exact`, the parameters of conditions are included too.
     """
     names = [name for name, value in parameters.items() if isinstance(value, float | list | dict)]
     if not names or not json:

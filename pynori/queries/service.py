@@ -52,7 +52,7 @@ _VARIES_EACH_TIME: Final = re.compile(
     r"\b(?:now|random|randomUUID|getRandomValues\w*|Date)\s*\(|\bnew\s+Date\b|\b(?:Math|Date)\s*\[", re.IGNORECASE
 )
 _VARIES_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
-# These fields of a request go into its etag by themselves. `etag_seed` covers the others, which are its options.
+# These fields of a request are passed to `result_etag` directly. `etag_seed` covers the others, its options.
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
 _IN_NO_ETAG: Final = ("time_series_names",)  # Node's client always asks for them, and shares prepared queries
 _options_of = attrgetter(
@@ -204,7 +204,7 @@ class PlannedQuery:
         projector: Projector | None = None
         highlights: Highlightings | None = None
         if view is None:
-            found = without_index(self.plan, documents, self.plan.matched_page)
+            matches = without_index(self.plan, documents, self.plan.matched_page)
         else:
             is_of_documents = query.select is None or is_intersection(query)
             drops_duplicates = is_of_documents and not request.skip_duplicate_checking and request.debug != "entries"
@@ -220,9 +220,9 @@ class PlannedQuery:
             )
             with span(self._timings, "Match"):
                 if selects_by_terms(query):
-                    found, projector = through_terms(indexed)
+                    matches, projector = through_terms(indexed)
                 else:
-                    found = indexed.found(self.plan.matched_page)
+                    matches = indexed.found(self.plan.matched_page)
             if request.debug == "entries":
                 projector = RawEntries(view.snapshot)
             if included(indexed.plan.query, "highlight"):
@@ -236,7 +236,7 @@ class PlannedQuery:
         filter = None if query.filter is None else Filter(query, self.values, documents, scripts)
         return Execution(
             self.plan,
-            found,
+            matches,
             projector or projector_of(query, sources),
             facts,
             documents,

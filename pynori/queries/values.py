@@ -56,7 +56,7 @@ class Values:
         raise InvalidQuery(f"expected a value at position {getattr(expression, 'position', 0)}")
 
     def json_of(self, expression: Expression) -> bytes:
-        """The same as JSON, in which the numbers of a parameter have all their digits."""
+        """Return the value of an expression as JSON, in which the numbers of a parameter keep all their digits."""
         written = self.written.get(expression.name) if isinstance(expression, Parameter) else None
         return msgspec.json.encode(self.of(expression) if written is None else written)
 
@@ -69,15 +69,15 @@ class Values:
 
     def scalars(self, expressions: Sequence[Expression]) -> list[Scalar]:
         """Several values. Arrays among them give their items, nested ones too."""
-        found: list[Scalar] = []
-        waiting = [self.of(each) for each in reversed(expressions)]
+        scalars: list[Scalar] = []
+        waiting = [self.of(expression) for expression in reversed(expressions)]
         while waiting:
             value = waiting.pop()
             if isinstance(value, list):
                 waiting.extend(reversed(value))
             else:
-                found.append(check_scalar(value))
-        return found
+                scalars.append(check_scalar(value))
+        return scalars
 
     def text(self, expression: Expression, what: str) -> str:
         value = self.of(expression)
@@ -94,7 +94,7 @@ class Values:
         return value
 
     def count(self, expression: Expression, what: str) -> int | None:
-        """A number that is not negative, as of `limit`; None for null."""
+        """Return a value that must be a non-negative integer, as in `limit`, or None for null."""
         value = self.of(expression)
         if value is None:
             return None

@@ -54,12 +54,12 @@ class Destination:
 
     @property
     def owner(self) -> str:
-        """Under which name the receiver holds tombstones. Two tasks may have one name, and hold their own."""
+        """The name under which tombstones are kept for this receiver. It has the task's id, as names may repeat."""
         return owner_of(self.name) if self.is_internal else f"external replication {self.name} ({self.task_id})"
 
 
 def owner_of(tag: str) -> str:
-    """Under which name another instance of the database holds tombstones."""
+    """Return the name under which tombstones are kept for another instance of the database."""
     return f"replication to {tag}"
 
 
@@ -113,7 +113,7 @@ class OutgoingLink:
         await asyncio.wait({self._task})
 
     def pause(self, reason: str) -> None:
-        """Stop sending for a reason, or go on, for "". Tombstones are kept for the receiver meanwhile."""
+        """Stop sending, or resume if `reason` is empty. Tombstones are kept for the receiver meanwhile."""
         if reason != self._pause:
             self._pause = reason
             if reason:
@@ -133,7 +133,7 @@ class OutgoingLink:
 
     @property
     def lasting_failure(self) -> str:
-        """Why it has not worked for a while, even if it connects now and then; "": it works, or is paused."""
+        """The reason why the link has kept failing, even if it connects briefly; "" if it works or is paused."""
         now = self._loop.time()
         if self._failing is None or self._pause or now >= self._settled_at:
             return ""
@@ -218,11 +218,14 @@ class OutgoingLink:
         await forks.forget_trust(self._database, trusted, self.destination.name)
 
     async def _follow_back(self, start: Accepted) -> None:
-        """A receiver that was set back needs tombstones that it had accepted. The next hello says which are gone."""
+        """If the receiver was rolled back, hold tombstones from its earlier position and reconnect.
+
+        It needs tombstones again that it had accepted. The next hello tells it which of them are gone.
+        """
         if start.position < self.accepted:
             self.accepted = start.position
             self._database.tombstones.hold(self._owner, start.position)
-            await self._database.tombstones.purge()  # one that is on its way ends before it
+            await self._database.tombstones.purge()  # waits for any purge that is already running
             raise ChannelClosed(f"the receiver has gone back to etag {start.position}")
 
     async def _next_of(self, received: list[Message]) -> Message:
@@ -261,18 +264,22 @@ class OutgoingLink:
     async def _read(self, channel: Channel, sender: Sender) -> None:
         database = self._database
         if database.last_etag - sender.position <= limits.REPLICATION_STEP_ITEMS:
-            found = self._items(sender, limits.REPLICATION_STEP_ITEMS)
+            outgoing = self._items(sender, limits.REPLICATION_STEP_ITEMS)
         else:
-            found = await self._loop.run_in_executor(None, self._items, sender, limits.REPLICATION_BATCH_ITEMS_MAX)
-        if found.waiting_ticks:
-            self._delay.hold(found.waiting_ticks, database.last_etag)
-        if found.contents:
-            await send_contents(database.contents, found.contents, partial(self._ask, channel))
+            outgoing = await self._loop.run_in_executor(None, self._items, sender, limits.REPLICATION_BATCH_ITEMS_MAX)
+        if outgoing.waiting_ticks:
+            self._delay.hold(outgoing.waiting_ticks, database.last_etag)
+        if outgoing.contents:
+            await send_contents(database.contents, outgoing.contents, partial(self._ask, channel))
         batch = sender.read(
-            found.items, found.last_etag, found.vector if found.ended else "", found.frame, self._loop.time()
+            outgoing.items,
+            outgoing.last_etag,
+            outgoing.vector if outgoing.ended else "",
+            outgoing.frame,
+            self._loop.time(),
         )
         if batch is not None:
-            self.sent_items += found.items
+            self.sent_items += outgoing.items
             await self._send(channel, batch)
 
     def _items(self, sender: Sender, items_max: int) -> Outgoing:
@@ -287,9 +294,9 @@ class OutgoingLink:
         if self._connection.takes_receipts:
             with closing(self._database.snapshot()) as snapshot:
                 read = partial(receipts.outgoing, snapshot, self.sent, batch.position)
-                found = await gil.run(batch.position - self.sent > limits.REPLICATION_STEP_ITEMS, read)
-            if found:
-                await self._send_message(channel, messages.RECEIPTS, found)
+                new_receipts = await gil.run(batch.position - self.sent > limits.REPLICATION_STEP_ITEMS, read)
+            if new_receipts:
+                await self._send_message(channel, messages.RECEIPTS, new_receipts)
         self.sent = batch.position
         self.sent_batches += 1
         await self._send_message(channel, messages.BATCH, messages.encode_batch(batch))
@@ -319,6 +326,7 @@ class OutgoingLink:
             timer.cancel()
 
     def _note(self, sender: Sender) -> None:
+        """Record the position that the receiver has accepted, which releases the tombstones up to it."""
         self.accepted = sender.accepted
         self._lineage.confirm(sender.accepted)
         self._database.tombstones.hold(self._owner, sender.accepted)
@@ -336,7 +344,7 @@ class _Connection:
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
         self.is_extended = False  # the receiver knows extensions
-        self.frame_version = 2  # the latest that it reads then
+        self.frame_version = 2  # the newest format of frames that it reads, if `is_extended`
         self.takes_receipts = False
         self._changed = changed
 

@@ -70,7 +70,7 @@ class Sender:
         self._vector = ""  # of this database, at the last `next_step`
 
     def next_step(self, vector: str, last_etag: int, now: float) -> Step:
-        """vector, last_etag: of this database; the caller reads the vector first.
+        """Return what to do next, given this database's change vector and last etag. Read the vector first.
 
         Commits go on meanwhile. A vector that is read after the etag may count an item that was not sent. The receiver
         would believe the vector and ignore that item when it comes.
@@ -90,9 +90,9 @@ class Sender:
         return Step.WAIT
 
     def read(self, items: int, last_etag: int, vector: str, frame: bytes, now: float) -> ReplicationBatch | None:
-        """The batch for items that were read; None when the receiver needs none of them.
+        """Advance past the items that were read, and return their batch; None if the receiver needs none of them.
 
-        vector: of this database, if the stream ends with these items; else "".
+        `vector` is this database's change vector if no further items follow, and otherwise "".
         """
         self.position = last_etag
         return self._record_batch(vector, frame, now) if items else None

@@ -41,7 +41,7 @@ class Path:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The properties that it means first: a name in quotes keeps its dots."""
+        """The property names to try first in a document. A name in quotes keeps its dots."""
         return (self.text,) if self.quoted else self.written or self.parts
 
     @property
@@ -398,23 +398,23 @@ def children(expression: Expression) -> tuple[Expression, ...]:
 
 
 def with_children(expression: Expression, change: Callable[[Expression], Expression]) -> Expression:
-    """The expression in which a function has changed those directly below it."""
-    made = tuple(map(change, children(expression)))
+    """Return a copy of an expression with `change` applied to each of its direct children."""
+    new_children = tuple(map(change, children(expression)))
     match expression:
         case Call():
-            return replace(expression, arguments=made)
+            return replace(expression, arguments=new_children)
         case Comparison():
-            return replace(expression, left=made[0], right=made[1])
+            return replace(expression, left=new_children[0], right=new_children[1])
         case And() | Or():
-            return replace(expression, operands=made)
+            return replace(expression, operands=new_children)
         case Not():
-            return replace(expression, operand=made[0])
+            return replace(expression, operand=new_children[0])
         case Named():
-            return replace(expression, expression=made[0])
+            return replace(expression, expression=new_children[0])
         case Between():
-            return replace(expression, value=made[0], low=made[1], high=made[2])
+            return replace(expression, value=new_children[0], low=new_children[1], high=new_children[2])
         case In():
-            return replace(expression, value=made[0], options=made[1:])
+            return replace(expression, value=new_children[0], options=new_children[1:])
     return expression
 
 

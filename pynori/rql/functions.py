@@ -21,7 +21,10 @@ from pynori.vectors.values import EMBEDDINGS
 
 
 class Role(Enum):
-    """What a call may be; the value completes "name() is not". The comment says who answers."""
+    """A position in which a function may be called. The value completes the error "name() is not ...".
+
+    The comment of each role names the files that implement it.
+    """
 
     CONDITION = "a condition"  # queries/match: matcher.py, fulltext.py, places.py, vectors.py
     FILTER = "a condition of filter"  # rql/lower.py
@@ -53,16 +56,16 @@ class Argument(Enum):
     HIGHLIGHTED = auto()  # a field of words, with what highlighting needs
     SUGGESTED = auto()  # a field with what suggestions need
     PLACE = auto()  # a field with places, or the paths that one is made of
-    DISTANT = auto()  # as PLACE; a field that holds no places orders nothing
+    DISTANT = auto()  # as PLACE, for order by distance; a field without locations leaves the order as it is
     SHAPE = auto()
     VECTORS = auto()  # a field with vectors, or with texts that become vectors
     QUESTION = auto()  # the vectors, texts or documents to compare with
     FACET = auto()  # a field, a range, an aggregation or options
-    OTHER = auto()  # for whoever answers the function
+    OTHER = auto()  # interpreted by the function's implementation
 
 
 class Function(msgspec.Struct, frozen=True):
-    """One function. takes: its arguments in words, for errors.
+    """One RQL function. `takes` describes its arguments in words, for error messages.
 
     optional: how many of the last arguments may be left out. repeats: the last one may come any number of times.
     """

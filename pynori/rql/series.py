@@ -48,6 +48,7 @@ class TimeSeriesParser:
 
     def __init__(self, parser: ConditionParser) -> None:
         self.parser = parser
+        # The arguments for TimeSeriesQuery so far. The keys "between" and "group" only mark those clauses as seen.
         self.found: dict[str, Any] = {}
 
     def body(self) -> TimeSeriesQuery:
@@ -103,7 +104,7 @@ class TimeSeriesParser:
         self.found["where"] = self.parser.boolean(self.parser.condition())
 
     def _group(self) -> None:
-        """`by 1h, tag`, `by '7 days' with interpolation(linear)`."""
+        """Parse the rest of a `group` clause: `by 1h, tag` or `by '7 days' with interpolation(linear)`."""
         parser = self.parser
         parser.expect_word("by")
         keys: list[Expression] = [self._group_key(first=True)]
@@ -160,11 +161,11 @@ class TimeSeriesParser:
             spelt = tokens.unquote(token_text)
         elif kind == NUMBER and parser.tokens[index + 1][0] == NAME:
             spelt = f"{token_text} {parser.tokens[index + 1][1]}"
-        found = duration(spelt, start)
-        if found is None:
+        parsed = duration(spelt, start)
+        if parsed is None:
             raise parser.failed("a duration like 1h, 7 days, '1 month'", index)
         parser.index += 1 if kind == STRING else 2
-        return found
+        return parsed
 
 
 _CLAUSES: Final = frozenset(("between", "first", "last", "load", "where", "group", "select", "scale", "offset"))

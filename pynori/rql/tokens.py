@@ -110,7 +110,7 @@ def _joined(match: re.Match[str]) -> str:
 
 
 def _unreadable(text: str, position: int) -> InvalidQuery:
-    """The error for what no token begins with, where it stands: behind the blanks and comments before it."""
+    """Return the error for text that starts no token. Its position is after any blanks and comments."""
     position = _behind_blanks(text, position)
     character = text[position]
     if text.startswith("/*", position):
@@ -122,7 +122,7 @@ def _unreadable(text: str, position: int) -> InvalidQuery:
 
 # ---------------------------------------------------------------- JavaScript
 
-# What may stand between two brackets of a script without being looked into.
+# The tokens of JavaScript, as far as they matter for finding the end of a script.
 _SCRIPT = re.compile(
     r"(?P<blank>\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)"
     r"|(?P<string>'(?:[^'\\\n]++|\\.)*'|\"(?:[^\"\\\n]++|\\.)*\")"
@@ -144,7 +144,7 @@ _BEFORE_REGULAR_EXPRESSION = frozenset(
 
 
 def script_end(text: str, start: int) -> int:
-    """The index behind the bracket that closes the one at `start`.
+    """Return the index after the bracket that closes the one at `start`.
 
     Strings, comments, regular expressions and template literals are passed over as JavaScript reads them.
     """
@@ -202,7 +202,10 @@ def _wanted(open_brackets: list[tuple[str, int]]) -> str:
 
 
 def _template_end(text: str, position: int, open_brackets: list[tuple[str, int]]) -> tuple[int, bool]:
-    """Go on inside the innermost template literal: the index behind its end (and true), or behind its next `${`."""
+    """Scan on in the innermost template literal.
+
+    Return the index after its end and True, or the index after its next `${` and False.
+    """
     match = _TEMPLATE.match(text, position)
     assert match is not None
     position = match.end()

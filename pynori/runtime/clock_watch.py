@@ -40,7 +40,7 @@ class ClockWatch:
     def set_nodes(self, tags: Collection[str], voters: int) -> None:
         """Set the tags of the other nodes, and the number of voters of which a majority decides."""
         self._tags, self._needed = tags, min(len(tags), voters // 2)
-        self._others = {tag: each for tag, each in self._others.items() if tag in tags}
+        self._others = {tag: reading for tag, reading in self._others.items() if tag in tags}
 
     def reading(self) -> Reading:
         self._look()
@@ -48,7 +48,7 @@ class ClockWatch:
         return Reading(self._latest + elapsed_ms, self._steady + elapsed_ms)
 
     def hear(self, tag: str, reading: Reading | None) -> None:
-        """A message of another node has just arrived."""
+        """Record the clock reading in a message that has just arrived from another node."""
         if tag in self._tags:
             elapsed_ms = self._elapsed_ms()
             self._others[tag] = reading and Reading(reading.now_ms - elapsed_ms, reading.steady_ms - elapsed_ms)
@@ -56,10 +56,10 @@ class ClockWatch:
     def differences_ms(self) -> dict[str, float]:
         """By tag, how far the clock of each other node is ahead of this one."""
         own = self._offset()
-        return {tag: each.now_ms - own for tag, each in sorted(self._others.items()) if each is not None}
+        return {tag: reading.now_ms - own for tag, reading in sorted(self._others.items()) if reading is not None}
 
     def doubt(self) -> str:
-        """Why nothing may be deleted by the time of day now; "": it may."""
+        """Return why the clock cannot be trusted for deleting data now, or "" if it can."""
         self._look()
         if len(self._others) < self._needed:
             return NOT_COMPARED
@@ -71,7 +71,7 @@ class ClockWatch:
         return ""
 
     def is_ahead_by(self, limit_ms: float) -> bool:
-        """Whether the time of day is further ahead of this node's steady time, or of the other nodes."""
+        """Return whether the clock is more than `limit_ms` ahead of this node's steady time or of the other nodes."""
         return max(self._ahead_ms() or 0, self._latest - self._steady) > limit_ms
 
     def date_margin_ms(self) -> int | None:
@@ -86,7 +86,7 @@ class ClockWatch:
         return 2 * limits.REPORT_MS - round(ahead_ms)
 
     def outvoted_nodes(self) -> frozenset[str]:
-        """The other nodes that have to doubt their clocks, by what all have told."""
+        """Return the other nodes whose clocks differ from the steady time of most of the rest."""
         reported = {tag: each for tag, each in self._others.items() if each is not None}
 
         def is_outvoted(tag: str) -> bool:
@@ -101,16 +101,21 @@ class ClockWatch:
         Of two in the middle the later one counts, so that a single clock that is behind sets no other one back.
         """
         self._look()
-        times = sorted((self._latest, *(each.now_ms for each in self._others.values() if each is not None)))
+        times = sorted((self._latest, *(reading.now_ms for reading in self._others.values() if reading is not None)))
         return self._latest - times[len(times) // 2] if len(times) > 1 else None
 
     def _outvoted_by(self) -> dict[str, float]:
         """The nodes that differ from this one, each with how far this one is ahead; empty if they are a minority."""
-        ahead = {tag: self._latest - each.steady_ms for tag, each in sorted(self._others.items()) if each is not None}
+        ahead = {
+            tag: self._latest - reading.steady_ms
+            for tag, reading in sorted(self._others.items())
+            if reading is not None
+        }
         differing = {tag: by_ms for tag, by_ms in ahead.items() if abs(by_ms) > limits.CLOCK_SKEW_MS_MAX}
         return differing if 2 * len(differing) > len(ahead) else {}
 
     def _look(self) -> None:
+        """Read the clock and note a jump. The steady time follows it if the step is small, confirmed or old enough."""
         offset, elapsed_ms = self._offset(), self._elapsed_ms()
         if abs(offset - self._latest) > limits.CLOCK_JUMP_MS_MAX:
             self._jumped_ms = elapsed_ms
@@ -124,12 +129,12 @@ class ClockWatch:
         return self._clock.now().timestamp() * 1_000 - self._elapsed_ms()
 
     def _elapsed_ms(self) -> float:
-        """A machine that wakes from sleep has made no jump."""
+        """Return the monotonic time plus the time spent suspended, so that waking from sleep is not a jump."""
         return self._clock.monotonic_ms() + (suspended_ms() if isinstance(self._clock, SystemClock) else 0)
 
 
 def distance(ahead_ms: float) -> str:
-    """Such as "3 days ahead of"."""
+    """Describe a difference between clocks in words, such as "3 days ahead of"."""
     return f"{_duration(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'}"
 
 

@@ -34,7 +34,7 @@ from pynori.shards.watches import Watches
 _STOPPING = "the key-value service of this node is stopping"
 _SESSIONS_MAX = 8  # earlier processes of a peer whose frames are still recognised
 _STALL_S_MAX = 2.0  # a node whose disk has taken no entries for longer gives its leads away
-_SWEEP_S_MAX = 1.0  # of a longer pause between two sweeps, the rest is this process's own and not the disk's
+_SWEEP_S_MAX = 1.0  # a longer gap between sweeps is blamed on this process, not on the disk
 
 
 class Control(Callbacks):
@@ -60,7 +60,7 @@ class Control(Callbacks):
         self._sweeps = 0
         self._sweep_s = limits.SHARD_SWEEP_MS / 1_000
         self._sessions: dict[int, dict[int, int]] = {}
-        self._dropped: dict[Peer, None] = {}  # whose entries were dropped
+        self._dropped: dict[Peer, None] = {}  # the peers whose entries were dropped
         self._early: dict[int, dict[tuple[Peer, type], bytes]] = {}  # messages that came before their shard's founders
         self._must_sync_again = False
         self._syncing_s = self._stalled_s = 0.0  # for how long the running sync, and the present stall, have lasted
@@ -154,7 +154,7 @@ class Control(Callbacks):
         self.flags_changed()
 
     def flags_changed(self) -> None:
-        """Work out what this node's frames say of it, and whether writes need a closer look."""
+        """Recompute the health flags that this node sends, and whether the engine must restrict writes."""
         node, engine = self.node, self._engine
         has_failed = node.failure is not None
         is_behind = engine.unsynced_bytes > limits.SHARD_UNSYNCED_SIZE_BYTES_MAX
@@ -192,7 +192,7 @@ class Control(Callbacks):
                 self.roles.spare_followers(group)
 
     def meet(self, peer: Peer, session: int) -> None:
-        """A frame comes from another process of a peer than the last."""
+        """Switch to another session of a peer, because a frame has come from a different process than the last one."""
         sessions = self._sessions.setdefault(peer.id, {})
         sessions[peer.session] = peer.seen
         peer.session, peer.seen = session, sessions.pop(session, session)
@@ -285,7 +285,10 @@ class Control(Callbacks):
         return not self.node.placement.founders[shard] and shard not in self.replicas.records
 
     def take_early(self) -> None:
-        """Other nodes may have heard of the founders a moment earlier, and should not have to ask again."""
+        """Process the messages that arrived before their shard's founders were known here, and that now are.
+
+        Other nodes may hear of the founders a moment earlier, and should not have to ask again.
+        """
         for shard in [each for each in self._early if not self._is_unknown(each)]:
             for (peer, _), data in self._early.pop(shard).items():
                 self.take_message(peer, shard, data)
@@ -300,7 +303,7 @@ class Control(Callbacks):
     # ------------------------------------------------------------ peers
 
     def lose(self, peer: Peer) -> None:
-        """Take a peer for dead, until it echoes a frame."""
+        """Mark a peer as down until it echoes a frame, and look for new leaders for the groups that it led."""
         node = self.node
         if peer.is_down:
             return
@@ -315,7 +318,7 @@ class Control(Callbacks):
         self.wake()
 
     def _forget_leader(self, peer: Peer) -> None:
-        """A new process leads nothing."""
+        """Forget that a peer leads any shard, because it has restarted."""
         node = self.node
         node.hints = {shard: hint for shard, hint in node.hints.items() if hint.leader != peer.id}
         for group in list(node.groups.values()):
@@ -403,7 +406,10 @@ class Control(Callbacks):
             self._sweep_groups(now, {peer.id for peer in down if now - node.changed_at[peer.id] > node.election_s})
 
     def _sweep_groups(self, now: float, lost: set[int]) -> None:
-        """What looks at every open group. lost: nodes that have been down for longer than an election takes."""
+        """Do the periodic work that visits every open group.
+
+        `lost` holds the nodes that have been down for longer than an election takes.
+        """
         node, led = self.node, self.node.led()
         for group in led:
             if group.reads:
@@ -420,6 +426,10 @@ class Control(Callbacks):
             log.error("shards", f"truncating a log has failed: {error}")
 
     def _read_wall(self) -> None:
+        """Update the engine's offset from the loop's time to the time of day.
+
+        It is 0 while the clock is not trusted.
+        """
         node, engine = self.node, self._engine
         wall_ms, was_known = node.wall_ms(), bool(engine.wall_offset)
         engine.wall_offset = wall_ms - int(node.loop.time() * 1_000) if wall_ms else 0
@@ -441,7 +451,7 @@ class Control(Callbacks):
         return self._syncing_s >= limits.SHARD_SYNC_HANG_MS / 1_000
 
     def _watch_disk(self, elapsed_s: float) -> None:
-        """Take a sync that does not return for a failure, which lasts until it does."""
+        """Track how long syncs and stalls last. A sync that hangs counts as a write failure until it returns."""
         self._syncing_s = self._syncing_s + elapsed_s if self._engine.is_syncing else 0.0
         self._stalled_s = self._stalled_s + elapsed_s if self._engine.is_stalled else 0.0
         if self.is_hanging and self.node.failure is None:

@@ -33,7 +33,7 @@ from pynori.shards.snapshots import Snapshots
 _REQUESTS = (MessageKind.PRE_VOTE, MessageKind.VOTE)
 _RESPONSES = (MessageKind.PRE_VOTE_RESPONSE, MessageKind.VOTE_RESPONSE)
 _PROMISES = (MessageKind.VOTE, MessageKind.VOTE_RESPONSE)  # they wait for the sync of term and vote
-_STEPS_UNASKED_MAX = 8  # of a search for which no call waits
+_STEPS_UNASKED_MAX = 8  # a search for a leader gives up after this many steps if no call waits
 _STEPS_PER_TURN_MAX = 64  # so that frames leave, and other work goes on, while many groups elect
 
 
@@ -84,6 +84,7 @@ class Elections:
                     self._roles.halt(group, error)
 
     def _step(self, group: Group, search: Search, now: float) -> None:
+        """Take one step in the search for a leader: campaign if this node may, and ask other nodes who leads."""
         node, shard = self._node, group.shard
         is_hopeless = group.is_member and not node.has_quorum(group.membership)
         if shard not in self._routing.parked and (is_hopeless or search.steps >= _STEPS_UNASKED_MAX):
@@ -101,9 +102,9 @@ class Elections:
         # The membership that is known here may be old, so in the end every node is asked.
         known = (*node.placement.replicas[shard], *sorted(group.membership.voters), *node.placement.founders[shard])
         everybody = (*known, *sorted(node.placement.nodes)) if search.steps > len(set(known)) else known
-        asked = [each for each in dict.fromkeys(everybody) if each != node.id and node.is_up(each)]
-        for each in asked[:1] if search.steps == 1 else asked:
-            node.tell(node.peer(each), shard, Wake(True))
+        asked = [node_id for node_id in dict.fromkeys(everybody) if node_id != node.id and node.is_up(node_id)]
+        for node_id in asked[:1] if search.steps == 1 else asked:
+            node.tell(node.peer(node_id), shard, Wake(True))
 
     def _may_stand(self, group: Group) -> bool:
         node = self._node
@@ -129,7 +130,10 @@ class Elections:
             node.seek(group, node.rank(group) * node.election_s / 4)
 
     def _bridge(self, peer: Peer, shard: int) -> None:
-        """A node keeps asking for a leader that this one hears: their link is broken. This node reaches both."""
+        """Ask for the lead if a peer keeps looking for a leader that this node hears.
+
+        The link between those two is then broken, while this node reaches both.
+        """
         node, group, now = self._node, self._node.groups.get(shard), self._node.loop.time()
         asker, since = self._asked.get(shard, (0, 0.0))
         if asker != peer.id or now - since > 5 * node.election_s:
@@ -188,7 +192,7 @@ class Elections:
             self._run(group, raft, message)
 
     def take_order(self, group: Group, peer: Peer, term: int) -> bool:
-        """The leader hands over; returns whether this node stands."""
+        """Campaign at once because the leader is handing over. Return whether this node does so."""
         if term != group.term or group.sender is not peer or not self._may_stand(group):
             return False
         self._node.seek(group, self._node.election_s)
@@ -196,6 +200,7 @@ class Elections:
         return True
 
     def _core(self, group: Group) -> RaftState:
+        """Build a temporary Raft core from a group's state, for one vote or campaign."""
         raft = RaftState(self._options, LogView(self._engine, group))
         switch_membership(raft, group.membership)
         raft.term, raft.vote = group.term, group.vote
@@ -206,7 +211,11 @@ class Elections:
         """One step of the core, and what follows from it."""
         node, shard = self._node, group.shard
         step(raft, message)
-        outgoing = [each for each in (*raft.outbox, *raft.durable_outbox) if each.kind in _REQUESTS + _RESPONSES]
+        outgoing = [
+            outgoing_message
+            for outgoing_message in (*raft.outbox, *raft.durable_outbox)
+            if outgoing_message.kind in _REQUESTS + _RESPONSES
+        ]
         raft.outbox, raft.durable_outbox = [], []
         if (raft.term, raft.vote) != (group.term, group.vote):
             self._take_term(group, raft)
@@ -221,9 +230,9 @@ class Elections:
             self._roles.forget_leader(group)
         elif self._campaigns.get(shard) is raft:
             del self._campaigns[shard]
-        if promises := [each for each in outgoing if each.kind in _PROMISES]:
+        if promises := [outgoing_message for outgoing_message in outgoing if outgoing_message.kind in _PROMISES]:
             self._engine.after_sync(lambda: self._send(group, promises))
-        self._send(group, [each for each in outgoing if each.kind not in _PROMISES])
+        self._send(group, [outgoing_message for outgoing_message in outgoing if outgoing_message.kind not in _PROMISES])
 
     def _take_term(self, group: Group, raft: RaftState) -> None:
         node = self._node

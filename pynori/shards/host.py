@@ -26,8 +26,10 @@ class Host:
         self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
         wall_ms: Callable[[], int | None], options: HostOptions | None = None, machine: Machine | None = None,
     ) -> None:  # fmt: skip
-        """wall_ms: the time of day; 0 while it is in doubt, and None until that can be told.
-        machine: in place of the one that `keys` needs.
+        """`wall_ms` returns the time of day: 0 while the clock is not trusted, and None until that is known.
+
+        `machine` replaces the state machine that `keys` needs. Raises CannotStart for the files of another node, and
+        errors of the disk.
 
         Raises: CannotStart for the files of another node, and errors of the disk.
         """
@@ -63,7 +65,10 @@ class Host:
             self._control.lose(self._node.peer(node_id))
 
     def set_alive(self, node_id: int, is_alive: bool) -> None:
-        """What others say of a node. It counts unless this node knows better."""
+        """Take note of what other nodes say of a node.
+
+        It is marked as down only if this node has not heard it lately.
+        """
         node = self._node
         if node_id == node.id or self._control.is_closed:
             return
@@ -118,7 +123,10 @@ class Host:
         self._control.recovery.earlier_shards = terms
 
     def doubt(self, wait_ms: float | None) -> None:
-        """The files may be an old copy. wait_ms: after which they are taken as they are; None: it is certain.
+        """Start the recovery guards, because the files may be an old copy.
+
+        After `wait_ms` the files are trusted anyway; None means that they are certainly old. The placement must be
+        current, since it says whom to ask.
 
         The placement must be current, since it says whom to ask.
         """
@@ -171,7 +179,7 @@ class Host:
         timeout_text: str,
         **wishes: int,
     ) -> None:
-        """Repeat a question about the members, with the wishes that `Node.members` takes, until they have come true."""
+        """Ask for a shard's members, passing `wishes` to `Node.members`, until `is_reached` or the timeout."""
         loop = self._node.loop
         deadline = loop.time() + seconds_of(timeout_ms)
 
@@ -207,43 +215,43 @@ class Host:
         return self._control.is_broken
 
     def leaders(self) -> list[int]:
-        """By shard; 0: none is known."""
+        """Return the id of each shard's leader, or 0 where no live leader is known."""
         node = self._node
         leaders = [node.hint(shard).leader for shard in range(len(self.engine.groups))]
-        return [each if node.is_up(each) else 0 for each in leaders]
+        return [leader if node.is_up(leader) else 0 for leader in leaders]
 
     def status(self) -> list[ShardStatus]:
         """Return the status of each replica on this node that has been used."""
-        node, control, found = self._node, self._control, []
+        node, control, statuses = self._node, self._control, []
         for shard, record in sorted(control.replicas.records.items()):
             group, membership = node.groups.get(shard), control.replicas.membership(shard)
             if not membership.voters:
                 continue
             applied = control.replicas.applied(shard) if group is None else group.applied
-            found.append(ShardStatus(
+            statuses.append(ShardStatus(
                 shard, node.hint(shard).leader, group is not None and group.is_leader, record.term,
                 applied if group is None else group.commit, applied, tuple(record.voters), tuple(record.learners),
                 group is not None, node.has_quorum(membership), shard in control.recovery.guards,
                 node.leader_changes[shard], control.roles.halted.get(shard, ""),
             ))  # fmt: skip
-        return found
+        return statuses
 
     def summary(self) -> Summary:
         """What metrics and health checks need of `status`, without an object for each shard."""
-        node, control, found = self._node, self._control, Summary()
-        found.in_doubt = control.recovery.replicas_in_doubt()
-        found.lost = list(filter(control.recovery.has_lost_majority, found.in_doubt))
+        node, control, summary = self._node, self._control, Summary()
+        summary.in_doubt = control.recovery.replicas_in_doubt()
+        summary.lost = list(filter(control.recovery.has_lost_majority, summary.in_doubt))
         has_quorum = cache(lambda voters: node.has_quorum(Membership(frozenset(voters))))
         for shard, record in control.replicas.records.items():
             group = node.groups.get(shard)
             if not (voters := tuple(record.voters) if group is None else group.membership.voters):
                 continue
-            found.roles["idle" if group is None else "leader" if group.is_leader else "follower"] += 1
+            summary.roles["idle" if group is None else "leader" if group.is_leader else "follower"] += 1
             if not has_quorum(voters):
-                found.without_quorum.append(shard)
+                summary.without_quorum.append(shard)
             if failure := control.roles.halted.get(shard):
-                found.failures[shard] = failure
-        return found
+                summary.failures[shard] = failure
+        return summary
 
     def counters(self) -> dict[str, int]:
         node, engine = self._node, self.engine

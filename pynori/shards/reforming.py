@@ -52,7 +52,7 @@ def copy_replica(source: LsmDisk, target: LsmDisk, shard: int) -> None:
 
 
 def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
-    """A shard without a state here becomes an empty one. All of it is durable when this returns."""
+    """Durably make this node the only voter of these shards. A shard without a state here becomes an empty one."""
     for shard in shards:
         record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
         _make_only_voter(disk, node_id, shard, record, record.term + limits.REFORM_TERM_GAP)
@@ -61,7 +61,9 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
 
 
 def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, tuple[int, list[int]]]) -> None:
-    """Before a host opens. revived: the least term and the replicas of each shard that the cluster has founded again.
+    """Settle this node's old replicas of shards that the cluster has founded again. Call it before a host opens.
+
+    `revived` maps each such shard to its minimum term and its new replicas.
 
     A replica of the old group goes on alone if it is the only one of the new group, and is deleted otherwise. Only here
     is it known whether a node to which a shard was moving has received it, so the shards that start empty are logged.
@@ -90,6 +92,7 @@ def _make_only_voter(disk: LsmDisk, node_id: int, shard: int, record: Record, te
 
 
 def _cancel_changes(disk: LsmDisk, shard: int) -> None:
+    """Turn the membership changes that a replica has not applied into empty entries."""
     progress = disk.get(NODE_STORE, _key(PROGRESS_PREFIX, shard))
     applied = 0 if progress is None else PROGRESS.unpack(progress)[0]
     with closing(disk.scan(_log_store(shard), log_key(applied + 1), b"")) as cursor:
@@ -120,4 +123,5 @@ def _key(prefix: bytes, shard: int) -> bytes:
 
 
 def _log_store(shard: int) -> int:
+    """Return the number of a shard's log store, the first of its three stores."""
     return 1 + 3 * shard

@@ -33,7 +33,7 @@ CellRange: TypeAlias = tuple[str, str]
 
 
 class Touch(IntEnum):
-    """How a cell lies to a shape."""
+    """Whether a cell is outside a shape, on its border, or inside it."""
 
     OUTSIDE = 0
     BORDER = 1
@@ -56,11 +56,11 @@ def terms_of(shape: Shape, bounds: Bounds = WORLD) -> list[str]:
     place = as_point(shape)
     if place is not None:
         return [engine.cell(*place, bounds, LEVELS)]
-    points = [each for each in map(as_point, members(shape)) if each is not None]
+    points = [member for member in map(as_point, members(shape)) if member is not None]
     if points and len(points) == len(members(shape)) and len(points) <= COVER_CELLS_MAX:
-        return sorted({engine.cell(*each, bounds, LEVELS) for each in points})
-    found = cover(shape, bounds, COVER_CELLS_MAX)
-    return sorted((*found.inside, *found.border))
+        return sorted({engine.cell(*member, bounds, LEVELS) for member in points})
+    covering = cover(shape, bounds, COVER_CELLS_MAX)
+    return sorted((*covering.inside, *covering.border))
 
 
 def query_cover(shape: Shape, bounds: Bounds = WORLD) -> Cover:
@@ -75,12 +75,12 @@ def ranges(names: Iterable[str]) -> list[CellRange]:
 
 # ---------------------------------------------------------------- covering
 
-# One part of the shape, of its edges those that may touch the cell, and whether the part is a box.
+# A part of a shape that still matters in a cell: the part, its edges that may touch the cell, and whether it is a box.
 _Alive: TypeAlias = tuple[Figure | Circle, Sequence[Edge], bool]
 
 
 def cover(shape: Shape, bounds: Bounds, cells_max: int) -> Cover:
-    """Quarter the largest cell on the border until there are enough."""
+    """Cover a shape with at most `cells_max` cells, by repeatedly quartering the largest cell on its border."""
     simple = _simple_parts(shape, bounds)
     if simple is not None:
         return Cover(*engine.cover(simple, shape.bounds, bounds, bounds != WORLD, FOREVER, cells_max))
@@ -109,10 +109,10 @@ def cover(shape: Shape, bounds: Bounds, cells_max: int) -> Cover:
 
 def _simple_parts(shape: Shape, bounds: Bounds) -> list[engine.Part] | None:
     """The parts of a shape made of a few circles and boxes, laid out as `_parts` does; None for any other shape."""
-    found: list[engine.Part] = []
+    parts: list[engine.Part] = []
     for part in members(shape):
         if isinstance(part, Circle):
-            found.append((part.x, part.y, part.radius, part.geographic))
+            parts.append((part.x, part.y, part.radius, part.geographic))
         elif not is_box(part):
             return None
         else:
@@ -120,8 +120,8 @@ def _simple_parts(shape: Shape, bounds: Bounds) -> list[engine.Part] | None:
             for shift in (0.0, 360.0, -360.0) if part.geographic else (0.0,):
                 laid = (x_low + shift, y_low, x_high + shift, y_high)
                 if not part.geographic or bounds_meet(laid, bounds):
-                    found.append(laid)
-    return found if len(found) <= SIMPLE_PARTS_MAX else None
+                    parts.append(laid)
+    return parts if len(parts) <= SIMPLE_PARTS_MAX else None
 
 
 def _around(shape: Shape, bounds: Bounds) -> tuple[str, Bounds]:
@@ -139,17 +139,20 @@ def _around(shape: Shape, bounds: Bounds) -> tuple[str, Bounds]:
 
 
 def _parts(shape: Shape, bounds: Bounds) -> list[_Alive]:
-    """The parts of a shape as cells see them: on the sphere shifted by a turn, too, where that reaches the world."""
-    found: list[_Alive] = []
+    """Return the parts of a shape to test cells against.
+
+    On the sphere, copies shifted by 360 degrees are included if they overlap the bounds.
+    """
+    parts: list[_Alive] = []
     for part in members(shape):
         if isinstance(part, Circle):
-            found.append((part, (), False))
+            parts.append((part, (), False))
             continue
         for shift in (0.0, 360.0, -360.0) if part.geographic else (0.0,):
             laid = part.shifted(shift)
             if not part.geographic or bounds_meet(laid.bounds, bounds):
-                found.append((laid, laid.edges, is_box(laid)))
-    return found
+                parts.append((laid, laid.edges, is_box(laid)))
+    return parts
 
 
 def _quarters(cell: Bounds) -> tuple[Bounds, Bounds, Bounds, Bounds]:
@@ -223,7 +226,7 @@ def _edge_meets(edge: Edge, cell: Bounds) -> bool:
 
 
 def _circle_touch(circle: Circle, cell: Bounds) -> Touch:
-    """Exact, but for wide cells: some that lie inside count as lying on the border."""
+    """Classify a cell against a circle. A wide cell that is inside may be reported as on the border."""
     if not circle.geographic:
         return _plane_circle_touch(circle, cell)
     x_low, y_low, x_high, y_high = cell

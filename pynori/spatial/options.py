@@ -17,7 +17,7 @@ from pynori.spatial import wkt
 from pynori.spatial.distance import Units, units_of
 from pynori.spatial.shapes import WORLD, Bounds, Shape, bounding_box, many, point
 
-PLANE: Final[Bounds] = (-(2.0**31), -(2.0**31), 2.0**31, 2.0**31)  # of a plane of which nothing is said
+PLANE: Final[Bounds] = (-(2.0**31), -(2.0**31), 2.0**31, 2.0**31)  # the default bounds of a plane
 STRATEGIES: Final = {"geohashprefixtree": "GeohashPrefixTree", "quadprefixtree": "QuadPrefixTree",
                      "boundingbox": "BoundingBox"}  # fmt: skip
 # Names of coordinates in objects, in lower case.
@@ -26,7 +26,7 @@ _LONGITUDE: Final = ("longitude", "lng", "lon", "long")
 
 
 class SpatialOptions(msgspec.Struct, frozen=True):
-    """Options of a field. bounds: of the cells; shapes outside are found, too, only more slowly."""
+    """The options of a spatial field. The cells divide `bounds`; shapes outside are still found, but more slowly."""
 
     geographic: bool = True
     strategy: str = "GeohashPrefixTree"
@@ -65,8 +65,8 @@ class SpatialOptions(msgspec.Struct, frozen=True):
         if isinstance(value, list | tuple):
             if len(value) == 2 and all(each is None or _is_coordinate(each) for each in value):
                 return None if None in value else self.point(float(value[0]), float(value[1]))
-            found = [shape for shape in map(self._read, value) if shape is not None]
-            return many(found) if found else None
+            shapes = [shape for shape in map(self._read, value) if shape is not None]
+            return many(shapes) if shapes else None
         raise InvalidArgument(f"expected a location or a shape, got {str(value)[:40]!r}")
 
     def _read_object(self, value: Mapping[str, Any]) -> Shape | None:
@@ -103,11 +103,11 @@ def options_from(definition: Mapping[str, Any] | None) -> SpatialOptions:
 
 def _plane_bounds(keys: Mapping[str, Any]) -> Bounds:
     """The bounds that a definition gives. Bounds that say nothing, or cannot be halved, are those of PLANE."""
-    given = [keys.get(name) for name in ("minx", "miny", "maxx", "maxy")]
-    if not all(_is_number(each) for each in given):
+    corners = [keys.get(name) for name in ("minx", "miny", "maxx", "maxy")]
+    if not all(_is_number(number) for number in corners):
         return PLANE
-    x_low, y_low, x_high, y_high = (float(each) for each in given if each is not None)
-    usable = all(math.isfinite(each) and abs(each) <= PLANE[2] for each in (x_low, y_low, x_high, y_high))
+    x_low, y_low, x_high, y_high = (float(number) for number in corners if number is not None)
+    usable = all(math.isfinite(number) and abs(number) <= PLANE[2] for number in (x_low, y_low, x_high, y_high))
     world = (x_low, y_low, x_high, y_high) == WORLD
     return (x_low, y_low, x_high, y_high) if usable and not world and x_low < x_high and y_low < y_high else PLANE
 

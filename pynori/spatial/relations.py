@@ -192,7 +192,10 @@ def edges_meet(one: Edge, other: Edge) -> bool:
 
 
 def _cuts(edge: Edge, against: Edge) -> list[float]:
-    """Where on an edge, from 0 to 1, another one touches it; the other's ends where both lie on a line."""
+    """Return the fractions of `edge`, between 0 and 1, at which the line of `against` crosses it.
+
+    If both lie on one line, return those of the ends of `against`.
+    """
     if not bounds_meet(_edge_bounds(edge), _edge_bounds(against)):
         return []
     one, other = _side(against, edge[0], edge[1]), _side(against, edge[2], edge[3])
@@ -238,12 +241,12 @@ def _circle_fits(circle: Circle, area: Figure) -> bool:
 
 
 def _is_pole(circle: Circle, edge: Edge) -> bool:
-    """An edge along a pole bounds nothing: it is one place."""
+    """Return whether an edge runs along a pole. It is then a single point, and not a border."""
     return circle.geographic and edge[1] == edge[3] and abs(edge[1]) == 90
 
 
 def _is_seam(area: Figure, edge: Edge) -> bool:
-    """The sides of an area all around the earth are not borders: they are one line, from south to north."""
+    """Return whether an edge is a side of an area that circles the earth. The two sides meet, and are not borders."""
     x_low, _, x_high, _ = area.bounds
     return area.geographic and x_high - x_low >= 360 and edge[0] == edge[2] and edge[0] in (x_low, x_high)
 
@@ -260,7 +263,10 @@ def _farthest(circle: Circle, figure: Figure) -> float:
 
 
 def _may_reach(circle: Circle, edge: Edge) -> bool:
-    """False only when the edge is surely farther than the radius: it is no longer than its latitudes and longitudes."""
+    """Return False only if the edge is certainly outside the circle.
+
+    An edge is no longer than the sum of its differences in latitude and longitude.
+    """
     if not circle.geographic:
         return True
     length = (abs(edge[2] - edge[0]) + abs(edge[3] - edge[1])) * DEGREE_KM
@@ -309,18 +315,18 @@ def points_within(shape: Shape, xs: engine.Column, ys: engine.Column) -> bytearr
 
     xs, ys: buffers of doubles; on the sphere longitudes within [-180, 180], NaN where there is no point.
     """
-    found = bytearray(len(xs))
+    mask = bytearray(len(xs))
     for part in members(shape):
         if isinstance(part, Circle) and part.geographic:
-            found = _either(found, engine.in_circle(ys, xs, part.y, part.x, part.radius))
+            mask = _either(mask, engine.in_circle(ys, xs, part.y, part.x, part.radius))
         elif isinstance(part, Circle):
-            found = _either(found, bytearray(_distance(part, x, y) <= part.radius for x, y in zip(xs, ys, strict=True)))
+            mask = _either(mask, bytearray(_distance(part, x, y) <= part.radius for x, y in zip(xs, ys, strict=True)))
         else:
             for shift in _shifts(part.geographic):
                 laid = part.shifted(shift)
                 if not part.geographic or (laid.bounds[0] <= 180 and laid.bounds[2] >= -180):
-                    found = _either(found, _points_in_figure(laid, xs, ys))
-    return found
+                    mask = _either(mask, _points_in_figure(laid, xs, ys))
+    return mask
 
 
 def _points_in_figure(figure: Figure, xs: engine.Column, ys: engine.Column) -> bytearray:
@@ -344,5 +350,6 @@ def is_box(figure: Figure) -> bool:
 
 
 def _either(one: bytearray, other: bytearray) -> bytearray:
+    """Return the bitwise OR of two masks."""
     both = int.from_bytes(one, "little") | int.from_bytes(other, "little")
     return bytearray(both.to_bytes(len(one), "little"))

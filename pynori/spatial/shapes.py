@@ -26,7 +26,8 @@ Edge: TypeAlias = tuple[float, float, float, float]  # x, y, x, y
 Bounds: TypeAlias = tuple[float, float, float, float]  # x low, y low, x high, y high
 
 WORLD: Bounds = (-180.0, -90.0, 180.0, 90.0)
-ALL_AROUND: tuple[float, float] = (-540.0, 540.0)  # x of what has every longitude, shifted by a turn or not
+# the x range of a shape that has every longitude, even when shifted by 360
+ALL_AROUND: tuple[float, float] = (-540.0, 540.0)
 
 
 class Kind(Enum):
@@ -45,7 +46,7 @@ class Figure(msgspec.Struct, frozen=True):
     geographic: bool = True
 
     def shifted(self, x: float) -> Figure:
-        """The same, so much farther east."""
+        """Return the figure moved east by `x`."""
         if x == 0:
             return self
         low, bottom, high, top = self.bounds
@@ -69,7 +70,7 @@ class Circle(msgspec.Struct, frozen=True):
 
 
 class Many(msgspec.Struct, frozen=True):
-    """A collection; empty is nowhere."""
+    """A collection of shapes. An empty one contains no point."""
 
     members: tuple[Figure | Circle, ...]
 
@@ -148,7 +149,7 @@ def circle(x: float, y: float, radius: float, *, geographic: bool = True) -> Cir
 
 
 def many(shapes: Iterable[Shape]) -> Shape:
-    """A collection without collections in it; of one shape, that shape."""
+    """Combine shapes into one flat collection. A single shape is returned as it is."""
     flat: list[Figure | Circle] = []
     for shape in shapes:
         flat += shape.members if isinstance(shape, Many) else (shape,)
@@ -209,6 +210,7 @@ def _is_geographic(shape: Shape) -> bool:
 
 
 def _place(x: float, y: float, geographic: bool, *, keep_edge: bool = False) -> Pair:
+    """Validate coordinates and wrap the longitude. 180 becomes -180, unless `keep_edge` is set."""
     if not (math.isfinite(x) and math.isfinite(y)):
         raise InvalidArgument(f"coordinates must be finite numbers, got ({x}, {y})")
     if not geographic:
@@ -260,7 +262,7 @@ def _shift_into_range(x_low: float) -> float:
 
 
 def _beside(ring: list[Pair], outer: Sequence[Pair]) -> list[Pair]:
-    """A hole where its outer ring is."""
+    """Shift a hole by 360 degrees if that puts it within the longitudes of its outer ring."""
     low, high = min(x for x, _ in outer), max(x for x, _ in outer)
     for shift in (0.0, 360.0, -360.0):
         if all(low <= x + shift <= high for x, _ in ring):

@@ -53,7 +53,7 @@ def _bare(text: str, numbers: list[float], geographic: bool) -> Shape:
 
 
 class _Reader:
-    """Tokens one after another. kind: word, number, mark or end."""
+    """A recursive-descent parser of WKT. The current token is `value`, and its `kind` is word, number, mark or end."""
 
     def __init__(self, text: str, geographic: bool, units: Units) -> None:
         self.text = text
@@ -76,8 +76,8 @@ class _Reader:
         self.value = match.group(match.lastindex or 0)
 
     def wrong(self, expected: str) -> InvalidArgument:
-        found = self.text[self.start : self.start + 20].strip() or "the end"
-        return InvalidArgument(f"expected {expected} at character {self.start} of the WKT string, got '{found}'")
+        upcoming = self.text[self.start : self.start + 20].strip() or "the end"
+        return InvalidArgument(f"expected {expected} at character {self.start} of the WKT string, got '{upcoming}'")
 
     def mark(self, mark: str) -> None:
         if self.kind != "mark" or self.value != mark:
@@ -120,10 +120,10 @@ class _Reader:
 
     def separated(self, read: Callable[[], Item]) -> list[Item]:
         """One or more with commas between."""
-        found = [read()]
+        items = [read()]
         while self.accept(","):
-            found.append(read())
-        return found
+            items.append(read())
+        return items
 
     def pair(self) -> Pair:
         x, y = self.number(), self.number()
@@ -142,15 +142,15 @@ class _Reader:
 
     def pairs(self) -> list[Pair]:
         self.mark("(")
-        found = self.separated(self.pair)
+        pairs = self.separated(self.pair)
         self.mark(")")
-        return found
+        return pairs
 
     def rings(self) -> list[list[Pair]]:
         self.mark("(")
-        found = self.separated(self.pairs)
+        rings = self.separated(self.pairs)
         self.mark(")")
-        return found
+        return rings
 
     # Each of these reads what stands between the parentheses of its shape.
 
@@ -165,8 +165,8 @@ class _Reader:
         return shapes.polygon(self.separated(self.pairs), geographic=self.geographic)
 
     def points(self, depth: int) -> Shape:
-        found = self.separated(self.loose_pair)
-        return shapes.many(shapes.point(x, y, geographic=self.geographic) for x, y in found)
+        pairs = self.separated(self.loose_pair)
+        return shapes.many(shapes.point(x, y, geographic=self.geographic) for x, y in pairs)
 
     def lines(self, depth: int) -> Shape:
         return shapes.many(shapes.line(each, geographic=self.geographic) for each in self.separated(self.pairs))

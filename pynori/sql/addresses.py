@@ -36,7 +36,8 @@ SSL_MODES = {
 }  # fmt: skip
 FILE_OPTIONS = ("sslrootcert", "sslcert", "sslkey", "sslcrl", "passfile")
 
-# By our name, which is libpq's where it has one, the spellings of an option without spaces, hyphens and underscores.
+# Maps each option's name (libpq's, where it has one) to its accepted spellings, without spaces, hyphens and
+# underscores.
 _SERVER_OPTIONS = {
     "host": "host hostname server datasource address addr networkaddress unixsocket",
     "port": "port",
@@ -96,7 +97,7 @@ class SqlAddress:
     options: dict[str, str] = field(default_factory=dict, hash=False)  # by the names of `_OPTIONS`
 
     def with_files(self, locate: Callable[[str], object]) -> SqlAddress:
-        """The address with what `locate` makes of the path of each local file. A server checks them that way."""
+        """Return the address with each local file's path replaced by `locate(path)`. A server checks paths this way."""
         if self.kind == "sqlite":
             return replace(self, database=str(locate(self.database)))
         named = (name for name in FILE_OPTIONS if self.options.get(name, "") not in ("", "system"))
@@ -153,16 +154,16 @@ def _url_pairs(kind: Kind, rest: str) -> Iterator[tuple[str, str]]:
     else:
         authority, _, database = rest.partition("/")
         login, _, hosts = authority.rpartition("@")
-        found = [re.fullmatch(r"(?:\[([^\]]*)\]|([^:]*))(?::(\d*))?", host) for host in hosts.split(",")]
-        if not all(found) or "@" in database or (not login and "@" in query.partition("=")[0]):
+        host_matches = [re.fullmatch(r"(?:\[([^\]]*)\]|([^:]*))(?::(\d*))?", host) for host in hosts.split(",")]
+        if not all(host_matches) or "@" in database or (not login and "@" in query.partition("=")[0]):
             raise InvalidArgument(
                 f"the URL must have the form {kind}://USER:PASSWORD@HOST:PORT/DATABASE. "
                 "In a password, write / as %2F and ? as %3F."
             )
         user, _, password = login.partition(":")
         yield from (("user", unquote(user)), ("password", unquote(password)), ("database", unquote(database)))
-        yield "host", ",".join(unquote(each[1] or each[2] or "") for each in found if each)
-        yield "port", ",".join(each[3] or "" for each in found if each)
+        yield "host", ",".join(unquote(match[1] or match[2] or "") for match in host_matches if match)
+        yield "port", ",".join(match[3] or "" for match in host_matches if match)
     for pair in filter(None, query.split("&")):
         name, _, value = pair.partition("=")
         yield unquote(name), unquote(value)
@@ -214,11 +215,11 @@ def _plain(word: str) -> str:
 
 
 def _hosts_and_ports(hosts: str, port: str) -> tuple[str, str]:
-    """Npgsql allows `Host=a:5432,b:5433`."""
-    found = [re.fullmatch(r"(?:\[(.*)\]|([^:/]+)):(\d+)", host.strip()) for host in hosts.split(",")]
-    if any(found):
-        port = ",".join(each[3] if each else port for each in found)
-        pairs = zip(found, hosts.split(","), strict=True)
+    """Split ports off the hosts, as Npgsql allows `Host=a:5432,b:5433`. Return both as comma-separated lists."""
+    host_matches = [re.fullmatch(r"(?:\[(.*)\]|([^:/]+)):(\d+)", host.strip()) for host in hosts.split(",")]
+    if any(host_matches):
+        port = ",".join(each[3] if each else port for each in host_matches)
+        pairs = zip(host_matches, hosts.split(","), strict=True)
         hosts = ",".join((each[1] or each[2]) if each else host.strip() for each, host in pairs)
     if not all(re.fullmatch(r"[0-9]{0,5}", each) and 0 < int(each or 1) < 65536 for each in port.split(",")):
         raise InvalidArgument(f"the port must be a number from 1 to 65535, got '{port}'")

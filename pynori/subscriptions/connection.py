@@ -110,7 +110,7 @@ class WorkerConnection(asyncio.Protocol):
         self._is_open = False
         self._set_timer(None)
         self._arrived.set()
-        if not self._has_batch:  # else its acknowledgement may have arrived
+        if not self._has_batch:  # with a batch out, the task may still have an acknowledgement to store
             self._task.cancel()
         self.on_lost()
 
@@ -132,6 +132,7 @@ class WorkerConnection(asyncio.Protocol):
             self._probe()
 
     def _probe(self) -> None:
+        """Send a heartbeat if the connection has been quiet and nothing waits to be sent."""
         # RavenDB's Python client cannot read a heartbeat between two messages of one packet.
         is_quiet = self._loop.time() - self._written_at > limits.SUBSCRIPTION_VACANCY_MS / 1_000
         if self._is_open and is_quiet and not self._transport.get_write_buffer_size():
@@ -148,7 +149,7 @@ class WorkerConnection(asyncio.Protocol):
         self._task.cancel()
 
     def _close(self) -> None:
-        """Read on for a while: a reset would discard the last message."""
+        """Stop writing, but keep reading for a while, because a reset would discard the last message at the client."""
         if self._is_open and not self._transport.is_closing():
             self._set_timer(self._loop.call_later(limits.LINGER_MS / 1_000, self._transport.abort))
             with contextlib.suppress(OSError):

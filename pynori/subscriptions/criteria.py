@@ -44,7 +44,7 @@ class Criteria:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the scan writes the messages itself."""
+        """Whether the engine's scan can write the messages itself, with no work left for Python."""
         query = self.query
         return not (query.filter or query.select or query.includes or query.source.revisions)
 
@@ -99,7 +99,7 @@ def _refuse_clauses(query: Query) -> None:
 
 
 def _with_call_methods(query: Query) -> Query:
-    """The .NET client writes `where predicate.call(doc)`. Each such method becomes a declared function."""
+    """Replace each `predicate.call(doc)`, which the .NET client writes in `where`, with a declared function."""
     methods = {f"{name}.call": name for name in declared_functions(query)}
     added: dict[str, FunctionDeclaration] = {}
 

@@ -27,7 +27,7 @@ GRAMS_MOST: Final = 6
 
 @dataclass(frozen=True, slots=True)
 class Analyzer:
-    """A tokenizer and its filters. native: the engine's number for the same, None when it has none."""
+    """A tokenizer and its filters. `native` holds the engine's flags for the same steps, or None if it lacks them."""
 
     name: str
     tokenizer: Tokenizer
@@ -51,16 +51,16 @@ class Analyzer:
         return self.terms if self.native is None else NativeAnalyzer(self.native)
 
     def part(self, text: str) -> str:
-        """A part of a word, as it stands in a pattern: what the filters make of its characters."""
-        for each in self.filters:
-            if each.by_character is not None:
-                text = each.by_character(text)
+        """Normalise part of a word, as in a wildcard pattern, with the filters that work character by character."""
+        for token_filter in self.filters:
+            if token_filter.by_character is not None:
+                text = token_filter.by_character(text)
         return text
 
     def _steps(self, text: str) -> Iterable[Token]:
         tokens: Iterable[Token] = self.tokenizer(text)
-        for each in self.filters:
-            tokens = each.apply(tokens)
+        for token_filter in self.filters:
+            tokens = token_filter.apply(tokens)
         return tokens
 
 
@@ -83,9 +83,9 @@ def find_analyzer(name: str, field_name: str, own: Mapping[str, Analyzer] | None
     for known, analyzer in (own or {}).items():
         if is_called(known, name):
             return analyzer
-    found = shipped(short_name(name))
-    if found is not None:
-        return found
+    built_in = shipped(short_name(name))
+    if built_in is not None:
+        return built_in
     reason = "; culture-specific sorting is not supported" if "collation" in name.lower() else ""
     raise CompilationError(f"Cannot find analyzer type '{name}' for field: {field_name}{reason}", "Fields", name)
 

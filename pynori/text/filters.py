@@ -27,7 +27,7 @@ FOLDED: Final[dict[str, str]] = {
 
 
 class Filter(msgspec.Struct, frozen=True):
-    """One step. `apply` is called once a text."""
+    """One step of an analyzer. `apply` is called once for each text, with all its tokens."""
 
     name: str
     apply: Callable[[Iterable[Token]], Iterable[Token]]
@@ -47,8 +47,8 @@ def fold(text: str) -> str:
     """Without accents, and in the letters a to z: é is e, ß is ss, full-width letters are plain."""
     if text.isascii():
         return text
-    apart = unicodedata.normalize("NFKD", "".join(FOLDED.get(each, each) for each in text))
-    return "".join(each for each in apart if not unicodedata.combining(each))
+    apart = unicodedata.normalize("NFKD", "".join(FOLDED.get(character, character) for character in text))
+    return "".join(character for character in apart if not unicodedata.combining(character))
 
 
 def by_character(name: str, change: Callable[[str], str]) -> Filter:
@@ -105,12 +105,12 @@ def stem(language: str) -> Filter:
 
 
 def length(least: int, most: int) -> Filter:
-    """Keeps tokens of so many characters."""
+    """Return a filter that keeps the tokens of `least` to `most` characters."""
     return keeping("length", lambda text: least <= len(text) <= most)
 
 
 def grams(least: int, most: int, *, edge: bool = False) -> Filter:
-    """Every part of a token of so many characters; `edge`: those at its beginning only."""
+    """Return a filter that yields each token's substrings of `least` to `most` characters (`edge`: prefixes)."""
     if not 1 <= least <= most <= GRAM_SIZE_MAX:
         raise InvalidArgument(
             f"n-grams must have 1 to GRAM_SIZE_MAX ({GRAM_SIZE_MAX}) characters, got {least} to {most}"
@@ -128,5 +128,5 @@ def grams(least: int, most: int, *, edge: bool = False) -> Filter:
 
 # The list of the standard analyzer; also in the engine, which drops them while it cuts.
 ENGLISH: Final[frozenset[str]] = engine.stop_words
-# What names ask for; "none" keeps every word.
+# The lists of stop words that a definition can name; "none" keeps every word.
 STOP_WORDS: Final[dict[str, frozenset[str]]] = {"english": ENGLISH, "none": frozenset()}

@@ -2,7 +2,8 @@
 
 One real node gets so many megabytes of compare-exchange values. Another one joins it and gets the state as a whole; it
 is killed in the middle of that, twice, and starts again. In the end it must have every value, byte for byte, and
-neither may have needed memory in proportion to the state: what both held at most is printed.
+neither may have needed memory in proportion to the state: their memory is sampled before the join
+and from the last restart on, and the highest samples are printed.
 """
 
 from __future__ import annotations
@@ -58,10 +59,10 @@ def run(scenario: Scenario, count: int) -> None:
         scenario.start(2)
         scenario.expect(f"the state is not there yet after kill {kill + 1}", False, is_member(scenario))
         size = size_bytes(scenario, 2)
-    highest = [before]
-    scenario.wait("the state is there", lambda: highest.append(memory_of_both(scenario)) or is_member(scenario), 120)
+    samples = [before]
+    scenario.wait("the state is there", lambda: samples.append(memory_of_both(scenario)) or is_member(scenario), 120)
     seconds = time.monotonic() - begin
-    after = max(each[0] for each in highest), max(each[1] for each in highest)
+    after = max(sample[0] for sample in samples), max(sample[1] for sample in samples)
     scenario.kill(1, 2)
     pairs = zip_longest(values(scenario.directory(1)), values(scenario.directory(2)))
     same = sum(mine == theirs for mine, theirs in pairs)
@@ -78,7 +79,7 @@ def is_member(scenario: Scenario) -> bool:
 
 
 def values(directory: Path) -> Iterator[tuple[str, bytes]]:
-    """What the state of a node that is stopped holds, as it lies there."""
+    """Yield the compare-exchange keys and their stored bytes from the files of a stopped node."""
     store = Store.open(directory / "System")
     store.load(SMALL_TABLES)
     yield from store.scan("compare_exchange", "")
@@ -86,7 +87,7 @@ def values(directory: Path) -> Iterator[tuple[str, bytes]]:
 
 
 def size_bytes(scenario: Scenario, node: int) -> int:
-    """Of the files of the cluster's state."""
+    """Return the disk space that a node's files of the cluster's state take."""
     return sum(each.stat().st_blocks * 512 for each in scenario.directory(node).glob("System/**/*") if each.is_file())
 
 

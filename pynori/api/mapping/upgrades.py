@@ -26,7 +26,9 @@ _PROBE = msgspec.Raw(b'"a value that no document has"')
 def with_upgraded_fields(
     shape: Shape, stored: Members, updated: Members, changed: Iterable[FieldShape], reread: Reread
 ) -> Members:
-    """The properties to store for an update. Usually `updated`.
+    """Return the properties to store for an update: `updated`, plus any upgraded fields that must be stored too.
+
+    `stored` holds the properties before the update, and `changed` the fields that the update sets.
 
     Raises: DocumentDoesNotFit if the class takes a changed field from a property that it does not write.
     """
@@ -57,7 +59,11 @@ def _with_upgrade(
     changed: Collection[str],
     reread: Reread,
 ) -> Members:
-    """supplied: the other fields, where the class has read them differently from how they are stored."""
+    """Return `updated` with those of the `supplied` fields that must be stored for the update to read back correctly.
+
+    `before` is what the class reads from `stored`. `supplied` holds the unchanged fields that it reads differently from
+    how they are stored.
+    """
     actual = _reading(updated, reread)
     intended = _reading(updated | supplied, reread)
     if intended is None:
@@ -79,7 +85,7 @@ def _with_upgrade(
 
 
 def _is_default(field: FieldShape, text: msgspec.Raw | None) -> bool:
-    """A missing text is a default that the class omits."""
+    """Return whether a JSON value is the field's default. None counts as a default that the class omits."""
     try:
         return text is None or (field.default is not None and to_json(field.default()) == bytes(text))
     except TypeError:
@@ -87,7 +93,10 @@ def _is_default(field: FieldShape, text: msgspec.Raw | None) -> bool:
 
 
 def _with_needed(updated: Members, supplied: Members, changed: Collection[str], reread: Reread) -> Members:
-    """Adds only the supplied texts that make a difference, since a stored one may hold more than the class shows."""
+    """Add the supplied fields, but keep a stored value wherever replacing it makes no difference to the class.
+
+    A stored value may hold more than the class shows.
+    """
 
     def values_of(members: Members) -> list[msgspec.Raw | None] | None:
         reading = _reading(members, reread)
@@ -102,6 +111,7 @@ def _with_needed(updated: Members, supplied: Members, changed: Collection[str], 
 
 
 def _refuse_overridden(shape: Shape, before: Members, updated: Members, changed: Iterable[str], reread: Reread) -> None:
+    """Raise DocumentDoesNotFit if the class would read a changed field's old value from another stored property."""
     actual = _reading(updated, reread) or {}
     for name in changed:
         old_text = before.get(name)
@@ -121,7 +131,10 @@ def _refuse_overridden(shape: Shape, before: Members, updated: Members, changed:
 
 
 def _reading(members: Members, reread: Reread) -> Members | None:
-    """None if the class refuses them. These are trials, for which its validators may raise anything."""
+    """Return the properties as the class reads and writes them back, or None if it refuses them.
+
+    These are trial reads, for which its validators may raise anything.
+    """
     try:
         return reread(members)
     except Exception:

@@ -64,9 +64,9 @@ class Leaders:
         """`wait_s` is how long it may take to get a new leader, which is longer than one election."""
         self._wait_s = wait_s
         self._last = 0
-        self._gone_since: float | None = None  # None: there is one, or never was
+        self._gone_since: float | None = None  # since when there is no leader; None if there is one, or never was
         self._heard_at = 0.0  # when the leader spoke last
-        self.changes = 0  # the first leader not counted
+        self.changes = 0  # how often the leader has changed; the first leader is not counted
 
     @property
     def has_any(self) -> bool:
@@ -74,7 +74,7 @@ class Leaders:
         return self._last != 0
 
     def see(self, leader: int, now: float) -> bool:
-        """The core knows of this leader, 0: of none. Returns whether it is another one than the last."""
+        """Record the leader that the core knows (0: none), and return whether it is a new leader."""
         self._gone_since = None if leader else self._gone_since or now
         if not leader or leader == self._last:
             return False
@@ -83,7 +83,7 @@ class Leaders:
         return True
 
     def hear(self, now: float) -> None:
-        """The leader, another node, has spoken."""
+        """Record that a message has come from the leader, which is another node."""
         self._heard_at = now
 
     def check(self, now: float, voters: int) -> None:
@@ -94,9 +94,9 @@ class Leaders:
             )
 
     def is_cut_off(self, leader: int, now: float) -> bool:
-        """Whether a majority may have decided things for a while of which this node does not hear."""
+        """Return whether this node has not heard from a leader for so long that it may have missed decisions."""
         if leader:
-            # Who has no vote stands for no election, and would take a leader that is gone for one for ever.
+            # A node without a vote never starts an election, so its core would believe in a lost leader for ever.
             return now - self._heard_at > self._wait_s
         return not self._last or self._gone_since is None or now - self._gone_since > self._wait_s
 
@@ -156,7 +156,7 @@ class Driver:
         self._ticked_at = self._loop.time()  # up to where a follower has counted the ticks since its leader spoke
 
     def start(self) -> None:
-        """Begin to take part. Who is alone leads at once."""
+        """Start taking part in Raft. A node that is alone becomes the leader at once."""
         self._look_at_guard()
         if self.is_alone:
             self._node.campaign()
@@ -213,7 +213,7 @@ class Driver:
         if self._failure is not None or self.is_alone:
             return self._failure is not None
         leader = self._node.leader
-        # Who leads does so as long as a majority answers.
+        # A leader steps down when a majority stops responding, so it is never cut off.
         return leader != self.node_id and self.leaders.is_cut_off(leader, self._loop.time())
 
     @property
@@ -332,7 +332,7 @@ class Driver:
             self._loop.call_soon(self._take)
 
     def _take(self) -> None:
-        """Give the core what was proposed in this turn of the loop; without a leader it waits for one."""
+        """Pass the new proposals and reads to the core. Without a leader they stay queued until there is one."""
         self._taking = False
         fresh = self._proposals.fresh
         if fresh and self._node.leader and self._failure is None and not self._closed:
@@ -353,7 +353,10 @@ class Driver:
     # ------------------------------------------------------------ the loop
 
     def _tick(self) -> None:
-        """Let time pass. Who is alone needs none, but for proposals that the core has not taken."""
+        """Advance the core's clock, and retry proposals and reads.
+
+        A node that is alone needs ticks only for proposals that the core has not taken.
+        """
         self._next_tick = None
         if self._closed or self._failure is not None:
             return
@@ -374,13 +377,16 @@ class Driver:
         self._arm()
 
     def _follows_quietly(self) -> bool:
-        """Whether this node follows a leader: it counts ticks when it needs to know them, instead of living each."""
+        """Return whether this node follows a leader and no election is due.
+
+        Such a node does not wake up for every tick. It catches up with `_count_ticks` when the count matters.
+        """
         return self._node.leader not in (0, self.node_id) and self._node.election_ticks_left > 1
 
     def _count_ticks(self) -> None:
-        """Let the ticks pass that have gone by since the leader spoke, but for the last one before an election.
+        """Give the core the ticks since the leader spoke, except the one that would start an election.
 
-        A node that stood still may find the leader's word among what it has not read yet.
+        A node that was paused may still find a message of the leader in its unread input.
         """
         now = self._loop.time()
         passed = int((now - self._ticked_at) / self._tick_s)
@@ -389,13 +395,14 @@ class Driver:
         self._ticked_at += passed * self._tick_s
 
     def _arm(self) -> None:
+        """Schedule the next tick, if one is needed. A quiet follower sleeps until just before its election timeout."""
         if self._next_tick is None and (self._proposals.fresh or not self.is_alone):
             is_quiet = self._follows_quietly() and not self._proposals.has_any
             ticks = self._node.election_ticks_left - 1 if is_quiet else 1
             self._next_tick = self._loop.call_later(ticks * self._tick_s, self._tick)
 
     def _arm_for_proposals(self) -> None:
-        """What was just proposed is looked after with each tick."""
+        """Cancel a timer that is more than one tick away, because pending proposals need attention at every tick."""
         if self._next_tick is not None and self._next_tick.when() > self._loop.time() + self._tick_s:
             self._next_tick.cancel()
             self._next_tick = None
@@ -433,14 +440,14 @@ class Driver:
             self._pump()
 
     def _pump(self) -> None:
-        """Hand out everything that the core wants done."""
+        """Dispatch the core's output: send its messages, queue its storage orders, and start the writer if needed."""
         if self._failure is not None:
             return
         node = self._node
         while node.has_ready():
             ready = node.ready()
             stores = any(message.target == APPEND_THREAD for message in ready.messages)
-            # A vote is asked for when what came with it is durable: see the core's text.
+            # Vote requests are held back until the state that came with them is durable.
             votes = [message for message in ready.messages if message.kind == MessageKind.VOTE] if stores else []
             for message in ready.messages:
                 if message.target == APPEND_THREAD:
@@ -473,6 +480,7 @@ class Driver:
             self._writer = None
 
     async def _write_round(self) -> None:
+        """Write the queued entries and applied changes in one transaction, then publish them and send the responses."""
         appends = self._orders.take_appends()
         if appends and appends[0].snapshot is not None:
             await self._install(appends[0])
@@ -506,14 +514,17 @@ class Driver:
             self._pump()
 
     async def _apply(self, entries: list[Entry]) -> Applied:
-        """Large commands go to the store's thread. Only a round changes the tables, so they stay as they are."""
+        """Apply entries to the state machine; large commands are applied in the store's thread.
+
+        Only a round changes the tables, so they stay as they are meanwhile.
+        """
         is_long = sum(len(entry.data) for entry in entries) > limits.STATE_LOOP_SIZE_BYTES_MAX
         if is_long and all(entry.kind == EntryKind.NORMAL for entry in entries):  # others change the core
             return await self._loop.run_in_executor(self._executor, self._state_machine.apply, entries)
         return self._state_machine.apply(entries)
 
     def _agreed_alone(self, entries: Sequence[Entry], applied_index: int) -> list[Entry]:
-        """Of entries that are about to be stored, those that are agreed on by that.
+        """Return those of the entries about to be stored that storing commits, because this node is alone.
 
         A node that votes alone applies them with the same sync. The core hands them out once more when it learns that
         they are stored; they are passed over then.
@@ -534,7 +545,7 @@ class Driver:
             work.before = self._log.due_compaction(applied.index, self._state_sender.lowest_index)
 
     def _deliver(self, responses: list[Message]) -> None:
-        """What is durable may be said: to the core itself and to other nodes."""
+        """Deliver the responses that waited for a write to become durable, to this node's core or to other nodes."""
         for response in responses:
             if response.target == self.node_id:
                 try:
@@ -559,6 +570,7 @@ class Driver:
             self.on_publish(applied.noted)
 
     def _moved_to(self, index: int) -> None:
+        """Set the applied index, and wake those who wait for it."""
         self.applied_index = index
         still: list[tuple[int, asyncio.Future[None]]] = []
         for wanted, future in self._index_waiters:
@@ -579,7 +591,7 @@ class Driver:
         return self._node.term, term, index
 
     def _guarded(self, message: Message) -> Message | None:
-        """The message as the core may take it; None: it must not."""
+        """Pass a message through the recovery guard. Return what the core may receive, or None to drop it."""
         guard, node = self.guard, self._node
         if message.kind in (MessageKind.HEARTBEAT, MessageKind.APPEND) and node.is_leader and self.is_alone:
             # What this node has committed alone is not in the log of the cluster that has grown out of it.
@@ -605,7 +617,10 @@ class Driver:
         return index <= self.applied_index and self._log.term(index) not in (None, term)
 
     def _disown(self, heartbeat: Message) -> None:
-        """The leader counts on entries that are lost. Only a new term makes it ask again what this node has."""
+        """Start the recovery guard and force a new term, because the leader counts on entries that this node has lost.
+
+        Only a new term makes the leader ask again what this node has.
+        """
         if not (self.guard.is_active and self.guard.is_certain):
             self.guard.begin()
             self.on_guard_change()
@@ -615,6 +630,7 @@ class Driver:
             )
 
     def _look_at_guard(self) -> None:
+        """End the recovery guard if it is due, and skip the terms in which this node may have voted already."""
         guard, node = self.guard, self._node
         if not guard.is_active:
             return
@@ -633,7 +649,7 @@ class Driver:
             self._pump()
 
     def resume_voting(self) -> bool:
-        """Take this node's files as they are, whatever it may have forgotten; returns whether it was not voting."""
+        """End the recovery guard, whatever this node may have forgotten. Return whether the guard was active."""
         if not self.guard.is_active:
             return False
         is_unconfirmed = self.guard.is_silent
@@ -673,12 +689,12 @@ class Driver:
         return self._state_receiver.accept(str(hello.get("node")))
 
     def _receive_state(self, message: Message) -> bool:
-        """All of another node's state lies beside ours; returns whether the core wants it in the place of ours."""
+        """Pass the core the message of a fully received snapshot, and return whether the core wants it installed."""
         self._receive(message)
         return self._orders.has_snapshot
 
     async def _install(self, order: Message) -> None:
-        """The leader's whole state takes the place of ours."""
+        """Replace this node's state with the snapshot that the leader has sent."""
         snapshot = order.snapshot
         assert snapshot is not None
         _, hard_state = stored_by([order])
@@ -720,7 +736,7 @@ class Driver:
             await future
 
     def give_up(self) -> None:
-        """Answer those who wait for an agreement: this node is about to stop. Alone it agrees at once, and need not."""
+        """Fail the pending proposals because this node is stopping. A node that is alone can still finish them."""
         if not self.is_alone:
             self._proposals.give_up(Unavailable("the server is stopping"))
 

@@ -69,7 +69,7 @@ class StateSender:
 
     @property
     def lowest_index(self) -> int | None:
-        """The lowest index that is being sent: who gets it needs the entries behind it. None: there is no transfer."""
+        """The lowest index of a snapshot being sent, or None. Its receiver will need the log entries after it."""
         return min((index for index in self._running.values() if index), default=None)
 
     def send(self, message: Message) -> None:
@@ -130,18 +130,20 @@ class StateReceiver:
     """Takes the state of another node in, one transfer at a time. Belongs to one event loop."""
 
     def __init__(self, store: Store, executor: Executor, deliver: Callable[[Message], bool]) -> None:
-        """deliver hands the message to the core, and says if the core wants its snapshot stored; then `installed` is
-        called when that is done, and until then nothing else is taken in."""
+        """`deliver` passes the snapshot's message to the core, and returns whether the core wants to install it.
+
+        If it does, no other transfer is accepted until `installed` is called.
+        """
         self._store = store
         self._executor = executor
         self._deliver = deliver
         self._incoming: _Incoming | None = None
-        self._turn = asyncio.Lock()  # what lies beside the state is filled by one, or emptied
+        self._turn = asyncio.Lock()  # held while the staging area beside the state is filled or emptied
         self._is_installing = False
         self._tasks = Tasks()
 
     def clear_soon(self) -> None:
-        """Remove what lies beside the state."""
+        """Empty the staging area in the background. It may hold a broken transfer or the replaced state."""
         self._tasks.start("removal of a former state", self._clear_alone())
 
     def installed(self) -> None:
@@ -226,7 +228,7 @@ class _Sending:
         self._changed.set()
 
     async def wait(self, count: int) -> None:
-        """Until so many parts are accepted. Raises: ChannelClosed, TimeoutError."""
+        """Wait until `count` parts are accepted. Raises: ChannelClosed, TimeoutError."""
         async with asyncio.timeout(limits.STATE_PART_WAIT_MS / 1_000):
             while self._accepted < count:
                 if self._lost:
@@ -236,7 +238,7 @@ class _Sending:
 
 
 class _Incoming:
-    """What has come on one channel and is not taken in yet."""
+    """The frames that have arrived on one channel and are not processed yet."""
 
     def __init__(self, sender: str) -> None:
         self.sender = sender

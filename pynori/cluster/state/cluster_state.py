@@ -52,12 +52,13 @@ from pynori.runtime.rand import Rand, guid
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 
-LEVEL = 4  # of the commands, tasks and frames that this version knows; a hello without one has level 1
+# The feature level of this version: which commands, tasks and frames it knows. A hello without one has level 1.
+LEVEL = 4
 P = ParamSpec("P")
 
 
 class Listeners(Generic[P]):
-    """Those who want to know of one thing. A listener that fails writes a log line; the others are called all the same.
+    """The callbacks for one kind of event. If one fails, the error is logged and the others are still called.
 
     Listeners stay as long as what they listen to.
     """
@@ -79,7 +80,7 @@ class Listeners(Generic[P]):
 
 
 class _Position(msgspec.Struct):
-    """What the guard of votes reads of a hello."""
+    """The fields of another node's hello that the recovery guard reads."""
 
     id: int
     log: tuple[int, int, int]
@@ -120,19 +121,19 @@ class ClusterState(Replica):
         self._election_ms = election_ms
         self._operation_ms = operation_ms
         self._tasks = Tasks()
-        self._levels: dict[int, object] = {}  # of the other nodes, by raft id, as each has last said
+        self._levels: dict[int, object] = {}  # the feature level that each other node last reported, by Raft id
         self._directory: Path | None = None
         self._notes = PeerNotes(driver.node_id)
-        self.disk_hangs = False  # that of this state
-        self.has_lost_files = False  # those of this state, while they were open
-        self.origin = Origin.SAME  # of its files, at the start
+        self.disk_hangs = False  # whether the disk that holds this state hangs
+        self.has_lost_files = False  # whether this state's files were lost while they were open
+        self.origin = Origin.SAME  # whether, at the start, the files had been copied or the machine rebooted
         self.power_cut = PowerCut()
         self._marking = asyncio.Lock()
-        self._high_water: HighWater | None = None  # of the applied index
-        self.was_removed = False  # from its cluster since its start, and it has joined no other
+        self._high_water: HighWater | None = None  # the highest applied index, kept to detect a rollback
+        self.was_removed = False  # it was removed from its cluster since its start, and has joined no other
         self.not_handed_over: list[str] = []  # the databases of several nodes that it still served at its removal
-        self._removed_tag = ""  # that it had before it was removed
-        self._is_moving = False  # to another cluster, or out of one
+        self._removed_tag = ""  # the tag that this node had before it was removed
+        self._is_moving = False  # the driver is being replaced: the node joins, leaves or recovers
 
     @classmethod
     async def open(
@@ -371,6 +372,7 @@ class ClusterState(Replica):
     # ------------------------------------------------------------ files that may be an old copy
 
     async def _read_mark(self) -> None:
+        """Find out whether this node's files may be an old copy, and start the recovery guard if so."""
         if self._directory is None:
             return
         loop = asyncio.get_running_loop()
@@ -402,7 +404,7 @@ class ClusterState(Replica):
         self._tasks.start("mark of the cluster's state", self._write_mark())
 
     async def _write_mark(self) -> None:
-        """A doubt outlasts a restart."""
+        """Record in the folder whether the recovery guard is active, so that it outlasts a restart."""
         async with self._marking:
             if self._directory is not None:
                 write = partial(write_mark, self._directory, is_old=self.driver.guard.is_active)
@@ -523,7 +525,7 @@ class ClusterState(Replica):
         self._tasks.start("turning passive", self._turn_passive())
 
     async def _turn_passive(self) -> None:
-        """This node was removed from its cluster: it puts aside what that has agreed on. The databases' files stay."""
+        """Drop the cluster's state after this node's removal, keeping a copy of it. The databases' files stay."""
         if self._is_moving or self.is_passive:
             return
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
@@ -548,7 +550,7 @@ class ClusterState(Replica):
         return is_here and len(instances) > 1
 
     async def _become(self, node: dict[str, Any], membership: Membership, index: int, keeps_copy: bool = False) -> None:
-        """Leave the cluster with everything that it had agreed on, and be another node."""
+        """Discard the cluster's state, and start again with a new node identity and membership."""
         self._is_moving = True
         try:
             await self.driver.leave()
@@ -560,7 +562,7 @@ class ClusterState(Replica):
                     log.warn("cluster", f"the last state of the cluster cannot be kept: {error}")
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
-            self._change_listeners.call(before)  # at once: nobody may ask the empty tables for what they had
+            self._change_listeners.call(before)  # at once, so that nobody looks up old keys in the empty tables
             await self._write_mark()
         finally:
             self._is_moving = False
@@ -582,7 +584,7 @@ class ClusterState(Replica):
 
 
 def _load(store: Store, rand: Rand) -> Loaded:
-    """Everything that the store holds, made first for a new node. Blocks."""
+    """Load the stored state, first creating the identity of a new node. This blocks."""
     loaded = store.load(SMALL_TABLES)
     if loaded.node is not None:
         return loaded

@@ -20,20 +20,20 @@ import msgspec
 
 from pynori.cluster.membership.swim_types import Sight
 
-_VECTORS_KEPT = 3  # of an instance: the last one and two before it, if it changes with each frame
+_VECTORS_KEPT = 3  # change vectors per instance: enough to look two frames back
 OPEN, OPENING, IDLE, FAILED, FULL = "open", "opening", "idle", "failed", "full"
 
 
 class InstanceReport(msgspec.Struct, array_like=True, frozen=True):
     """One instance, as its node tells it."""
 
-    group: str  # the id of its database's group: another database of the name has another one
+    group: str  # the id of the database's group; a new database of the same name has another id
     state: str  # OPEN, OPENING, IDLE: unloaded, FAILED: it cannot be opened or has stopped, FULL: it takes no documents
     reason: str  # why it is FAILED or FULL
-    change_vector: str = ""  # of the whole database: everything that this counts is there
+    change_vector: str = ""  # of the whole database; the instance has every write that it covers
     last_etag: int = 0
     stamp: int = 0  # `Stamp.Index` of the topology that the node knew
-    stale_indexes: int = 0  # that have not read what was there at the last report; a Member counts none
+    stale_indexes: int = 0  # Indexes that have not read what was there at the last report. A Member always reports 0.
 
 
 class NodeReport(msgspec.Struct, array_like=True):
@@ -56,7 +56,7 @@ class Instance:
     """What the leader knows of one instance."""
 
     report: InstanceReport
-    since_ms: float  # when its state was told first
+    since_ms: float  # when its current state was first reported
     vectors: list[tuple[int, str]]  # the last change vectors, each with the node's frame that told it
 
 
@@ -69,12 +69,12 @@ class NodeHealth:
     free_bytes: int = 0
     total_bytes: int = 0
     instances: dict[str, Instance] = field(default_factory=dict)
-    sight: Sight | None = None  # what the nodes tell each other about it
+    sight: Sight | None = None  # what gossip says about the node
 
     def instance(self, name: str, group: str) -> Instance | None:
         """The instance of a group; None when the node has not told of it."""
-        found = self.instances.get(name)
-        return found if found is not None and found.report.group == group else None
+        instance = self.instances.get(name)
+        return instance if instance is not None and instance.report.group == group else None
 
     def earlier_vector(self, instance: Instance, frames: int) -> str | None:
         """The change vector that the instance had so many frames before the node's last one; None: not known."""
@@ -82,12 +82,12 @@ class NodeHealth:
         return next((vector for number, vector in reversed(instance.vectors) if number <= until), None)
 
     def take(self, report: NodeReport, now_ms: float) -> None:
-        """A frame has come."""
+        """Update the record from a frame that the node has sent."""
         self.seen_ms = now_ms
         self.number += 1
         self.free_bytes, self.total_bytes = report.free_bytes, report.total_bytes
         if report.is_first:
-            self.instances = {name: each for name, each in self.instances.items() if name in report.instances}
+            self.instances = {name: instance for name, instance in self.instances.items() if name in report.instances}
         for name in report.gone:
             self.instances.pop(name, None)
         for name, fresh in report.instances.items():
@@ -103,7 +103,7 @@ class NodeHealth:
 
 
 class Sender:
-    """Which instances the next frame on one connection has to tell of."""
+    """Builds the frames for one connection, and remembers what it has sent so that only changes follow."""
 
     __slots__ = ("_is_first", "_last_sent")
 
@@ -114,7 +114,7 @@ class Sender:
     def frame(
         self, tag: str, disk: tuple[int, int], instances: Mapping[str, InstanceReport], count_max: int
     ) -> NodeReport:
-        """The next frame. disk: free and total bytes."""
+        """Return the next frame, with at most `count_max` changed instances. `disk` is the free and the total bytes."""
         last_sent = self._last_sent
         gone = [name for name in last_sent if name not in instances]
         for name in gone:

@@ -93,7 +93,10 @@ class Change:
 def decide(
     topologies: Mapping[str, Topology], nodes: Mapping[str, NodeHealth], now_ms: float, periods: Periods
 ) -> list[Change]:
-    """The changes that are due now. topologies: of databases that are not disabled, by lower-case name; nodes: all."""
+    """Return the changes that are due now.
+
+    `topologies` holds the databases that are not disabled, by lower-case name, and `nodes` all nodes, by tag.
+    """
     changes = []
     for name, topology in topologies.items():
         group = _Group(name, topology, nodes, now_ms, periods, topologies)
@@ -127,7 +130,7 @@ def others_say(node: NodeHealth) -> str:
 
 
 class _Group:
-    """One round for one group; `topology` is what the rules before have made of it."""
+    """One round of the rules for one group. `topology` includes the changes of the rules that have run so far."""
 
     def __init__(
         self, name: str, topology: Topology, nodes: Mapping[str, NodeHealth], now_ms: float, periods: Periods,
@@ -161,7 +164,7 @@ class _Group:
         self.change.topology = self.topology
 
     def is_settled(self) -> bool:
-        """Whether there is nothing to do. This is a quick look, and most groups need no more nearly always."""
+        """Return whether there is nothing to do. This quick test spares most groups the rules."""
         topology = self.topology
         return (
             not topology["Promotables"] and not topology["Rehabs"] and not topology["PriorityOrder"]
@@ -172,6 +175,7 @@ class _Group:
         )  # fmt: skip
 
     def done(self, topology: Topology, kind: str, tag: str, reason: str) -> None:
+        """Record a decision, and continue with the topology that results from it."""
         self.topology = topology
         self.change.decisions.append(Decision(kind, tag, reason))
 
@@ -188,26 +192,26 @@ class _Group:
 
     def is_fresh(self, tag: str) -> bool:
         """Whether the node is heard of, and its instance is open and takes documents."""
-        found = self.instance(tag)
-        return self.silent_ms(tag) <= limits.REPORT_FRESH_MS and found is not None and found.report.state == OPEN
+        instance = self.instance(tag)
+        return self.silent_ms(tag) <= limits.REPORT_FRESH_MS and instance is not None and instance.report.state == OPEN
 
     def loss(self, tag: str) -> str | None:
         """Why the instance is taken to be lost; None when it is not."""
         silent_ms = self.silent_ms(tag)
         if silent_ms > self.periods.rehab_ms:
             return None if self.is_spared(tag) else self.silence(tag)
-        found = self.instance(tag)
-        if silent_ms > limits.REPORT_FRESH_MS or found is None or found.report.state not in (FAILED, FULL):
+        instance = self.instance(tag)
+        if silent_ms > limits.REPORT_FRESH_MS or instance is None or instance.report.state not in (FAILED, FULL):
             return None
-        if self.now_ms - found.since_ms <= self.periods.rotate_ms:
+        if self.now_ms - instance.since_ms <= self.periods.rotate_ms:
             return None
-        state = "it refuses documents" if found.report.state == FULL else "it cannot be served"
-        return f"{state}: {found.report.reason}" if found.report.reason else state
+        state = "it refuses documents" if instance.report.state == FULL else "it cannot be served"
+        return f"{state}: {instance.report.reason}" if instance.report.reason else state
 
     def is_spared(self, tag: str) -> bool:
         """Whether the node's silence does not count: see rule 6."""
-        node, found = self.nodes.get(tag), self.instance(tag)
-        has_failed = found is not None and found.report.state in (FAILED, FULL)
+        node, instance = self.nodes.get(tag), self.instance(tag)
+        has_failed = instance is not None and instance.report.state in (FAILED, FULL)
         return node is not None and not has_failed and lives_unheard(node, self.now_ms, self.periods)
 
     def silence(self, tag: str) -> str:
@@ -222,23 +226,23 @@ class _Group:
         return [tag for tag in self.topology["Members"] if self.is_fresh(tag)]
 
     def lack(self, tag: str) -> str | None:
-        """What keeps an instance that is no Member from being one; None: nothing."""
+        """Return the status that says why a Promotable or Rehab cannot become a Member yet, or None if it can."""
         if self.silent_ms(tag) > limits.REPORT_FRESH_MS:
             return NOT_SEEN
-        found = self.instance(tag)
-        if found is None or found.report.state != OPEN:
+        instance = self.instance(tag)
+        if instance is None or instance.report.state != OPEN:
             return NOT_OPEN
         mentor = groups.mentor(self.topology, tag)
-        theirs = None if mentor is None or not self.is_fresh(mentor) else self.instance(mentor)
-        if mentor is None or theirs is None:
+        mentor_instance = None if mentor is None or not self.is_fresh(mentor) else self.instance(mentor)
+        if mentor is None or mentor_instance is None:
             return NO_MENTOR
-        wanted = _read(self.nodes[mentor].earlier_vector(theirs, 2))
-        mine = _read(self.nodes[tag].earlier_vector(found, 1))
+        wanted = _read(self.nodes[mentor].earlier_vector(mentor_instance, 2))
+        mine = _read(self.nodes[tag].earlier_vector(instance, 1))
         if wanted is None or mine is None or not change_vectors.covers(mine, wanted):
             return BEHIND
         if tag in self.topology["Promotables"] and not all(self.has_had(mine, other) for other in self.fresh_members()):
             return BEHIND
-        if found.report.stale_indexes:
+        if instance.report.stale_indexes:
             return INDEXING
         if tag in self.topology["Promotables"]:
             # After a repair, the earlier reports are those of the deleted instance.
@@ -259,6 +263,7 @@ class _Group:
     # ---- the rules
 
     def call_back_a_rehab(self) -> None:
+        """Apply rule 1: promote a Rehab when all Members are lost."""
         if any(self.loss(tag) is None for tag in self.topology["Members"]):
             return
         waiting = [tag for tag in self.topology["Rehabs"] if self.is_fresh(tag)]
@@ -288,6 +293,7 @@ class _Group:
             self.done({**self.topology, "Members": order}, "Rotate", members[0], reason)
 
     def take_over_tasks(self) -> None:
+        """Apply rule 9: list the silent Members, and take those that have caught up off the list."""
         listed, working = self.topology.get("Silent", []), self.fresh_members()
         for tag in listed:
             counts = self.counts(tag) if tag in working else None
@@ -313,12 +319,12 @@ class _Group:
                 self.done(shown, "Status", tag, _SENTENCES[lack])
 
     def demotion(self, tag: str, lack: str) -> str:
-        """What stays written on an instance: a Rehab keeps why it fell."""
+        """Return the reason to show for an instance that is not a Member. A Rehab keeps the reason of its demotion."""
         known = self.topology["DemotionReasons"].get(tag)
         return known if known and tag in self.topology["Rehabs"] else _SENTENCES[lack]
 
     def restore_order(self) -> None:
-        """A fixed order is restored as far as its Members answer."""
+        """Sort the Members into their fixed order, if there is one and all of them respond."""
         members, order = self.topology["Members"], self.topology["PriorityOrder"]
         wanted = groups.ordered(members, order)
         if order and wanted != members and all(self.is_fresh(tag) for tag in members):
@@ -342,6 +348,7 @@ class _Group:
                 self.done(groups.retire(ended, source), "Retire", source, f"it has moved to node {target}")
 
     def replace_the_lost(self) -> None:
+        """Apply rule 5: if the group has too few instances, recall a retired one or add one on a free node."""
         there = groups.instances(self.topology)
         leaving = groups.leaving(self.topology)
         # A removal that lowers the factor needs no replacement, even if the node has died.
@@ -367,13 +374,13 @@ class _Group:
             self.done(added, "Add", chosen, f"it replaces {lost}, which has not responded for too long")
 
     def is_gone(self, tag: str) -> bool:
-        """Whether nobody waits for the instance any more."""
+        """Return whether the instance has been silent, failed or full for longer than the replacement period."""
         if self.silent_ms(tag) > self.periods.replace_ms:
             return True
-        found = self.instance(tag)
-        if found is None or found.report.state not in (FAILED, FULL):
+        instance = self.instance(tag)
+        if instance is None or instance.report.state not in (FAILED, FULL):
             return False
-        return self.now_ms - found.since_ms > self.periods.replace_ms
+        return self.now_ms - instance.since_ms > self.periods.replace_ms
 
     def retire_a_surplus(self) -> None:
         factor = self.topology["ReplicationFactor"]
@@ -395,7 +402,10 @@ class _Group:
             self.done(retired, "Retire", tag, "there are enough members")
 
     def recall_the_needed(self) -> None:
-        """The source of a move would stay retired for good if another instance is removed before it has gone."""
+        """Recall a retired instance if the group has too few others.
+
+        Otherwise the source of a move would stay retired for good when another instance is removed before it has gone.
+        """
         there = groups.instances(self.topology)
         retired = [tag for tag in there if self.is_retired(tag) and tag not in groups.leaving(self.topology)]
         fresh = [tag for tag in retired if self.is_fresh(tag)]
@@ -403,7 +413,11 @@ class _Group:
             self.done(groups.recall(self.topology, fresh[0]), "Recall", fresh[0], "it is needed again")
 
     def delete_the_retired(self) -> None:
-        """All of them must have known of the retirement when they told what they have: until then clients may come."""
+        """Delete the retired instances whose writes all Members have.
+
+        The instance and the Members must have known of the retirement when they reported, since until then clients may
+        still write to it.
+        """
         before = self.change.topology
         for tag in [tag for tag in before["Rehabs"] if groups.is_retired(before, tag) and self.is_retired(tag)]:
             members = self.topology["Members"]
@@ -457,8 +471,8 @@ class _Group:
 
     def counts(self, tag: str) -> change_vectors.Counts | None:
         """What an instance has told that it has; None when it has told nothing that can be read."""
-        found = self.instance(tag)
-        return None if found is None else _read(found.report.change_vector)
+        instance = self.instance(tag)
+        return None if instance is None else _read(instance.report.change_vector)
 
 
 def _read(vector: str | None) -> change_vectors.Counts | None:

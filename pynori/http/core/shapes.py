@@ -29,7 +29,7 @@ def error_body(error: PynoriError, url: str) -> dict[str, Any]:
 def as_pynori_error(error: BaseException, url: str) -> PynoriError:
     """The failure of a handler as an error that clients know. An unexpected one is logged as a defect.
 
-    An error that names a limit gets the way out that the page of limits gives.
+    An error that names a limit gets the advice that docs/settings.md gives for that limit.
     """
     if isinstance(error, EngineError):
         error = from_engine(error)

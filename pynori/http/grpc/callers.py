@@ -34,7 +34,7 @@ class CallerConnection(Connection):
         super().connection_made(transport)
 
     def change_caller(self, caller: Caller) -> bool:
-        """End the calls that the caller may no longer make. The connection can always stay."""
+        """Update the caller's rights and end the calls that they forbid. Return True: the connection can stay open."""
         self.caller = caller
         held = caller.held(KEYS)
         self.routes = {path: route for path, route in self.shared.routes.items() if route.permission <= held}
@@ -57,7 +57,7 @@ class CallerConnection(Connection):
 
 
 class StrangerConnection(Connection):
-    """Tells each call why its certificate is refused. No message of it is read."""
+    """A connection whose certificate was refused. It fails every call with the reason, and reads no messages."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(Shared([], 0))

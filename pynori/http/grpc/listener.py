@@ -110,7 +110,7 @@ class RpcListener(Listener):
 
 
 class _Newcomer(asyncio.Protocol):
-    """A connection until its first bytes tell its protocol."""
+    """Holds a new connection until its first bytes show whether it is gRPC or HTTP, and then hands it over."""
 
     _transport: asyncio.Transport
     _timer: asyncio.TimerHandle
@@ -134,7 +134,7 @@ class _Newcomer(asyncio.Protocol):
             self.connection_lost(None)
             protocol = self._accept_rpc() if self._first.startswith(PREFACE) else self._accept_http()
             self._transport.set_protocol(protocol)
-            protocol.connection_made(self._transport)  # the door may put another one in its place
+            protocol.connection_made(self._transport)  # authentication may replace the protocol again
             if not self._transport.is_closing():
                 cast(asyncio.Protocol, self._transport.get_protocol()).data_received(self._first)
 

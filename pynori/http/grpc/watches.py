@@ -60,10 +60,10 @@ class Watches:
             while True:
                 while not deliveries:
                     await stream.next_event()
-                errors = [each for each in deliveries if isinstance(each, PynoriError)]
+                errors = [item for item in deliveries if isinstance(item, PynoriError)]
                 if errors:  # the client continues from its last token, so the events before are not lost
                     raise errors[0]
-                events = [event for each in deliveries if isinstance(each, list) for event in each]
+                events = [event for item in deliveries if isinstance(item, list) for event in item]
                 deliveries.clear()
                 size_bytes = 0
                 watch.pause()
@@ -75,7 +75,10 @@ class Watches:
             self._key_watches.discard(stream)
 
     async def _check_quorum(self) -> None:
-        """A node that is cut off hears of no changes, which a client cannot tell from there being none."""
+        """End all key watches when this node is not ready at two checks in a row.
+
+        A node that is cut off hears of no changes, and its clients would take that to mean that there are none.
+        """
         was_ready = True
         while self._key_watches:
             await asyncio.sleep(limits.RPC_CUT_OFF_MS / 1_000)
@@ -110,7 +113,7 @@ def _size_bytes(event: Event) -> int:
 
 
 def _responses(events: list[Event], token: bytes) -> Iterator[WatchResponse]:
-    """Only the last one has the token."""
+    """Split events into responses of bounded size. Only the last response has the resume token."""
     group, size_bytes = list[WatchEvent](), 0
     for event in events:
         value, event_size_bytes = event.value or b"", _size_bytes(event)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pynori.shards.keys import Keys
     from pynori.shards.types import Page
 
-# By the words of NoriKV's server and of its clients: whether a read may be stale.
+# Whether a read may be stale, for each consistency level that NoriKV's server or clients name.
 CONSISTENCIES = {
     "": False, "linearizable": False, "strong": False, "lease": False,
     "stale_ok": True, "eventual": True, "bounded_staleness": True,
@@ -122,14 +122,21 @@ def _key(request: Request) -> bytes:
 
 
 def _take_parameter(request: Request, name: str) -> bytes:
-    """A value of the query string that need not be UTF-8. It is taken out, since `Request.query` would refuse it."""
+    """Remove a parameter from the query string and return its bytes.
+
+    It need not be UTF-8, and `Request.query` would refuse it then.
+    """
     pairs = request.query_text.split("&")
-    found = [pair for pair in pairs if pair.lower().startswith(f"{name}=")]
-    request.query_text = "&".join(pair for pair in pairs if pair not in found[:1])
-    return unquote_to_bytes(found[0].partition("=")[2].replace("+", " ")) if found else b""
+    matching = [pair for pair in pairs if pair.lower().startswith(f"{name}=")]
+    request.query_text = "&".join(pair for pair in pairs if pair not in matching[:1])
+    return unquote_to_bytes(matching[0].partition("=")[2].replace("+", " ")) if matching else b""
 
 
 def _conditions(request: Request, *parameters: str) -> dict[str, Any]:
+    """Return the store's arguments for a write's If-Match, If-None-Match and Idempotency-Key headers.
+
+    Any query parameter other than `parameters` is refused. The version (0, 0) requires that the key is absent.
+    """
     if unknown := request.query.keys() - parameters:  # a misspelt TTL or condition must not be ignored
         raise InvalidArgument(f"a write of a key has no parameter '{min(unknown)[:40]}'. A put takes ttl_ms.")
     wanted, unwanted = request.etag(b"if-match"), request.etag(b"if-none-match")
@@ -139,9 +146,9 @@ def _conditions(request: Request, *parameters: str) -> dict[str, Any]:
             raise InvalidArgument("If-None-Match must be * for a write of a key, and excludes If-Match")
         version = (0, 0)
     elif wanted is not None:
-        if (found := _ETAG.fullmatch(wanted)) is None:
+        if (etag_match := _ETAG.fullmatch(wanted)) is None:
             raise InvalidArgument(f"If-Match must be the ETag of a key, such as \"2-17\", got '{wanted[:60]}'")
-        version = (int(found[1]), int(found[2]))
+        version = (int(etag_match[1]), int(etag_match[2]))
     return {"if_match": version, "idempotency_key": request.fields.get(b"idempotency-key", b"").strip()}
 
 
@@ -155,6 +162,7 @@ def _deferred(
     begin: Callable[[Callable[[Any], None]], object],
     render: Callable[[Any], Response],
 ) -> Deferred:
+    """Start a call of the store with `begin`, count it in the metrics, and respond with `render` of its result."""
     future = asyncio.get_running_loop().create_future()
 
     def done(outcome: object) -> None:

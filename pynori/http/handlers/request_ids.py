@@ -41,7 +41,10 @@ def ticket_field(database: Database) -> bytes:
 async def once(
     request: Request, database: Database, write: Callable[[Receipt], Reply], render: Callable[[Sequence[Any]], Response]
 ) -> Answer:
-    """Write a request that has an id, or repeat its response. render: makes the response of the stored results.
+    """Apply a write that has a request id or, if it was applied before, repeat its response.
+
+    `render` builds the response from the stored results. A repeated request is rare, so the receipt is looked up only
+    after the write was refused.
 
     A repeated request is rare, so the receipt is looked for only after a refusal.
     """
@@ -75,8 +78,8 @@ async def outcome(request: Request) -> Response:
     database = request.open_database().database
     text = request.required(QUERY_KEY)
     id = RequestId.parse(text)
-    if id.is_for(database.id) and id.etag <= database.last_etag:  # else it runs from an older copy of its files
-        with suppress(InvalidArgument):  # it is used or has expired
+    if id.is_for(database.id) and id.etag <= database.last_etag:  # otherwise this instance runs on an older copy
+        with suppress(InvalidArgument):  # the id has been used or has expired
             await database.submit(receipts.voiding(id.name))
     with closing(database.snapshot()) as snapshot:
         receipt = receipts.find(snapshot, id.name)
@@ -86,7 +89,7 @@ async def outcome(request: Request) -> Response:
 
 
 async def _outcome_there(request: Request, node_tag: str, text: str) -> str:
-    """Ask the node that got the request: the client may be cut off from it, and this node not."""
+    """Ask the node that got the request for its outcome. This node may reach it although the client does not."""
     state = request.server.state
     url = state.node_urls("").get(node_tag)
     if not url or request.flag("here") or node_tag in state.away():

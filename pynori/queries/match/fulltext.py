@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from pynori.queries.match.more_like_this import Likeness
     from pynori.text.analyzers import Analyzer
 
-BOOSTS_BY_TERM_MAX: Final = 32  # different ones; more are read entry by entry
+BOOSTS_BY_TERM_MAX: Final = 32  # with more distinct boosts than this, they are read entry by entry
 _PIECE: Final = re.compile(r'"((?:\\.|[^"\\])*)"|((?:\\.|[^\s"\\])+)|(["\\])', re.DOTALL)
 _ESCAPED: Final = re.compile(r"\\.")
 _WILDCARD: Final = re.compile(r"\*|\?\w")
@@ -67,9 +67,10 @@ class FullText:
         self._alias = alias
         self._patterns = patterns
         self._like = like
-        self._factor = 1.0  # of the boosts around what is being matched; 0: it does not count
+        self._factor = 1.0  # the product of the enclosing boosts; 0: the current match does not count in the score
         self._tokens: dict[int, dict[str, float]] = {}  # weight of each token by field number
-        self._constants: list[tuple[Matches, float, int]] = []  # with their weight, and whose boosts count (field)
+        # Matches with a constant score: the entries, their weight, and the field whose boosts apply (-1: none).
+        self._constants: list[tuple[Matches, float, int]] = []
         self._likenesses: list[Likeness] = []
         self.likes: list[dict[int, float]] = []  # for each search for vectors, the score by entry
         self._fitting: dict[tuple[int, str], Matches] = {}  # entries of patterns, by field number and pattern
@@ -95,12 +96,16 @@ class FullText:
         """Match a condition so that its entries count `factor` times, whether or not it is about words."""
         if factor == 0 and self._factor != 0:
             self._constants.append((NOTHING, 0.0, -1))  # results have a score, though nothing adds to it
-        before = len(self._constants), len(self.likes), {number: dict(each) for number, each in self._tokens.items()}
+        before = (
+            len(self._constants),
+            len(self.likes),
+            {number: dict(weights) for number, weights in self._tokens.items()},
+        )
         with self.boosted(factor):
-            found = match()
+            matches = match()
             if before == (len(self._constants), len(self.likes), self._tokens):
-                self._add_constant(found)
-        return found
+                self._add_constant(matches)
+        return matches
 
     def add_likeness(self, scores: dict[int, float]) -> None:
         """Note what a search for vectors has found."""
@@ -123,8 +128,8 @@ class FullText:
         return self._phrase(field, self._analyzer(field.name).terms(text), 0, within)
 
     def prefix_text(self, field: IndexField, text: str, within: Matches | None) -> Matches:
-        found = self._snapshot.prefix(field.number, self._analyzer(field.name).part(text), within=within)
-        return self._add_constant(found, field)
+        matches = self._snapshot.prefix(field.number, self._analyzer(field.name).part(text), within=within)
+        return self._add_constant(matches, field)
 
     def equal_value(self, field: IndexField, found: Matches) -> Matches:
         """Entries that have a value in a field that is not cut into words; returns them.
@@ -141,7 +146,7 @@ class FullText:
         field, texts, every = self._search_parts(call, exact)
         if field is None:
             return NOTHING
-        found = []
+        piece_matches = []
         noted = self._note(call)
         pieces = [each for text in texts for each in jobs.checked(pieces_of(text))]
         self._find_together(field, [piece for piece, quoted in pieces if not quoted and _is_pattern(piece)])
@@ -149,14 +154,14 @@ class FullText:
             matched = self._piece(field, piece, quoted, within, noted)
             if matched is None:
                 continue
-            found.append(matched)
-            if len(found) > SEARCH_TERMS_MAX:
+            piece_matches.append(matched)
+            if len(piece_matches) > SEARCH_TERMS_MAX:
                 raise LimitExceeded(f"a search has more than SEARCH_TERMS_MAX ({SEARCH_TERMS_MAX}) terms")
             if every:
                 within = matched
-        if not found:
+        if not piece_matches:
             return NOTHING
-        return found[-1] if every else Matches.union_all(found)
+        return piece_matches[-1] if every else Matches.union_all(piece_matches)
 
     def _search_parts(self, call: Call, exact: bool) -> tuple[IndexField | None, list[str], bool]:
         """The field, the texts, and whether each piece must be there."""
@@ -165,7 +170,7 @@ class FullText:
         return self._names.find_of(call.arguments[0], search=True, exact=exact), texts, needs_every_word(call)
 
     def _note(self, call: Call) -> list[str]:
-        """The list that takes the words of a search in a field, for highlighting."""
+        """Return the list that collects a field's searched words for highlighting, or a throwaway list."""
         path = as_path(call.arguments[0])
         if self._factor == 0 or path is None:
             return []
@@ -181,10 +186,10 @@ class FullText:
         if not bare.strip("*"):
             return self._add_constant(self._snapshot.exists(field.number, within=within))
         noted.append(lower(unescape(piece)))
-        found = self._pattern(field, piece, within)
+        matches = self._pattern(field, piece, within)
         # A question mark may also stand for itself, as in an address.
         words = None if "*" in bare else self._words(field, unescape(piece), within, noted)
-        return found if words is None else found.union(words)
+        return matches if words is None else matches.union(words)
 
     def _words(self, field: IndexField, text: str, within: Matches | None, noted: list[str]) -> Matches | None:
         """Match a piece of a search that is not a pattern, and add its terms to `noted`."""
@@ -193,13 +198,13 @@ class FullText:
             return self._equal(field, text, within)
         terms = self._analyzer(field.name).terms(text)
         noted += [term for term, _ in terms]
-        found = self._phrase(field, terms, 0, within) if terms else None
+        matches = self._phrase(field, terms, 0, within) if terms else None
         values = written_as(text)[1:]
         if not values:
-            return found
+            return matches
         # A text field keeps numbers beside its words.
         others = self._add_constant(self._snapshot.in_(field.number, values, within=within), field)
-        return others if found is None else found.union(others)
+        return others if matches is None else matches.union(others)
 
     def _phrase(
         self, field: IndexField, terms: Sequence[tuple[str, int]], slop: int, within: Matches | None
@@ -213,13 +218,16 @@ class FullText:
             return self._snapshot.equal(number, terms[0][0], within=within)
         if len({position for _, position in terms}) == 1:
             return self._snapshot.in_(number, [term for term, _ in terms], within=within)
-        found = self._snapshot.phrase(number, terms, slop=slop, within=within)
+        matches = self._snapshot.phrase(number, terms, slop=slop, within=within)
         if slop and self._factor:
-            self._weigh_nearness(number, terms, slop, found)
-        return found
+            self._weigh_nearness(number, terms, slop, matches)
+        return matches
 
     def _weigh_nearness(self, number: int, terms: Sequence[tuple[str, int]], slop: int, found: Matches) -> None:
-        """Let words that stand k places off add about 1 / (1 + k) to the score: each step adds to those before."""
+        """Add about 1 / (1 + k) to the score of entries whose words are k positions away from the exact phrase.
+
+        The phrase is matched with ever smaller slops, and each step adds its increment to the entries that remain.
+        """
         steps = [0, *(1 << power for power in range(slop.bit_length()) if 1 << power < slop), slop]
         below = 0.0
         for step in reversed(steps):
@@ -235,20 +243,20 @@ class FullText:
 
     def _pattern(self, field: IndexField, piece: str, within: Matches | None) -> Matches:
         pattern = self._pattern_of(field, piece)
-        found = self._fitting.get((field.number, pattern))
-        if found is None:
-            found = self._snapshot.wildcard(field.number, pattern, within=within)
-            self._spend(len(found))
+        matches = self._fitting.get((field.number, pattern))
+        if matches is None:
+            matches = self._snapshot.wildcard(field.number, pattern, within=within)
+            self._spend(len(matches))
         elif within is not None:
-            found = found.intersect(within)
-        return self._add_constant(found, field)
+            matches = matches.intersect(within)
+        return self._add_constant(matches, field)
 
     def _pattern_of(self, field: IndexField, piece: str) -> str:
         pattern = self._analyzer(field.name).part(piece) if field.text else piece
         return checked_part(unescape(pattern), "a pattern")
 
     def _find_together(self, field: IndexField, pieces: Sequence[str]) -> None:
-        """Find the entries of patterns ahead, when several of them would each look at many terms."""
+        """Match several wildcard patterns together in advance, if each of them would scan many terms."""
         patterns = {self._pattern_of(field, piece) for piece in pieces[:SEARCH_TERMS_MAX]}
         wide = [each for each in patterns if "?" in each or "*" in each.rstrip("*")]
         if len(wide) < SEARCH_PATTERNS_TOGETHER_MIN:
@@ -258,6 +266,7 @@ class FullText:
         self._fitting.update(zip([(field.number, each) for each in wide], found or (), strict=True))
 
     def _spend(self, count: int) -> None:
+        """Charge matched entries to the query's budget, and raise LimitExceeded when it is used up."""
         self._matches_left -= count
         if self._matches_left < 0:
             raise LimitExceeded(
@@ -279,7 +288,10 @@ class FullText:
         return NOTHING if field is None else self._near(field, text, similarity, within)
 
     def _near(self, field: IndexField, text: str, similarity: float, within: Matches | None) -> Matches:
-        """Entries with terms like each token. similarity: a share from 0 to 1, or from 1 on the number of edits."""
+        """Return the entries that have a similar term for every token.
+
+        `similarity` is a fraction below 1, or else the maximum number of edits.
+        """
         tokens = self.tokens(field, text)
         if not tokens:
             return NOTHING
@@ -296,7 +308,7 @@ class FullText:
     def _near_terms(self, field: IndexField, token: str, similarity: float) -> dict[str, float]:
         """The terms like a token, each with its likeness; only the most alike when there are too many."""
         most = int(similarity) if similarity >= 1 else math.ceil((1 - similarity) * len(token))
-        found: list[tuple[float, str]] = []
+        best: list[tuple[float, str]] = []
         terms = self._snapshot.terms(field.number, limit=SEARCH_TERMS_STEP)
         while terms:
             texts = [term for term, _ in terms if isinstance(term, str)]
@@ -305,12 +317,12 @@ class FullText:
                     continue
                 alike = 1 - distance / max(min(len(text), len(token)), 1)
                 if similarity >= 1 or distance == 0 or alike > similarity:
-                    found.append((alike, text))
-            found = sorted(found, key=lambda each: (-each[0], each[1]))[:SEARCH_TERMS_MAX]
+                    best.append((alike, text))
+            best = sorted(best, key=lambda each: (-each[0], each[1]))[:SEARCH_TERMS_MAX]
             if len(terms) < SEARCH_TERMS_STEP:
                 break
             terms = self._snapshot.terms(field.number, after=terms[-1][0], limit=SEARCH_TERMS_STEP)
-        return {text: max(alike, 0.0) for alike, text in found}
+        return {text: max(alike, 0.0) for alike, text in best}
 
     def _proximity(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         search = call.arguments[0]
@@ -351,11 +363,11 @@ class FullText:
         if field is None:
             return NOTHING
         # An automatic index keeps the whole texts and their words in two fields.
-        found = self._leaf(node, field, within)
+        matches = self._leaf(node, field, within)
         words = self._names.find(Path((field.name,)), search=True) if self._names.has(f"search({field.name})") else None
         if words is None or (isinstance(node, lucene.Range) and _NUMBER.match(node.low or node.high or "")):
-            return found
-        return Matches.union_all([found, self._leaf(node, words, within)])
+            return matches
+        return Matches.union_all([matches, self._leaf(node, words, within)])
 
     def _leaf(self, node: lucene.Node, field: IndexField, within: Matches | None) -> Matches:
         from pynori.queries.match import lucene
@@ -383,39 +395,41 @@ class FullText:
         should = []
         required = False
         if field is not None:
-            self._find_together(field, [each.text for _, each in node.clauses if isinstance(each, lucene.Pattern)])
-        for occur, each in node.clauses:
+            self._find_together(
+                field, [clause.text for _, clause in node.clauses if isinstance(clause, lucene.Pattern)]
+            )
+        for occur, clause in node.clauses:
             if occur is lucene.Occur.MUST:
-                within = self._node(each, field, within, exact)
+                within = self._node(clause, field, within, exact)
                 required = True
-        for occur, each in node.clauses:
+        for occur, clause in node.clauses:
             if occur is lucene.Occur.SHOULD:
-                should.append(self._node(each, field, within, exact))
-        found = within if required else Matches.union_all(should)
-        assert found is not None
+                should.append(self._node(clause, field, within, exact))
+        matches = within if required else Matches.union_all(should)
+        assert matches is not None
         with self.refused():
-            for occur, each in node.clauses:
+            for occur, clause in node.clauses:
                 if occur is lucene.Occur.MUST_NOT:
-                    found = found.minus(self._node(each, field, found, exact))
-        return found
+                    matches = matches.minus(self._node(clause, field, matches, exact))
+        return matches
 
     def _range(self, node: lucene.Range, field: IndexField, within: Matches | None) -> Matches:
-        ends = [each for each in (node.low, node.high) if each is not None]
+        ends = [bound for bound in (node.low, node.high) if bound is not None]
         if not ends:
             return self._add_constant(self._snapshot.exists(field.number, within=within))
         low: Scalar = node.low
         high: Scalar = node.high
-        if all(_NUMBER.match(each) for each in ends) and not field.text:
+        if all(_NUMBER.match(bound) for bound in ends) and not field.text:
             low = None if node.low is None else float(node.low)
             high = None if node.high is None else float(node.high)
         elif field.text:
             analyzer = self._analyzer(field.name)
             low = None if node.low is None else analyzer.part(node.low)
             high = None if node.high is None else analyzer.part(node.high)
-        found = self._snapshot.range(
+        matches = self._snapshot.range(
             field.number, low, high, include_low=node.include_low, include_high=node.include_high, within=within
         )
-        return self._add_constant(found)
+        return self._add_constant(matches)
 
     def tokens(self, field: IndexField, text: str) -> list[str]:
         """The tokens of a text, as the field keeps them."""
@@ -461,10 +475,10 @@ class FullText:
             add_column(total, self._snapshot.scores(number, list(tokens.items()), ids), self._boosts(number, ids))
         for likeness in self._likenesses:
             add_column(total, column_of(likeness.scores(ids)))
-        boosts = {number: self._boosts(number, ids) for number in {each[2] for each in self._constants} - {-1}}
-        for found, weight, number in self._constants:
+        boosts = {number: self._boosts(number, ids) for number in {constant[2] for constant in self._constants} - {-1}}
+        for matches, weight, number in self._constants:
             jobs.check()
-            add_where(total, ids, found, weight, boosts.get(number))
+            add_where(total, ids, matches, weight, boosts.get(number))
         return total
 
     def _boosts(self, number: int, ids: Ids) -> Column | None:
@@ -499,7 +513,7 @@ def _is_pattern(piece: str) -> bool:
 
 
 def pieces_of(text: str) -> Iterator[tuple[str, bool]]:
-    """The pieces of a search, between blanks or (True) between quotes."""
+    """Split a search at blanks and quotes, and yield each piece with whether it was quoted."""
     for match in _PIECE.finditer(text):
         quoted, plain, _ = match.groups()
         if quoted is not None and quoted.strip():

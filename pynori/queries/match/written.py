@@ -12,7 +12,7 @@ from pynori.limits import QUERY_TEXT_PART_SIZE_BYTES_MAX
 from pynori.queries.values import Scalar
 from pynori.text.filters import lower
 
-_DOUBLE_DIGITS: Final = 15  # that every double keeps
+_DOUBLE_DIGITS: Final = 15  # the significant decimal digits that a double always preserves
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
 _TRUTHS: Final[dict[str, bool]] = {"true": True, "false": False}
 
@@ -30,7 +30,7 @@ def written_as(value: Scalar) -> list[Scalar]:
 
 
 def long_number(value: object) -> Decimal | None:
-    """The number of a value whose digits an index may have rounded; None for any other value."""
+    """Return a value as a Decimal if it is a number that an index may have rounded; otherwise return None."""
     if isinstance(value, Decimal):
         return value
     if isinstance(value, str) and len(value) > _DOUBLE_DIGITS and _NUMBER.fullmatch(value) and "e" not in value.lower():
@@ -41,7 +41,7 @@ def long_number(value: object) -> Decimal | None:
 
 
 def fitting_part(text: str) -> str:
-    """The longest beginning of a text that an index can look for within its terms, in either letter case."""
+    """Return the longest prefix of a string that fits the limit for partial matches, also when lower-cased."""
     texts = (text, lower(text))
     return text[: min(len(each.encode()[:QUERY_TEXT_PART_SIZE_BYTES_MAX].decode(errors="ignore")) for each in texts)]
 

@@ -25,8 +25,8 @@ from pynori.rql.functions import misused
 
 AGGREGATIONS: Final = ("sum", "count")
 GROUP_FIELDS: Final = frozenset(("key", *AGGREGATIONS))
-# A comment or a text, which is passed over, or a call of sum() with the path that its function gives. What is not
-# closed counts to its end, so that no character is read twice.
+# Matches a call of sum() with the path that its function returns, or a comment or string, which is skipped. An unclosed
+# comment or string matches to its end, so that no character is read twice.
 _SCRIPT_SUM: Final = re.compile(
     r"""//.*|/\*[\s\S]*?(?:\*/|\Z)|'(?:[^'\\\n]|\\.)*'?|"(?:[^"\\\n]|\\.)*"?|(?<![\w$.])(?P<call>sum)\s*\("""
     r"(?:[\s(]*(?P<name>\w+)[\s)]*=>\s*(?P=name)\.(?P<path>\w+(?:\.\w+)*)\s*\))?"
@@ -44,7 +44,7 @@ def group_key(expression: Path | Call, alias: str | None) -> AutoGroup:
 
 
 def with_group_fields(query: Query) -> Query:
-    """The query in which `where`, `order by` and `filter` name the fields of groups, whatever `select` calls them.
+    """Rewrite `where`, `order by` and `filter` to name the index's fields instead of the aliases in `select`.
 
     It is the query itself when it has no groups. Raises InvalidQuery.
     """
@@ -69,18 +69,23 @@ def with_group_fields(query: Query) -> Query:
 
 
 def _meanings(query: Query) -> dict[str, Path]:
-    """The field that each name means. A key comes before an alias, and that before a path that is summed."""
-    found = {each.path: Path((each.name,)) for each in aggregations_of(query) if each.path}
+    """Map each name that a clause may use to its field.
+
+    A key takes precedence over an alias, and an alias over a summed path.
+    """
+    meanings = {
+        aggregation.path: Path((aggregation.name,)) for aggregation in aggregations_of(query) if aggregation.path
+    }
     for selected in query.select.fields if query.select is not None else ():
         if selected.alias is None:
             continue
         if is_whole_key(selected.expression, query):
-            found.update((f"{selected.alias}.{key}", Path(split_path(key))) for key in key_names(query))
+            meanings.update((f"{selected.alias}.{key}", Path(split_path(key))) for key in key_names(query))
         elif path := grouped_path(selected.expression, query) or as_path(selected.expression):
-            found[selected.alias] = path
-    found.update((key.alias, key_path(query, number)) for number, key in enumerate(query.group_by) if key.alias)
+            meanings[selected.alias] = path
+    meanings.update((key.alias, key_path(query, number)) for number, key in enumerate(query.group_by) if key.alias)
     keys = key_names(query)
-    return {name: path for name, path in found.items() if name not in keys}
+    return {name: path for name, path in meanings.items() if name not in keys}
 
 
 def aggregations_of(query: Query) -> list[AutoField]:
@@ -110,7 +115,7 @@ def script_sums(query: Query) -> list[str]:
     """The paths that the script of `select` sums by `sum(x => x.path)`. Raises InvalidQuery for other sums."""
     if query.select is None or query.select.script is None or "sum" in declared_functions(query):
         return []
-    paths = [found["path"] for found in _SCRIPT_SUM.finditer(query.select.script.text) if found["call"]]
+    paths = [match["path"] for match in _SCRIPT_SUM.finditer(query.select.script.text) if match["call"]]
     if None in paths:
         raise InvalidQuery("in a script, sum() takes a function that returns one field: sum(x => x.Price)")
     return paths

@@ -27,7 +27,7 @@ from pynori.text.filters import lower
 
 
 class Access(Enum):
-    """The way to the documents."""
+    """How a query reaches its documents."""
 
     COLLECTION = "collection"
     IDS = "ids"
@@ -38,7 +38,7 @@ class Access(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Which results the answer gives: from `skip` on, at most `take`. limited: the limit that the text itself sets."""
+    """The results to return: at most `take`, after skipping `skip`. `limited` is the query's own `limit`, if any."""
 
     skip: int
     take: int
@@ -47,7 +47,7 @@ class Page:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The way to the documents, and what it needs.
+    """How a query reaches its documents, with the details that this kind of access needs.
 
     collection: as the query spells it; None for everything, and for named indexes. ids: in lower case, in order.
     reasons: sentences that say why, for people.
@@ -105,12 +105,12 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
 
 
 def explanation(plan: Plan) -> list[dict[str, str]]:
-    """The reasons of a plan, each with its way: `[{Index, Reason}]`."""
+    """Return the reasons for a plan as JSON: `[{Index, Reason}]`."""
     return [{"Index": way(plan), "Reason": reason} for reason in plan.reasons]
 
 
 def way(plan: Plan) -> str:
-    """The name of the way: an index, a collection, or everything."""
+    """Return the name of what a plan reads: an index, a collection, or all documents."""
     if plan.access is Access.INDEX:
         return plan.index_name
     if plan.access is Access.AUTO_INDEX:
@@ -118,7 +118,7 @@ def way(plan: Plan) -> str:
     return "AllDocs" if plan.collection is None else f"collection/{plan.collection}"
 
 
-# By the identity of a query's tree, which the parser keeps for texts that come again.
+# The results of `_needs_of`, by the `id` of the syntax tree. The parser returns the same tree for a repeated text.
 _known_needs = LruCache[int, tuple[Query, Query, AutoIndexDefinition | None, tuple[str, ...]]](RQL_CACHED_QUERIES)
 
 
@@ -144,7 +144,7 @@ def _collection(query: Query) -> str | None:
 
 
 def page_of(query: Query, request: QueryRequest, values: Values) -> Page:
-    """The page: the later of the two starts, the smaller of the two sizes."""
+    """Combine the query's `limit` with the request's page: the later start and the smaller size apply."""
     skip = values.count(query.skip, "the start of limit") if query.skip is not None else None
     take = values.count(query.take, "the size of limit") if query.take is not None else None
     limited = None if take is None or take >= PAGE_SIZE_MAX else take
@@ -187,5 +187,5 @@ def prefix_of_ids(where: Expression) -> Expression | None:
 def document_ids(where: Expression, values: Values) -> tuple[str, ...]:
     """The ids that a comparison or an `in` names, once each, in the order in which documents are kept by id."""
     assert isinstance(where, Comparison | In), "needs_index says that this is a condition on ids"
-    found = values.scalars((where.right,) if isinstance(where, Comparison) else where.options)
-    return tuple(gil.in_order(lower(each) for each in found if isinstance(each, str)))
+    id_values = values.scalars((where.right,) if isinstance(where, Comparison) else where.options)
+    return tuple(gil.in_order(lower(value) for value in id_values if isinstance(value, str)))

@@ -121,7 +121,7 @@ class Wanted:
 
 
 class WordMark(msgspec.Struct, frozen=True):
-    """A word that the search looks for. start, end: where it stands. number: that of the wanted token."""
+    """A searched word in a text: its start and end offsets, and the number of the wanted token that it matches."""
 
     start: int
     end: int
@@ -130,35 +130,35 @@ class WordMark(msgspec.Struct, frozen=True):
 
 def marks_of(text: str, wanted: Wanted, analyze: Analyze) -> list[WordMark]:
     """The wanted words of a text. Of tokens that overlap, such as synonyms, only the first is marked."""
-    found: list[WordMark] = []
+    marks: list[WordMark] = []
     end_before = 0
     for token in analyze(text[:QUERY_HIGHLIGHT_SIZE_MAX]):
         number = wanted.number_of(token.text) if token.start >= end_before else None
         if number is not None:
-            found.append(WordMark(token.start, token.end, number))
+            marks.append(WordMark(token.start, token.end, number))
             end_before = token.end
-    return found
+    return marks
 
 
 def fragments_of(text: str, highlight: Highlight, wanted: Wanted, analyze: Analyze) -> list[str]:
     """The best fragments of one text, tags included."""
     waiting = marks_of(text, wanted, analyze) if wanted else []
-    found: list[tuple[int, int, str]] = []
-    begun_at = 0
+    ranked: list[tuple[int, int, str]] = []
+    previous_end = 0
     while waiting:
-        start = _fragment_start(text, begun_at, waiting[0].start)
+        start = _fragment_start(text, previous_end, waiting[0].start)
         end = _fragment_end(text, start, max(start + highlight.fragment_length, waiting[0].end))
         inside = [mark for mark in waiting if mark.end <= end]
         waiting = waiting[len(inside) :]
         different = len({mark.number for mark in inside})
-        found.append((-different, -len(inside), _tagged(text, start, end, inside, highlight)))
-        begun_at = end
-    found.sort(key=lambda each: each[:2])
-    return [fragment for _, _, fragment in found[: highlight.fragment_count]]
+        ranked.append((-different, -len(inside), _tagged(text, start, end, inside, highlight)))
+        previous_end = end
+    ranked.sort(key=lambda each: each[:2])
+    return [fragment for _, _, fragment in ranked[: highlight.fragment_count]]
 
 
 def _fragment_start(text: str, begun_at: int, mark_start: int) -> int:
-    """A word's beginning within the margin before a mark, else the mark's own."""
+    """Return where a fragment starts: at a word within MARGIN before its first mark, or else at the mark."""
     earliest = max(begun_at, mark_start - MARGIN)
     if earliest == 0:
         return 0
@@ -192,7 +192,7 @@ def _tagged(text: str, start: int, end: int, marks: Sequence[WordMark], highligh
 def highlightings_of(
     query: Query, values: Values, analyzer_of: Callable[[str], Analyzer], searched: Mapping[str, Sequence[str]]
 ) -> Highlightings:
-    """What marks the words of a search. searched: as in FullText, once matching is done."""
+    """Build the collector of a query's highlights. `searched` is `FullText.searched` after matching."""
     asked, alias, wanted = highlights_of(query, values), query.source.alias, {}
     for name in {each.path.text for each in asked}:
         analyzer = analyzer_of(name)
@@ -224,14 +224,14 @@ def compared_words(where: Expression, name: str, alias: str | None, values: Valu
 def _compared(node: Expression, values: Values) -> tuple[Path | None, list[str]]:
     """The field that a condition compares and the texts that it may be; None for any other condition."""
     if isinstance(node, Comparison) and node.operator == "=" and isinstance(node.left, Path):
-        field, found = node.left, values.scalars([node.right])
+        field, operands = node.left, values.scalars([node.right])
     elif isinstance(node, In) and isinstance(node.value, Path):
-        field, found = node.value, values.scalars(node.options)
+        field, operands = node.value, values.scalars(node.options)
     elif (is_call(node, "startsWith") or is_call(node, "endsWith")) and isinstance(node.arguments[0], Path):
-        field, found = node.arguments[0], values.scalars([node.arguments[1]])
+        field, operands = node.arguments[0], values.scalars([node.arguments[1]])
     else:
         return None, []
-    return field, [each for each in found if isinstance(each, str)]
+    return field, [operand for operand in operands if isinstance(operand, str)]
 
 
 class Highlightings:

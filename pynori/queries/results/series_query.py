@@ -67,10 +67,12 @@ class SeriesQuery:
             raise InvalidQuery("a time series can load only its Tag")
 
     def _period_of(self, node: Expression) -> Period:
-        given = node if isinstance(node, Duration) else duration(self._values.text(node, "the period of a time series"))
-        if given is None:
+        length = (
+            node if isinstance(node, Duration) else duration(self._values.text(node, "the period of a time series"))
+        )
+        if length is None:
             raise InvalidQuery(f"expected a period like 1h, 7 days or 1 month, got {str(self._values.of(node))[:40]!r}")
-        return Period.of(given.count, given.unit)
+        return Period.of(length.count, length.unit)
 
     def run(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> SeriesResult:
         """Run the query.
@@ -105,7 +107,7 @@ class SeriesQuery:
         return SeriesResult(entries, b"[%b]" % b",".join(pieces), names)
 
     def _levels_above(self, rollup: Series, collection: str) -> Levels:
-        """The levels of the series of which a query names a rollup."""
+        """Return the levels of the raw series to which a rollup belongs, for a query that names the rollup."""
         raw = msgspec.structs.replace(rollup, name=rollup.name.partition(ROLLUP_SEPARATOR)[0])
         return Levels(raw, self._configuration.policies_of(collection).chain, self._now)
 
@@ -121,8 +123,8 @@ class SeriesQuery:
             owner, parts = bound[parts[0]], parts[1:]
             id = owner if isinstance(owner, str) else str(value_at(owner, (METADATA, "@id")) or "")
         name = ".".join(parts)
-        given = None if source.quoted else bound.get(name)
-        return Series(snapshot, id, given if isinstance(given, str) else name)
+        bound_name = None if source.quoted else bound.get(name)
+        return Series(snapshot, id, bound_name if isinstance(bound_name, str) else name)
 
     def _range(self, levels: Levels, scope: EntryScope) -> Range:
         query = self._query
@@ -172,7 +174,7 @@ class SeriesQuery:
             yield int(group.numbers["Count"][0]), [shown]
 
     def _key_of(self, scope: EntryScope) -> Callable[[str | None], Hashable] | None:
-        """What gives the JSON of an entry's key."""
+        """Return a function from an entry's tag to the JSON of its group key, or None if the query has no such key."""
         if self._key is None:
             return None
         of_tag = scope.of_tag(self._key)
@@ -202,6 +204,7 @@ def _with_whole_rollups(part: Range, levels: Levels, parts: list[tuple[Series, i
 
 
 def _scaled(chunk: Chunk, factor: float) -> Chunk:
+    """Multiply a chunk's values by a factor. In a rollup the count stays, and a negative factor swaps min and max."""
     columns = [array("d", [value * factor for value in column]) for column in chunk.columns]
     if chunk.is_rollup:
         for first in range(0, len(columns) - ROLLUP_WIDTH + 1, ROLLUP_WIDTH):

@@ -42,11 +42,12 @@ class TaskType:
     name: str  # as clients name it
     list_name: str  # the field of the record that holds the definitions
     path: str  # where clients define one, under `/admin/tasks/`; "": it has a route of its own
-    body_field: str  # what holds the definition in the body there
-    string_types: tuple[str, ...]  # of connection strings, one of which a definition names; (): it names none
-    title: str  # of a task without a name; " to " and its connection string follow, if it names one
-    stays_loaded: bool  # the database's own runner has it; False: a service loads the database for each run
-    shape: Callable[[Record, Record], dict[str, Any]]  # of a record and a definition: the fields of this type alone
+    body_field: str  # the field of that route's body that holds the definition
+    string_types: tuple[str, ...]  # The types of connection string that a definition may name; empty if it names none.
+    title: str  # The default name of a task. If it names a connection string, " to " and that name are appended.
+    stays_loaded: bool  # True: the database's task runner runs it. False: a service loads the database for each run.
+    # Given the record and a definition, returns the JSON fields that are specific to this type.
+    shape: Callable[[Record, Record], dict[str, Any]]
     checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
     definitions: Callable[[Record], list[dict[str, Any]]] | None = None  # None: all that stand in its list
     count_limit: str = ""  # the name in `limits` of how many a database may have
@@ -92,10 +93,10 @@ TASK_TYPES = (
 
 def task_type(name: str) -> TaskType:
     """The type that clients name so. Raises: InvalidArgument."""
-    for each in TASK_TYPES:
-        if each.name == name:
-            return each
-    known = ", ".join(each.name for each in TASK_TYPES)
+    for kind in TASK_TYPES:
+        if kind.name == name:
+            return kind
+    known = ", ".join(kind.name for kind in TASK_TYPES)
     raise InvalidArgument(f"the type of an ongoing task must be one of {known}, got '{name[:40]}'")
 
 
@@ -112,11 +113,11 @@ def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> d
 
 def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
     """As `find_task`. Raises: InvalidArgument when there is none."""
-    found = find_task(record, kind, task_id, name)
-    if found is None:
+    task = find_task(record, kind, task_id, name)
+    if task is None:
         which = f"the name '{name[:40]}'" if name else f"the id {task_id}"
         raise InvalidArgument(f"database '{record['DatabaseName']}' has no task of type '{kind.name}' with {which}")
-    return found
+    return task
 
 
 def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
@@ -128,7 +129,9 @@ def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> di
 
 
 def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
-    """A definition as a client gives it, with the fields that every task has; TaskId 0: it is new.
+    """Validate a client's definition, and fill in TaskId (0 for a new task), Name and Disabled.
+
+    Raises InvalidArgument.
 
     Raises: InvalidArgument.
     """
@@ -145,7 +148,7 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def check_versions(state: ClusterState, record: Record) -> None:
-    """Raises: OperationFailed when a node's version would do a task of this record wrongly, or not at all."""
+    """Raise OperationFailed if a node's version would run a task of this record wrongly, or not at all."""
     for task in record[external_replication.LIST_NAME]:
         if task.get("PinToMentorNode") or external_replication.delay_ms(task):
             state.require_upgraded("a delayed or pinned task")
@@ -185,8 +188,10 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
     lists: dict[str, Any] = {}
     for kind in TASK_TYPES:
         tasks = typed(given, **{kind.list_name: OBJECTS}).get(kind.list_name) or []
-        lists[kind.list_name] = [_brought(kind, each) for each in tasks if not each.get(backups.ORIGIN)]
-    taken = {each["TaskId"] for each in all_tasks({**given, **lists})}
+        lists[kind.list_name] = [
+            _brought(kind, definition_json) for definition_json in tasks if not definition_json.get(backups.ORIGIN)
+        ]
+    taken = {definition_json["TaskId"] for definition_json in all_tasks({**given, **lists})}
     free = (number for number in itertools.count(1) if number not in taken)
     for task in itertools.chain.from_iterable(lists.values()):
         task["TaskId"] = task["TaskId"] or next(free)
@@ -194,6 +199,7 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _brought(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
+    """Validate a task that arrives inside a whole record. A disabled one may be invalid, if its type allows that."""
     try:
         return named(kind, definition.with_day_matching(given, None) if kind is BACKUP else given)
     except InvalidArgument:

@@ -41,7 +41,7 @@ from pynori.server.tasks.responsible import ClusterHost
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.subscriptions.part import Subscriptions
 
-UNFOLLOWED = "a record that cannot be followed"  # as an owner of tombstones
+UNFOLLOWED = "a record that cannot be followed"  # the name under which tombstones are held meanwhile
 
 
 @dataclass(slots=True)
@@ -71,7 +71,8 @@ class OpenDatabase:
         self.is_retired = self.is_sealed = database_topology.is_retired(record["Topology"], state.node_tag)
         self.disk_failure = ""  # why clients should use another instance for the time being
         self.files_lost = ""  # why it takes no documents any more
-        self._last_write: asyncio.Future[Any] | None = None  # of a retired instance in memory
+        # An empty write that a retired in-memory instance submits last. When it is done, all earlier writes are too.
+        self._last_write: asyncio.Future[Any] | None = None
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
@@ -110,7 +111,10 @@ class OpenDatabase:
         return record
 
     def follow(self) -> None:
-        """Let every part follow the record as it is now. One that cannot goes on as before, and is a problem."""
+        """Apply the current database record to every part.
+
+        A part that fails keeps its old settings, and is reported as a problem.
+        """
         record = self._state.records.get(self.name)
         # The record of a later database of the same name is nothing to this one, which is about to be closed.
         if record is None or group_id(record) != self.group_id:
@@ -150,8 +154,8 @@ class OpenDatabase:
 
     def problems(self) -> list[Problem]:
         """What does not work in this database."""
-        found = [*self._unfollowed, *(each for part in self._parts for each in part.problems())]
-        return [each.of(self.name) for each in found]
+        problems = [*self._unfollowed, *(problem for part in self._parts for problem in part.problems())]
+        return [problem.of(self.name) for problem in problems]
 
     def is_busy(self) -> bool:
         """Whether it has to stay loaded at the moment. One that has failed waits for its recovery."""
@@ -161,9 +165,9 @@ class OpenDatabase:
             return True
 
     def remember(self) -> UnloadedDatabase:
-        """What stands for it while it is unloaded."""
+        """Return the summary that represents this database while it is unloaded."""
         remembered = {type(part): part.remember() for part in self._parts}
-        problems = [each for each in self.problems() if each.severity is not Severity.HINT]
+        problems = [problem for problem in self.problems() if problem.severity is not Severity.HINT]
         unloaded = UnloadedDatabase(self.group_id, None, problems, remembered)
         with contextlib.suppress(PynoriError, OSError):
             unloaded.statistics = self.database.statistics()

@@ -42,8 +42,8 @@ class Schedules:
         self._is_stopping = False
 
     def _all(self) -> Mapping[str, Value]:
-        found: Mapping[str, Value] = self._state.tables["cluster"].get(SCHEDULES, {})
-        return found
+        schedules: Mapping[str, Value] = self._state.tables["cluster"].get(SCHEDULES, {})
+        return schedules
 
     # ------------------------------------------------------------ definitions
 
@@ -110,6 +110,7 @@ class Schedules:
         return live[(first + int(schedule["status"].get("Failures", 0))) % len(live)] if live else 0
 
     def _due(self, schedule: Value) -> datetime:
+        """Return when a schedule's next snapshot is due. After failures, the pause before a retry doubles each time."""
         plan, status, now = _plan(schedule), schedule["status"], self._around.clock.now()
         # A time in the future comes from a clock that was wrong, and must not put the next snapshot off until then.
         last, failed = (definition.time_in(status, name) for name in ("LastSuccessAt", "LastFailureAt"))
@@ -153,15 +154,15 @@ class Schedules:
             self._running.discard(id)
 
     async def _snapshot(self, schedule: Value) -> dict[str, Any]:
-        """To each destination, whatever becomes of the others. Returns what changes in the status."""
+        """Write a snapshot to each destination, even if some fail. Return the fields that change in the status."""
         plan, began = _plan(schedule), self._around.clock.now()
         cluster = hashlib.sha256(self._state.topology_id.encode()).hexdigest()[:16]
         mark, key = f"task-{plan.id}-{cluster}", self._snapshots.key_for(plan.configuration)
-        made, errors = [], []
+        snapshots, errors = [], []
         for kind in plan.configuration.destinations:
             try:
                 destination = await asyncio.to_thread(self._snapshots.destination, plan.configuration, kind)
-                made.append(await self._snapshots.take(destination, None, key, mark))
+                snapshots.append(await self._snapshots.take(destination, None, key, mark))
                 if not self._state.gossip.clock_watch.doubt():
                     await asyncio.to_thread(_delete_expired, destination, mark, plan.retention, began)
             except PynoriError as error:
@@ -173,21 +174,21 @@ class Schedules:
             failures = schedule["status"].get("Failures", 0) + 1
             return {"LastFailureAt": wire_time(now), "Failures": failures, "Error": f"on node {node}: {text}"}
         return {
-            "LastSuccessAt": wire_time(began), "LastNode": node, "LastFiles": [each.address for each in made],
-            "LastSizeBytes": made[0].size_bytes, "Failures": 0, "Error": None,
+            "LastSuccessAt": wire_time(began), "LastNode": node, "LastFiles": [file.address for file in snapshots],
+            "LastSizeBytes": snapshots[0].size_bytes, "Failures": 0, "Error": None,
         }  # fmt: skip
 
     # ------------------------------------------------------------ for operators
 
     def problems(self) -> list[Problem]:
-        found = []
+        problems = []
         for name, schedule in self._all().items():
             responsible, error = self._responsible(schedule), schedule["status"].get("Error")
             if self._around.table.is_down(responsible):
                 error = "because its node is down"
             if error and not schedule["task"].get("Disabled"):
-                found.append(Problem(f"snapshots/{name}", f"the snapshot schedule {name} fails {error}"))
-        return found
+                problems.append(Problem(f"snapshots/{name}", f"the snapshot schedule {name} fails {error}"))
+        return problems
 
     def families(self) -> Iterator[Metric]:
         last = GaugeMetricFamily(
@@ -214,7 +215,7 @@ def _delete_expired(destination: Destination, mark: str, retention: Retention, n
     chains = list(map(snapshot_files.as_chain, snapshot_files.listed(destination, {snapshot_files.ALL}, mark)))
     for chain in retention.expired(chains, now):
         destination.delete(chain.folder)
-    if isinstance(destination, Folder):  # what killed runs have left
+    if isinstance(destination, Folder):  # also delete the unfinished files of killed runs
         for path in destination.path.glob(f"*.{mark}{snapshot_files.SUFFIX}{UNFINISHED_SUFFIX}"):
             if names.time_of(path.name) < now:
                 destination.delete(path.name)

@@ -88,6 +88,7 @@ class Alert(msgspec.Struct, rename="pascal"):
 
     @property
     def place(self) -> tuple[str, str]:
+        """The key that identifies this alert on its node: the lower-case database name and the problem's key."""
         return (self.database or "").lower(), self.key
 
 
@@ -112,18 +113,21 @@ class Alerts:
         self._alerts: dict[tuple[str, str], Alert] = {}
         self._clear_at_ms: dict[tuple[str, str], float] = {}  # unless the problem is seen again
         self._is_changed = False
-        self._has_failed = False  # the last save
+        self._has_failed = False  # whether the last save failed
 
     def all(self) -> list[Alert]:
         return list(self._alerts.values())
 
     def active(self) -> list[Alert]:
-        return [each for each in self._alerts.values() if each.state == "active"]
+        return [alert for alert in self._alerts.values() if alert.state == "active"]
 
     # ------------------------------------------------------------ changes
 
     def follow(self, problems: Iterable[Problem], is_unknown: Callable[[str], bool]) -> None:
-        """These are all problems now. is_unknown: whether a database is unloaded, and cannot tell of its own."""
+        """Update the alerts from the complete list of current problems.
+
+        `is_unknown` says whether a database is unloaded. Such a database cannot report, so its alerts are not resolved.
+        """
         now_ms = self._clock.monotonic_ms()
         is_starting = now_ms - self._started_ms < limits.ALERT_START_MS
         seen = {self._see(each, False) for each in problems if not (is_starting and each.kind in _OF_A_START)}
@@ -144,7 +148,7 @@ class Alerts:
                 self._resolve(alert)
 
     def note(self, event: Problem) -> None:
-        """Something has happened that is over, but worth a hint or an alert."""
+        """Record an event, such as a crash: something that is over, but deserves a hint or an alert."""
         self._see(event, True)
 
     def dismiss(self, alert: Alert) -> None:
@@ -153,8 +157,10 @@ class Alerts:
             self._is_changed = True
 
     def _see(self, problem: Problem, is_event: bool) -> tuple[str, str]:
+        """Raise or renew the alert for a problem, and return its `place`."""
         now, group_id = self._clock.now(), self._group_of(problem.database)
-        text = problem.text[: limits.ALERT_TEXT_SIZE_MAX].encode(errors="replace").decode()  # JSON has no half pairs
+        # JSON cannot hold lone surrogates.
+        text = problem.text[: limits.ALERT_TEXT_SIZE_MAX].encode(errors="replace").decode()
         new = Alert(
             problem.key, problem.database, group_id, problem.severity, text, advice_for(problem), problem.since or now,
             now, is_event,
@@ -165,7 +171,8 @@ class Alerts:
         is_worse = old is not None and RANKS[new.severity] < RANKS[old.severity]
         if old is not None and (old.state == "active" or (old.state == "dismissed" and not (is_event or is_worse))):
             new.since, new.state, new.ended_at, new.count = old.since, old.state, old.ended_at, old.count + is_event
-            self._is_changed |= is_worse or (is_event and new.count.bit_count() == 1)  # not for each of many events
+            # A repeated event is saved only when its count is a power of two.
+            self._is_changed |= is_worse or (is_event and new.count.bit_count() == 1)
         else:
             new.count += 0 if old is None else old.count
             self._is_changed = True
@@ -194,7 +201,7 @@ class Alerts:
     # ------------------------------------------------------------ the file
 
     def load(self, lag_ms: float) -> None:
-        """Take over the alerts of the last run. lag_ms: how long it takes to find a lag again."""
+        """Load the alerts of the last run. `lag_ms` is how long it takes to detect a lag again after the start."""
         if self._path is None or not self._path.exists():
             return
         try:
@@ -227,7 +234,7 @@ class Alerts:
 
 
 def without_effects(problems: Iterable[Problem], down: Iterable[str]) -> list[Problem]:
-    """A node that is down is one alert, and not two more for each of its databases. down: tags."""
+    """Drop the link and rehab problems of the nodes whose tags are in `down`, so that such a node is one alert."""
     effects = {f"{kind}/{tag}" for tag in down for kind in ("link", "rehab")}
     return [each for each in problems if each.key not in effects]
 
@@ -251,12 +258,12 @@ def shape(alert: Alert, server_id: str, node_tag: str) -> dict[str, Any]:
 def merged(shapes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """The alerts of several nodes, each once: the active ones first, then the worst, then the oldest."""
     states = ("active", "dismissed", "resolved")
-    found: dict[str, dict[str, Any]] = {}
-    for each in sorted(shapes, key=lambda a: (states.index(a["State"]), RANKS[a["Severity"]], a["Since"])):
-        first = found.setdefault(each["Id"], each)
-        if first is not each and first["State"] == each["State"]:
-            first["Nodes"] = sorted([*first["Nodes"], each["Node"]])
-    return list(found.values())
+    by_id: dict[str, dict[str, Any]] = {}
+    for alert in sorted(shapes, key=lambda a: (states.index(a["State"]), RANKS[a["Severity"]], a["Since"])):
+        first = by_id.setdefault(alert["Id"], alert)
+        if first is not alert and first["State"] == alert["State"]:
+            first["Nodes"] = sorted([*first["Nodes"], alert["Node"]])
+    return list(by_id.values())
 
 
 def _fields(alert: Alert) -> dict[str, str]:

@@ -67,7 +67,7 @@ class DatabaseService(Service):
         await asyncio.gather(self._databases.watch(), self._databases.loading.run())
 
     def is_ready(self) -> bool:
-        """One database that cannot be opened must not take the others out of service."""
+        """Return False only if there are databases and none can be served. One failure must not disable the others."""
         databases = self._databases
         has_unserved = bool(databases.failures() or databases.files.copies.checking)
         return bool(databases.open_databases() or databases.unloaded or not has_unserved)
@@ -183,8 +183,10 @@ def _replication_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
     resolved = CounterMetricFamily(
         "pynori_conflicts_resolved", "Conflicts that rules have resolved on this node.", labels=["database"]
     )
-    yield filled(resolved, (({"database": each.name}, each.replication.resolver.resolved) for each in opened))
-    links = [(link_labels(each.name, link), link) for each in opened for link in each.replication.outgoing]
+    yield filled(
+        resolved, (({"database": instance.name}, instance.replication.resolver.resolved) for instance in opened)
+    )
+    links = [(link_labels(instance.name, link), link) for instance in opened for link in instance.replication.outgoing]
     for kind, rows in ((GaugeMetricFamily, _LINK_GAUGES), (CounterMetricFamily, _LINK_COUNTERS)):
         for name, sentence, attribute in rows:
             family = kind(f"pynori_replication_{name}", sentence, labels=LINK_LABELS)
@@ -199,17 +201,17 @@ def _database_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
     readable = GaugeMetricFamily(
         "pynori_database_readable", "1 when the database's statistics can be read, else 0.", labels=["database"]
     )
-    found = []
-    for each in opened:
+    labelled_statistics = []
+    for instance in opened:
         try:
-            found.append(({"database": each.name}, each.database.statistics()))
+            labelled_statistics.append(({"database": instance.name}, instance.database.statistics()))
         except PynoriError:
             # A broken database must not hide the metrics of the others.
-            readable.add_metric([each.name], 0)
+            readable.add_metric([instance.name], 0)
         else:
-            readable.add_metric([each.name], 1)
+            readable.add_metric([instance.name], 1)
     yield readable
     for kind, rows in ((GaugeMetricFamily, _DATABASE_GAUGES), (CounterMetricFamily, _DATABASE_COUNTERS)):
         for name, sentence, field in rows:
             family = kind(f"pynori_{name}", sentence, labels=["database"])
-            yield filled(family, ((labels, getattr(statistics, field)) for labels, statistics in found))
+            yield filled(family, ((labels, getattr(statistics, field)) for labels, statistics in labelled_statistics))

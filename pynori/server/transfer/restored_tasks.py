@@ -48,14 +48,14 @@ class RestoredTask(msgspec.Struct, rename="pascal"):
 
 def tasks_in(record: Record) -> list[tuple[RestoredTask, Mapping[str, Any]]]:
     """The database's own tasks, each with its definition."""
-    found = [(BACKUP, _backup_addresses(task), task) for task in backup_tasks(record) if not task.get(ORIGIN)]
+    rows = [(BACKUP, _backup_addresses(task), task) for task in backup_tasks(record) if not task.get(ORIGIN)]
     for task in record.get(external_replication.LIST_NAME) or ():
         target = external_replication.destination_of(record, task)
-        found.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", task))
-    found += [(kind.name, kind.address(kind.connection_string(record, task)), task) for kind, task in etl_tasks(record)]
+        rows.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", task))
+    rows += [(kind.name, kind.address(kind.connection_string(record, task)), task) for kind, task in etl_tasks(record)]
     return [
         (RestoredTask(task["TaskId"], task["Name"], kind, to, "it is disabled" if task.get("Disabled") else None), task)
-        for kind, to, task in found
+        for kind, to, task in rows
     ]
 
 
@@ -69,7 +69,7 @@ def _backup_addresses(task: Mapping[str, Any]) -> str:
 
 
 class Original:
-    """The database that a backup was made of. copy: the name of the database that is being restored."""
+    """The database that a backup was made of. `copy` is the name of the database that is being restored."""
 
     def __init__(self, server: Server, name: str, origin: Origin, copy: str) -> None:
         self._server = server
@@ -81,24 +81,24 @@ class Original:
     async def decide(self, record: Record) -> list[RestoredTask]:
         """The tasks of the restored record, with a reason for each one that must not start."""
         tasks = tasks_in(record)
-        waiting = [(each, definition) for each, definition in tasks if not each.paused]
+        waiting = [(task, definition) for task, definition in tasks if not task.paused]
         own_urls = list(self._server.state.node_urls(self._server.url).values())
         running = await asyncio.to_thread(self._task_types, own_urls) if waiting else None
-        for each, definition in waiting:
-            if each.type == CDC_SINK.name:
-                each.paused = "it would load all tables again, over the restored documents"
+        for task, definition in waiting:
+            if task.type == CDC_SINK.name:
+                task.paused = "it would load all tables again, over the restored documents"
             elif twin := self._database_here_with(definition):
-                each.paused = f"database '{twin}' of this cluster has the same task"
-            elif running is not None and each.type in running:
-                each.paused = f"the original database '{self._name}' is still running at {running[each.type]}"
-            elif running is None and each.type != BACKUP:
-                each.paused = "the original database cannot be reached, and may still run this task"
+                task.paused = f"database '{twin}' of this cluster has the same task"
+            elif running is not None and task.type in running:
+                task.paused = f"the original database '{self._name}' is still running at {running[task.type]}"
+            elif running is None and task.type != BACKUP:
+                task.paused = "the original database cannot be reached, and may still run this task"
             elif running is None:
-                each.paused = await asyncio.to_thread(self._why_not_back_up, definition)
-        return [each for each, _ in tasks]
+                task.paused = await asyncio.to_thread(self._why_not_back_up, definition)
+        return [task for task, _ in tasks]
 
     def _database_here_with(self, task: Mapping[str, Any]) -> str | None:
-        """The original in this cluster, or another copy of it that runs the task."""
+        """Return the name of a database of this cluster that has this task: the original, or a copy that runs it."""
         state = self._server.state
         for key in state.tables["records"].keys() - {self._copy.lower()}:
             record, is_original = state.records.shared(key), key == self._name.lower()
@@ -129,7 +129,10 @@ class Original:
         return None
 
     def _why_not_back_up(self, task: Mapping[str, Any]) -> str | None:
-        """For an original that may be running. It shares any bucket, but only the folders that it has written to."""
+        """Return why a backup task must stay paused while the original may be running, or None if it may start.
+
+        Any bucket may be shared with the original. A folder counts as shared only if it holds the original's backups.
+        """
         try:
             configuration = configuration_of(task)
             if list(configuration.destinations) == [LOCAL]:
@@ -137,7 +140,7 @@ class Original:
                 if not any(names.is_chain_of(each.name, self._name) for each in folder.list()):
                     return None
         except PynoriError:
-            return None  # it cannot write either, and /health says why
+            return None  # the task cannot write there either, and /health says why
         return "the original database cannot be reached, and may still back up to this destination"
 
 

@@ -54,7 +54,7 @@ class Restore:
         self._tasks: list[RestoredTask] = []
 
     async def run(self) -> None:
-        """The operation tells how it goes."""
+        """Run the restore, and report its result or its failure through the operation."""
         try:
             self._check_name()
             result = await self._restore()
@@ -94,6 +94,7 @@ class Restore:
         return await (self._import(files) if files[0].is_ravendb else self._rebuild(files))
 
     async def _rebuild(self, files: list[BackupFile]) -> dict[str, Any]:
+        """Restore from Pynori's own backup files."""
         restoration = await in_own_thread(partial(Restoration, self._order, files), self._check)
         async with self._databases.restoring(self._name, self._operation):
             await self._reserve(restoration.key)
@@ -108,6 +109,7 @@ class Restore:
         return restoration.result()
 
     async def _import(self, files: list[BackupFile]) -> dict[str, Any]:
+        """Restore from RavenDB's backup files, by importing each as a dump."""
         from pynori.dumps.backup_chain import verified_imports
         from pynori.dumps.result import DumpResult
         from pynori.server.transfer.dumps import import_dump
@@ -143,7 +145,7 @@ class Restore:
             await self._databases.keys.keep(self._name, key)
 
     async def _put_agreed(self, restoration: Restoration) -> None:
-        """Subscriptions, identities and compare-exchange values."""
+        """Restore what the cluster's state holds: subscriptions, identities and compare-exchange values."""
         state, name = self._state, self._name
         for entry in restoration.record.pop(RECORD_FIELD, ()):
             self._check()
@@ -183,12 +185,16 @@ class Restore:
         """
         order, with_tasks = self._order, self._state.records.shared(self._name) | restored
         if order.disable_tasks or order.start_tasks:
-            self._tasks = [each for each, _ in tasks_in(with_tasks)]
+            self._tasks = [restored_task for restored_task, _ in tasks_in(with_tasks)]
         else:
             self._tasks = await Original(self._server, original, origin, self._name).decide(with_tasks)
         for task in self._tasks if order.disable_tasks else ():
             task.paused = "the restore was asked to disable tasks"
-        paused = None if order.disable_tasks else {each.task_id for each in self._tasks if each.paused}
+        paused = (
+            None
+            if order.disable_tasks
+            else {restored_task.task_id for restored_task in self._tasks if restored_task.paused}
+        )
 
         stamp = {RESTORED_AT: wire_time(self._server.clock.now()), RESTORED_FROM: origin.group}
 

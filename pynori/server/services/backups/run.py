@@ -55,7 +55,8 @@ class Run:
         operations = opened.operations
         self.operation = operations.start(operation_id or operations.next_id(), "DatabaseBackup", self.name, owner)
         self.ended = asyncio.Event()
-        self.is_scheduled = False  # a kill then leaves out what is due, or it would begin again at once
+        # If set, killing the run skips the backup that was due. Otherwise it would start again at once.
+        self.is_scheduled = False
         self._node = node
         self._opened = opened
         self._configuration = configuration
@@ -108,15 +109,16 @@ class Run:
         self.ended.set()
 
     async def _deliver(self, kind: str, is_full: bool) -> None:
+        """Write the backup to one kind of destination, record its status, and apply retention if that is due."""
         node, began_at = self._node, self._node.clock.now()
         known = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
         destination = await self._watched(partial(node.places.destination, self._configuration, kind))
-        made = await self._watched(partial(self._delivery.make, destination, is_full, known.last, self._may_be_behind))
+        file = await self._watched(partial(self._delivery.make, destination, is_full, known.last, self._may_be_behind))
         full, incremental = known.full, known.incremental
-        if made is not None:
-            self._made[kind] = made
-            full, incremental = (made, None) if made.is_full else (full, made)
-            written = f"{made.size_bytes:,} bytes to {made.directory}/{made.name} in {made.duration_ms} ms"
+        if file is not None:
+            self._made[kind] = file
+            full, incremental = (file, None) if file.is_full else (full, file)
+            written = f"{file.size_bytes:,} bytes to {file.directory}/{file.name} in {file.duration_ms} ms"
             log.info("backup", f"'{self.name}' wrote {written}", db=self._opened.name)
         place, is_retention_due = self._configuration.place(kind), known.is_retention_due or full is not known.full
         with node.statuses.changing(self._key) as status:
@@ -126,7 +128,7 @@ class Run:
 
     @property
     def _may_be_behind(self) -> bool:
-        """Such a node's backups may lack changes, and must not push better ones out."""
+        """Whether this instance may lack changes. Its backups must then not displace better ones."""
         return bool(doubt_about(self._opened, self._node.state))
 
     async def _delete_expired(self, kind: str, destination: Destination, full: Made) -> None:
@@ -143,7 +145,7 @@ class Run:
             status.destinations.get(kind, DestinationStatus()).is_retention_due = False
 
     async def _watched(self, work: Callable[[], T]) -> T:
-        """Do blocking work and tell its progress. It has ended when this returns, also after a kill."""
+        """Run blocking work in a thread and report its progress. The work has ended on return, even after a kill."""
         self.operation.check_killed()
         job = Job(self._opened.name)
         running = asyncio.ensure_future(in_own_thread(lambda _: job.step(work), nice=limits.BACKUP_THREAD_NICE))

@@ -1,7 +1,7 @@
 """Starts the backups of a node when they are due, and loads their databases for them.
 
-A gap is worse than a double. So a task goes on without a majority, and when the responsible node cannot be reached, the
-first member that can stands in for it, long before the supervisor gives the task away.
+A missed backup is worse than a duplicate one. So a task goes on without a majority, and when the responsible node
+cannot be reached, the first member that can stands in for it, long before the supervisor gives the task away.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Backups(Service):
         # By lower-case name and id, the tasks that are switched on: the plan, or why this node cannot follow it.
         self._plans: dict[str, dict[int, Plan | str]] = {}
         self._runs: dict[TaskKey, Run] = {}  # under way
-        # Has each due backup from the loading of its database to the end of the run.
+        # Runs each due backup, from the loading of its database to the end of the run.
         self._runner = TaskRunner(Host(clock, state.gossip.clock_watch))
         self._away_ms: dict[str, float] = {}  # since when nodes cannot be reached
         self._started_ms = 0.0
@@ -131,8 +131,8 @@ class Backups(Service):
     def last_success(self, database: str) -> datetime | None:
         """When the last backup began that succeeded, whether a task made it or a request."""
         ids = [0, *(task["TaskId"] for task in backup_tasks(self._state.records.shared(database)))]
-        destinations = (each for id in ids for each in self.status(database, id).destinations.values())
-        return max((each.current_at for each in destinations if each.current_at), default=None)
+        destinations = (destination for id in ids for destination in self.status(database, id).destinations.values())
+        return max((destination.current_at for destination in destinations if destination.current_at), default=None)
 
     def next_backup(self, plan: Plan, status: Status) -> Due:
         return min(status.due(plan, self._clock.now()).values())
@@ -169,11 +169,11 @@ class Backups(Service):
 
     def problems(self) -> list[Problem]:
         """One for each task that has failed or is late, on whichever node."""
-        found = [Problem(f"backup/{task['TaskId']}", why, database=name) for name, task, why in self.unusable()]
+        problems = [Problem(f"backup/{task['TaskId']}", why, database=name) for name, task, why in self.unusable()]
         for name, plan in self.plans():
             if error := self._error(plan, self.status(name, plan.id)):
-                found.append(Problem(f"backup/{plan.id}", f"the backup '{plan.name}' has failed: {error}").of(name))
-        return found
+                problems.append(Problem(f"backup/{plan.id}", f"the backup '{plan.name}' has failed: {error}").of(name))
+        return problems
 
     def families(self) -> Iterable[Metric]:
         return _families(self, self._clock.now())
@@ -216,7 +216,7 @@ class Backups(Service):
             self._stop(self._key(key, task_id))
 
     def _stop(self, key: TaskKey) -> None:
-        """What the run was to do stays due."""
+        """Stop a task's running backup, if any, without skipping it: the backup stays due."""
         if run := self._runs.get(key):
             run.is_scheduled = False
             run.operation.killed.set()
@@ -252,7 +252,8 @@ class Backups(Service):
         return self.next_backup(plan, self.status(database, plan.id)).at
 
     def _start_if_due(self, key: TaskKey, plan: Plan) -> None:
-        # A database makes one backup at a time: a second one would only take the place of another database's.
+        # A database makes one backup at a time. A second one would wait, and occupy a slot that another database could
+        # use.
         due = DueBackup(key.database, partial(self._run_scheduled, key, plan))
         if not any(each.key == due.key for each in self._runner.tasks()) and self._wanted(key, plan):
             self._runner.start(due)
@@ -265,6 +266,7 @@ class Backups(Service):
         return {kind: each.is_full for kind, each in self._statuses.get(key).due(plan, now).items() if each.at <= now}
 
     def _is_mine(self, database: str, plan: Plan) -> bool:
+        """Return whether this node should run a task: it is responsible, or stands in for a node that is away."""
         record, node = self._state.records.shared(database), self._state.node_tag
         members = sorted(record["Topology"]["Members"])
         earlier_ms = self._clock.monotonic_ms() - self._settings.rotate_after_seconds * 1_000

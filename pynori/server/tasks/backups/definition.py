@@ -49,14 +49,14 @@ class Configuration:
 
     backup_type: str
     destinations: Mapping[str, Mapping[str, Any]] = field(repr=False)  # their settings, by kind
-    encryption: str  # of _MODES; "": as the database is
+    encryption: str  # one of _MODES; "": encrypted if the database is
     key: Key | None
     has_indexes: bool  # a full backup holds their files
     notes: tuple[str, ...]  # a sentence for each setting that has no effect
     restored: Restored | None = None
 
     def place(self, kind: str) -> str:
-        """A text that changes when a destination moves."""
+        """Return a string that identifies a destination's location, so that a change of it can be noticed."""
         return " ".join(filter(None, (str(self.destinations[kind].get(name) or "") for name in _PLACE)))
 
 
@@ -108,7 +108,7 @@ def plan_of(task: Mapping[str, Any]) -> Plan:
 
 
 def checked(given: dict[str, Any]) -> dict[str, Any]:
-    """A task as it is stored. One that is switched off may name any destination, or none."""
+    """Validate a task and return it as it is stored. A disabled one may name any destination, or none."""
     task = dict.fromkeys(("MentorNode", "FullBackupFrequency", "IncrementalBackupFrequency")) | _completed(given)
     _schedule(task)
     if not task.get("Disabled"):
@@ -124,7 +124,10 @@ def checked(given: dict[str, Any]) -> dict[str, Any]:
 
 
 def with_day_matching(task: Mapping[str, Any], earlier: Mapping[str, Any] | None) -> dict[str, Any]:
-    """A task that is being defined reads cron as RavenDB does, unless it keeps the schedule of the one it replaces."""
+    """Set DAYS in a task whose cron schedule names both a day of the month and a day of the week.
+
+    A new schedule needs "Both" to match, as in RavenDB. One that is unchanged from `earlier` keeps its meaning.
+    """
     if task.get(DAYS) or not any(names_both_days(str(task.get(name) or "")) for name in _FREQUENCIES):
         return dict(task)
     is_repeated = earlier is not None and all(
@@ -138,8 +141,10 @@ def with_day_matching(task: Mapping[str, Any], earlier: Mapping[str, Any] | None
 
 def destination_kinds(given: Mapping[str, Any]) -> list[str]:
     """Return the kinds of the destinations that are enabled."""
-    found = ((kind, given.get(f"{kind}Settings")) for kind in _DESTINATIONS)
-    return [kind for kind, settings in found if isinstance(settings, Mapping) and not settings.get("Disabled")]
+    settings_by_kind = ((kind, given.get(f"{kind}Settings")) for kind in _DESTINATIONS)
+    return [
+        kind for kind, settings in settings_by_kind if isinstance(settings, Mapping) and not settings.get("Disabled")
+    ]
 
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
@@ -159,19 +164,23 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _completed(given: Mapping[str, Any]) -> dict[str, Any]:
-    found = {**given, "BackupType": _word(given, "BackupType", ("Backup", "Snapshot")) or "Backup"}
+    """Return a configuration with the types of its settings checked, and their missing fields filled in."""
+    completed = {**given, "BackupType": _word(given, "BackupType", ("Backup", "Snapshot")) or "Backup"}
     for kind, fields in _DESTINATIONS.items():
         settings = typed(_object(given, f"{kind}Settings"), FolderPath=TEXT, RemoteFolderName=TEXT)
         whole = dict.fromkeys((SCRIPT, *fields)) | settings | {"Disabled": bool(settings.get("Disabled"))}
-        found[f"{kind}Settings"] = whole if settings else None
+        completed[f"{kind}Settings"] = whole if settings else None
     snapshot = typed(_object(given, "SnapshotSettings"), ExcludeIndexes=SWITCH)
-    found["SnapshotSettings"] = {"CompressionLevel": "Fastest", **snapshot} if snapshot else None
-    found["BackupEncryptionSettings"] = _encryption(_object(given, "BackupEncryptionSettings"))
-    return found
+    completed["SnapshotSettings"] = {"CompressionLevel": "Fastest", **snapshot} if snapshot else None
+    completed["BackupEncryptionSettings"] = _encryption(_object(given, "BackupEncryptionSettings"))
+    return completed
 
 
 def _notes(given: Mapping[str, Any], snapshot: Mapping[str, Any]) -> Iterator[str]:
-    """Clients fill in some of these by themselves, and none changes what a backup holds. So they are not refused."""
+    """Yield a sentence for each setting that has no effect.
+
+    They are not refused, because clients fill in some by themselves, and none changes what a backup holds.
+    """
     for name, ours in (("CompressionLevel", "Fastest"), ("CompressionAlgorithm", "Zstd")):
         if snapshot.get(name) not in (None, ours):
             yield f"'{name}' of 'SnapshotSettings' has no effect: it is always {ours}"
@@ -226,7 +235,7 @@ def _word(given: Mapping[str, Any], name: str, words: tuple[str, ...]) -> str:
 
 
 class Places:
-    """The methods look at the disk, and raise BadRequest for a place that is not allowed."""
+    """Resolves backup destinations and checks that the settings allow them. Its methods access the disk."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings

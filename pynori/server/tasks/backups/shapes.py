@@ -14,11 +14,11 @@ from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress
 
 
 def status(task_id: int, known: Status) -> dict[str, Any] | None:
-    """A PeriodicBackupStatus; None: there is nothing to tell."""
+    """Return a task's status as RavenDB's PeriodicBackupStatus, or None if there is nothing to report."""
     if not known.destinations and known.delayed_until is None:
         return None
     newest, failures = _newest(known), (each.failed_at for each in known.destinations.values())
-    found = {
+    status_json = {
         "TaskId": task_id,
         "NodeTag": known.node or None,
         "DelayUntil": _time(known.delayed_until),
@@ -32,8 +32,8 @@ def status(task_id: int, known: Status) -> dict[str, Any] | None:
         "LastOperationId": known.operation_id,
     }
     if (last := newest.last) is None:
-        return found
-    return found | {
+        return status_json
+    return status_json | {
         "BackupType": "Snapshot" if last.is_snapshot else "Backup",
         "IsFull": last.is_full,
         "IsEncrypted": last.is_encrypted,
@@ -62,7 +62,7 @@ def task(known: Status, due: Due | None, now: datetime) -> dict[str, Any]:
 
 
 def progress(running: Progress) -> dict[str, Any]:
-    """A RunningBackup, which serves as a BackupProgress too."""
+    """Return a running backup's progress, which clients read as both RunningBackup and BackupProgress."""
     return {
         "StartTime": wire_time(running.began_at),
         "IsFull": running.is_full,
@@ -74,11 +74,16 @@ def progress(running: Progress) -> dict[str, Any]:
 
 def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
     """A BackupResult. Here, as in RavenDB's, the directory is the name of the chain's folder alone."""
-    written = [f"Wrote {each.directory}/{each.name}" for each in made.values()] or ["Nothing has changed"]
-    found: dict[str, Any] = {
+    written = [f"Wrote {backup_file.directory}/{backup_file.name}" for backup_file in made.values()] or [
+        "Nothing has changed"
+    ]
+    result_json: dict[str, Any] = {
         "Messages": [*written, *notes],
-        "Elapsed": timespan_text(sum(each.duration_ms for each in made.values())),
-        "Documents": {"Processed": True, "ReadCount": max((each.documents for each in made.values()), default=0)},
+        "Elapsed": timespan_text(sum(backup_file.duration_ms for backup_file in made.values())),
+        "Documents": {
+            "Processed": True,
+            "ReadCount": max((backup_file.documents for backup_file in made.values()), default=0),
+        },
     }
     for kind in (LOCAL, S3):
         destination_json = _destination(None)
@@ -87,10 +92,10 @@ def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
                 DestinationStatus(full=file) if file.is_full else DestinationStatus(incremental=file)
             )
             destination_json["BackupDirectory"] = file.folder
-        found[f"{kind}Backup"] = destination_json
+        result_json[f"{kind}Backup"] = destination_json
     if LOCAL not in made:  # clients look there for the name of the file, wherever it has gone
-        found["LocalBackup"] |= {name: found["S3Backup"][name] for name in ("BackupDirectory", "FileName")}
-    return found
+        result_json["LocalBackup"] |= {name: result_json["S3Backup"][name] for name in ("BackupDirectory", "FileName")}
+    return result_json
 
 
 def _destination(given: DestinationStatus | None) -> dict[str, Any]:
