@@ -63,7 +63,11 @@ async def apply_missed_deletions(
 def _sort_out(
     snapshot: DocumentSnapshot, page: Sequence[dict[str, list[int]]], received: _Received
 ) -> tuple[list[int], list[StreamItem]]:
-    """The rows that were deleted, and those that were if the other's rows of their keys do not follow them."""
+    """Return the etags of the deleted rows, and the rows that may have been deleted.
+
+    A deleted row is one that the peer has received and does not have any more. A row of the second kind counts as
+    deleted only if the peer has no equal or newer version of it.
+    """
     deleted, doubtful = [], []
     for etags in page:
         for head in (head_of(snapshot, etag) for etag in etags.get(_HERE, ())):
