@@ -62,6 +62,10 @@ class Position(NamedTuple):
         own = f"{database.node_tag}:{etag}-{database.id}" if etag else ""
         return Position(etag, merge_vectors(merge_vectors(self.seen, vector), own))
 
+    def has_passed(self, etag: int, change_vector: str) -> bool:
+        """Return whether a version of a document comes before this position."""
+        return etag <= self.etag or _is_covered(change_vector, self.seen)
+
     def stored(self, database: Database) -> dict[str, Any]:
         return {"Instance": database.id, "Etag": self.etag, "Seen": self.seen}
 

@@ -226,3 +226,32 @@ def test_a_parent_does_not_delete_the_copies_of_documents_below_its_id(db, targe
     db.put("c/2", "Customers", Drafts=[1])
     assert target_ids() == [*of_order, "c/2/orders/1", "c/2/orders/1/lines/1"]
     assert "would overwrite the copy of the document 'c/2/orders/1'" in db.failures()["c/2"]
+
+
+@pytest.mark.parametrize("order", [("Leads", "Customers"), ("Customers", "Leads")])
+@pytest.mark.parametrize("was_copied", [False, True])
+def test_an_id_that_moves_to_the_collection_of_another_task_stays_in_the_target(db, target, order, was_copied):
+    db.put("people/1", "Leads")
+    if was_copied:
+        target.put("people/1", "Leads")
+    db.delete("people/1")
+    db.put("people/1", "Customers")
+    string = {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]}
+    for collection in order:
+        db.define(string, None, (collection,), name=collection)
+        wait_until(lambda name=collection: db.stats(name)["LoadSuccesses"] or db.failures(name))
+    wait_until(lambda: not db.failures("Customers"))
+    assert target.call("GET", "/docs", id="people/1")["Results"][0]["@metadata"]["@collection"] == "Customers"
+
+
+def test_a_parent_does_not_delete_the_kept_copies_below_its_id(db, target):
+    script = """
+        if (getMetadata(this)['@collection'] == 'Orders') loadToOrders(this); else loadToCustomers(this);
+        function deleteDocumentsBehavior(id, collection, deleted) { return !deleted }"""
+    db.put("c/1/orders/1", "Orders")
+    feed(db, target, script, ("Customers", "Orders"))
+    db.settle()
+    db.delete("c/1/orders/1")
+    db.put("c/1", "Customers")
+    db.settle()
+    assert sorted(target.documents()) == ["c/1", "c/1/orders/1"]

@@ -233,3 +233,30 @@ def test_kafka_options_load_no_code(db, kafka):
 def test_other_brokers_are_refused_by_name(db):
     with pytest.raises(RequestFailed, match="'AmazonSqs' is not supported"):
         db.define({"Type": "Queue", "BrokerType": "AmazonSqs"}, "loadToOrders({})", BrokerType="AmazonSqs")
+
+
+def test_an_outbox_keeps_a_document_until_the_other_scripts_have_sent_it(db, rabbit):
+    def to_outbox(name, **fields):
+        queues = [{"Name": name, "DeleteProcessedDocuments": True}]
+        return to_rabbit(db, rabbit.url, f"loadTo{name}({{ n: this.n.length }})", name=name, Queues=queues, **fields)
+
+    late = to_outbox("Late", Disabled=True)
+    db.put_all({"orders/1": {"n": "a"}, "orders/2": {"n": "ab"}})
+    to_outbox("Early")
+    wait_until(lambda: db.stats("Early")["LoadSuccesses"] == 2)
+    assert sorted(db.documents()) == ["orders/1", "orders/2"]
+
+    db.call("POST", "/admin/tasks/state", key=late["TaskId"], type="QueueEtl", disable="false")
+    wait_until(lambda: not db.documents())
+    assert (len(rabbit.take("Early")), len(rabbit.take("Late"))) == (2, 2)
+
+
+def test_an_outbox_deletes_a_document_once_a_slower_task_has_passed_it(db, rabbit, sqlite):
+    db.put("orders/1")
+    audit = db.define_sql(sqlite.url, "loadToaudit({})", "audit", name="audit", is_insert_only=True, Disabled=True)
+    to_rabbit(db, rabbit.url, "loadToAudited({})", Queues=[{"Name": "Audited", "DeleteProcessedDocuments": True}])
+    wait_until(lambda: db.stats()["LoadSuccesses"] == 1)
+    sqlite.execute("CREATE TABLE audit (id text)")
+    db.call("POST", "/admin/tasks/state", key=audit["TaskId"], type="SqlEtl", disable="false")
+    wait_until(lambda: not db.documents())
+    assert sqlite.execute("SELECT id FROM audit") == [("orders/1",)]

@@ -646,3 +646,18 @@ def test_a_script_test_leaves_a_table_without_transactions_alone(db, mariadb):
     response = db.call("POST", "/admin/etl/sql/test", {"Configuration": task, **options})
     assert "has no transactions" in response["ProcessError"]["Error"]
     assert rows(mariadb, "t", "n") == [(1,)]
+
+
+def test_an_id_that_moves_to_the_collection_of_another_task_keeps_its_new_row(db, sql):
+    for table in ("people", "leads"):
+        sql.execute(f"CREATE TABLE {table} (id varchar(20) PRIMARY KEY, kind varchar(20))")
+        sql.execute(f"INSERT INTO {table} VALUES ('p/1', 'lead')")
+    db.put("p/1", "Leads")
+    db.delete("p/1")
+    db.put("p/1", "Customers")
+    db.define_sql(sql.url, "loadTopeople({ kind: 'customer' })", "people", collections=["Customers"], name="new")
+    db.settle("new")
+    script = "loadTopeople({ kind: 'lead' }); loadToleads({ kind: 'lead' })"
+    db.define_sql(sql.url, script, "people", "leads", collections=["Leads"], name="old")
+    wait_until(lambda: not rows(sql, "leads"))
+    assert rows(sql, "people") == [("p/1", "customer")]

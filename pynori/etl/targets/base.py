@@ -9,14 +9,16 @@ from datetime import datetime
 from typing import Any, ClassVar, Final, NamedTuple
 
 import msgspec
+from pynori_core.documents import DocumentSnapshot, key_of
 
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
+from pynori.documents.stream.readers import Departure
 from pynori.etl.definitions import Definition, Transform
 from pynori.etl.folders import Folders
 from pynori.etl.script import LOAD, Entry, Failed, Script
-from pynori.etl.source import Change
+from pynori.etl.source import Change, is_possible_id
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling import jobs
 
@@ -50,6 +52,13 @@ class Unsent(NamedTuple):
     early_ids: frozenset[str]  # of the entries that are ahead of it
     failed_ids: tuple[str, ...]  # of its failed documents
     held_ids: tuple[str, ...]  # of the documents whose own deletions wait
+
+
+class Neighbour(NamedTuple):
+    """Another script that writes to the same target database."""
+
+    reads: Callable[[str], bool]  # whether it reads a collection
+    loaded_names: frozenset[str]  # the tables or collections to which it loads, in lower case
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +100,7 @@ class Target(ABC):
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
         self.read_unsent: Callable[[], list[Unsent]] = list  # is set for each batch, if it has cascades
+        self.neighbours: Sequence[Neighbour] = ()  # is set for each batch
         self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions
@@ -149,6 +159,18 @@ class Target(ABC):
     @abstractmethod
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
         """What it would write, as RavenDB's test of a script shows it. Raises: Refused."""
+
+    def names_taken_over(self, snapshot: DocumentSnapshot, deletion: Departure) -> set[str]:
+        """Return the tables or collections, in lower case, in which a deletion must leave the data of its id alone.
+
+        The id may have moved to a collection that another script reads. That script replaces the data of the id
+        wherever it loads, and may have done so already.
+        """
+        document = snapshot.get(deletion.id) if self.neighbours and is_possible_id(deletion.id) else None
+        if document is None or key_of(document.collection) == key_of(deletion.collection):
+            return set()
+        readers = (neighbour for neighbour in self.neighbours if neighbour.reads(document.collection))
+        return {name for neighbour in readers for name in neighbour.loaded_names}
 
     def obstacle(self) -> str:
         """Return why the target takes nothing at present, if it has said so. Any thread may ask, also during `load`."""

@@ -46,6 +46,7 @@ class Commands:
         # functions, documents are copied as they are.
         self._loaded = {key_of(name): name for name in transform.loaded()}
         self._behaviors = {name.lower(): name for name in transform.behaviors()}
+        self.has_delete_behavior = any(name.startswith("deletedocuments") for name in self._behaviors)
         # Whether the script adds extensions itself. Then a change of one sends the whole document again.
         self.adds = transform.mentions("addAttachment", "addCounter", "addTimeSeries")
         self.script = Script(database, transform.program("raven", database.id), {}, True)  # for the behaviors
@@ -70,7 +71,7 @@ class Commands:
         """
         self.script.output = []
         if isinstance(change, Departure):
-            if self._may_delete(snapshot, change, True):
+            if self.may_delete(snapshot, change, True):
                 yield from self._deletions(change, keeps_own=False)
         elif not isinstance(change, Extension):
             yield from self._document(snapshot, change, loads, is_test)
@@ -93,7 +94,7 @@ class Commands:
             return
         has_own = any(_is_own(document, loaded.name) for loaded in loads)
         deletions = list(self._deletions(document, keeps_own=has_own and not self.adds))
-        replaces = bool(deletions) and self._may_delete(snapshot, document, False)
+        replaces = bool(deletions) and self.may_delete(snapshot, document, False)
         yield from deletions if replaces else ()
         # Where earlier objects stay, the time of the version keeps the ids apart. A repeat makes the same ones.
         version = "" if replaces else re.sub(r"\D", "", document.last_modified) + "-"
@@ -125,7 +126,7 @@ class Commands:
         shown = name.lower() if sum(map(str.isupper, name)) <= 1 else name
         return f"{change.id}/{shown}/{postfix.rstrip('/') + '/' if postfix else ''}"
 
-    def _may_delete(self, snapshot: DocumentSnapshot, change: Change, is_deleted: bool) -> bool:
+    def may_delete(self, snapshot: DocumentSnapshot, change: Change, is_deleted: bool) -> bool:
         """Ask the script's behavior function whether to delete at the target. is_deleted: the document is gone."""
         if name := self._behaviors.get(f"deletedocumentsof{change.collection.lower()}behavior"):
             return self.script.ask(snapshot, change.id, [(name, change.id, is_deleted)])[0] is True

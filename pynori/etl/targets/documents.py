@@ -13,21 +13,23 @@ from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.documents.contents import read_chunk
+from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_our_errors
 from pynori.etl.definitions import Definition
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
-from pynori.etl.source import Extension, Source, is_possible_id
-from pynori.etl.targets.base import METADATA, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
+from pynori.etl.source import Change, Extension, Source, is_possible_id
+from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
 
 _NO_RESPONSE: Final = (RequestFailed, ServerNotReachable, msgspec.DecodeError, KeyError, TypeError)
+_COLLECTION_MISMATCH: Final = "DocumentCollectionMismatchException"
 _MISSING_DOCUMENT: Final = "DocumentDoesNotExistException"
 # Errors for which a document is to blame, whatever their status. RavenDB gives most of them 500.
 _FAULTS: Final = (
-    _MISSING_DOCUMENT, "DocumentCollectionMismatchException", "SchemaValidationException", "ArgumentException",
+    _MISSING_DOCUMENT, _COLLECTION_MISMATCH, "SchemaValidationException", "ArgumentException",
     "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
 )  # fmt: skip
 LISTED_IDS: Final = 1_024  # in one response
@@ -46,6 +48,7 @@ class Head(msgspec.Struct):
 
     id: str = msgspec.field(name="@id")
     collection: str = msgspec.field(name="@collection", default="@empty")
+    change_vector: str | None = msgspec.field(name="@change-vector", default=None)
 
 
 class _ListedDocument(msgspec.Struct):
@@ -187,11 +190,11 @@ class DocumentTarget(HalvingTarget):
         """Return those ids of the target below a prefix that the task removes when it deletes by that prefix."""
         return self._loaded_among(snapshot, prefix, ids) if self._reads_below(snapshot, prefix) else ids
 
-    def head_pages(self, prefix: str) -> Iterator[list[Head]]:
+    def head_pages(self, prefix: str, page_size: int = LISTED_IDS) -> Iterator[list[Head]]:
         """Yield the id and the collection of each document of the target with this prefix. Raises: Unavailable."""
         self.open()
         assert self._client is not None
-        query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": LISTED_IDS}
+        query: dict[str, object] = {"startsWith": prefix, "metadataOnly": "true", "pageSize": page_size}
         while True:
             jobs.check()
             try:
@@ -206,16 +209,14 @@ class DocumentTarget(HalvingTarget):
             yield heads
 
     def _commands_to_send(self, snapshot: DocumentSnapshot, entry: Entry) -> Iterator[Command]:
-        """Yield the commands of an entry, changed so that they leave alone what other source documents have loaded.
-
-        The objects that `customers/1` loads to Orders have the same prefix as the document `customers/1/orders/7`.
-        """
+        """Yield the commands of an entry, changed so that they leave alone what other source documents have loaded."""
         change, _ = entry
         for command in self._commands_of(snapshot, entry, is_test=False):
             id = command["Id"]
-            if command.get("IdPrefixed") and self._reads_below(snapshot, id):
-                for heads in self.head_pages(id):
-                    yield from map(delete_command, self._loaded_among(snapshot, id, [head.id for head in heads]))
+            if command.get("IdPrefixed"):
+                yield from self._deletions_by_prefix(snapshot, change, command)
+            elif command["Type"] == "DELETE" and isinstance(change, Departure) and self._has_moved(snapshot, change):
+                yield from self._deletion_of_moved(change)
             elif command["Type"] == "PUT" and id != change.id and self._has_own_copy(snapshot, id):
                 raise Refused(
                     f"a loaded object would overwrite the copy of the document '{id}'. "
@@ -223,6 +224,46 @@ class DocumentTarget(HalvingTarget):
                 )
             else:
                 yield command
+
+    def _deletions_by_prefix(self, snapshot: DocumentSnapshot, change: Change, command: Command) -> Iterator[Command]:
+        """Yield a deletion by prefix, or deletions by id if it could reach more than what this document has loaded.
+
+        The objects that `customers/1` loads to Orders have the same prefix as the document `customers/1/orders/7`.
+        """
+        prefix = command["Id"]
+        if isinstance(change, Departure):
+            taken_over = tuple(f"{change.id.lower()}/{name}/" for name in self.names_taken_over(snapshot, change))
+            if prefix.lower().startswith(taken_over):
+                return
+        other_collections = self._copied_collections - {key_of(change.collection)}
+        may_have_kept_copies = self._commands.has_delete_behavior and bool(other_collections)
+        if not may_have_kept_copies and not self._reads_below(snapshot, prefix):
+            yield command
+            return
+        for heads in self.head_pages(prefix):
+            ids = [head.id for head in heads if not self._may_be_kept_copy(snapshot, head)]
+            yield from map(delete_command, self._loaded_among(snapshot, prefix, ids))
+
+    def _may_be_kept_copy(self, snapshot: DocumentSnapshot, head: Head) -> bool:
+        """Return whether the script would have kept this document of the target after its original was deleted."""
+        if key_of(head.collection) not in self._copied_collections:
+            return False
+        try:
+            return not self._commands.may_delete(snapshot, Departure(0, head.id, head.collection, ""), is_deleted=True)
+        except JavaScriptError as error:
+            raise Refused(str(error), TRANSFORMATION) from None
+
+    def _has_moved(self, snapshot: DocumentSnapshot, deletion: Departure) -> bool:
+        """Return whether the id of a deleted document is now in a collection that only other scripts can read."""
+        document = snapshot.get(deletion.id) if is_possible_id(deletion.id) else None
+        return document is not None and not self._source.has(document.collection)
+
+    def _deletion_of_moved(self, deletion: Departure) -> Iterator[Command]:
+        """Yield the deletion of the old copy, unless another script has already replaced it with the new document."""
+        first_page = next(self.head_pages(deletion.id, page_size=1), [])
+        for head in first_page:
+            if key_of(head.id) == key_of(deletion.id) and key_of(head.collection) == key_of(deletion.collection):
+                yield delete_command(deletion.id) | {"ChangeVector": head.change_vector}
 
     def _reads_below(self, snapshot: DocumentSnapshot, prefix: str) -> bool:
         """Return whether the script reads some document whose id has this prefix."""
@@ -281,6 +322,8 @@ class DocumentTarget(HalvingTarget):
                 raise Doubtful(reason) from None
             if not isinstance(error, RequestFailed) or not _is_fault(error):
                 raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
+            if error.wire_name.endswith(_COLLECTION_MISMATCH):  # another script may be about to delete the old copy
+                raise Blocked(reason) from None
             # A counter may change while its document has not arrived. It goes along when that does.
             is_early = len(entries) == 1 and isinstance(entries[0][0], Extension)
             if not (is_early and error.wire_name.endswith(_MISSING_DOCUMENT)):

@@ -69,6 +69,7 @@ class SqlTarget(HalvingTarget):
         self._tables = [table for table in listed if table.name.lower() in loaded]
         self._task_tables = listed
         self._unsent = UnsentChanges(self.read_unsent, [])  # of the present batch
+        self._taken_over: dict[str, set[str]] = {}  # by lower-case table, deleted ids whose rows are another script's
         self._has_attachments = setting.transform.mentions("loadAttachment")
         self._dialect: Dialect | None = None
         self._relations: dict[Table, TargetTable] = {}  # as they were found during this batch
@@ -150,6 +151,7 @@ class SqlTarget(HalvingTarget):
         """
         self.open()
         self._unsent = UnsentChanges(self.read_unsent, entries)
+        self._taken_over = self._find_taken_over(entries)
         failed: list[Failed] = []
         contested: list[tuple[Entry, Refused]] = []
         has_duplicates = False
@@ -214,6 +216,24 @@ class SqlTarget(HalvingTarget):
                 self.close()
         return {"Summary": summary, "ProcessError": error, "ItemLoadErrors": [], "SlowSqlWarnings": []}
 
+    @with_our_errors
+    def _find_taken_over(self, entries: Sequence[Entry]) -> dict[str, set[str]]:
+        taken_over: dict[str, set[str]] = {}
+        if self.neighbours:
+            with closing(self.setting.database.snapshot()) as snapshot:
+                for change, _ in entries:
+                    for name in self.names_taken_over(snapshot, change) if isinstance(change, Departure) else ():
+                        taken_over.setdefault(name, set()).add(change.id)
+        if taken_over:
+            own_ids = {change.id for change, _ in entries if not isinstance(change, Departure)}
+            return {name: ids - own_ids for name, ids in taken_over.items()}
+        return taken_over
+
+    def _own_ids(self, table: Table, ids: list[str]) -> list[str]:
+        """Return those ids whose rows in a table this script has to bring up to date."""
+        taken_over = self._taken_over.get(table.name.lower())
+        return [id for id in ids if id not in taken_over] if taken_over else ids
+
     def _require_rollback(self) -> None:
         """Raise Refused if a test would change a table for good."""
         assert self._dialect is not None
@@ -267,7 +287,7 @@ class SqlTarget(HalvingTarget):
         """Write a document whose rows may be in each other's way, after deleting those that can be inserted again."""
         for table in reversed(self._parents_first()):
             if not table.is_insert_only:
-                TableChange(self._target_table(table), ids, [*rows[table].values()]).clear()
+                TableChange(self._target_table(table), self._own_ids(table, ids), [*rows[table].values()]).clear()
         try:
             self._apply(ids, rows, skips_repeats=True, deletes_first=True)
         finally:
@@ -302,7 +322,13 @@ class SqlTarget(HalvingTarget):
         tables = self._parents_first()
         must_wait = Cascades(partial(self._unsent.after, ids), self._tables_of_task).must_wait
         self._changes = changes = {
-            table: TableChange(self._target_table(table), ids, self._groups(rows[table]), must_wait, keeps_dropped_rows)
+            table: TableChange(
+                self._target_table(table),
+                self._own_ids(table, ids),
+                self._groups(rows[table]),
+                must_wait,
+                keeps_dropped_rows,
+            )
             for table in tables
             if not table.is_insert_only
         }
@@ -368,7 +394,7 @@ class SqlTarget(HalvingTarget):
         for table in self._tables:
             if held_ids and not table.is_insert_only:
                 with suppress(Refused), self._dialect.transaction(keeps=True):
-                    TableChange(self._target_table(table), held_ids, []).release_unique_values()
+                    TableChange(self._target_table(table), self._own_ids(table, held_ids), []).release_unique_values()
 
     def _exchange(self, entries: list[Entry], may_delete: bool) -> set[str]:
         """Write documents after all of them have given up their unique values, and return the ids of the written."""

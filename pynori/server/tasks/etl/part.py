@@ -19,7 +19,7 @@ class DatabaseEtl(Part):
     def __init__(self, site: Site, runner: TaskRunner) -> None:
         self.site = site
         self._runner = runner
-        self._pipelines: dict[str, Pipeline] = {}  # by key
+        self._pipelines = site.pipelines
         self.verifications: dict[str, int] = {}  # the ids of the running operations, by the name of their task
 
     def follow(self, record: Record) -> None:
@@ -37,7 +37,8 @@ class DatabaseEtl(Part):
         for key, pipeline in wanted.items():
             if pipeline is not self._pipelines.get(key):
                 pipeline.begin()
-        self._pipelines = wanted
+        self._pipelines.clear()
+        self._pipelines.update(wanted)
 
         tasks: list[Task] = [pipeline for pipeline in wanted.values() if pipeline.is_enabled]
         if wanted:
@@ -77,7 +78,7 @@ class DatabaseEtl(Part):
     async def close(self) -> None:
         for pipeline in self._pipelines.values():
             pipeline.end(is_removed=False)
-        self._pipelines = {}
+        self._pipelines.clear()
 
 
 class _BacklogMeasurement(Task):

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -27,6 +27,9 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
+
+if TYPE_CHECKING:
+    from pynori.etl.targets.base import Neighbour
 
 # Fields of a definition that the server sets: the generation of each pipeline, and how often a user has retried and
 # discarded the failures.
@@ -72,6 +75,7 @@ class Site:
     # For each script, by its task's first id and its name: its generation, and the etag up to which it has caught up.
     # See `siblings.py`.
     caught_up: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
+    pipelines: dict[str, Pipeline] = field(default_factory=dict)  # all of the database, by key
 
 
 class Pipeline(Task):
@@ -141,6 +145,14 @@ class Pipeline(Task):
         """
         lasting_count = sum(not failure.is_waiting for failure in progress.failures)
         return min(self.failures_max - lasting_count, limits.ETL_FAILURES_MAX - len(progress.failures))
+
+    def reads(self, collection: str) -> bool:
+        """Return whether it sends the documents of a collection to a target."""
+        return False
+
+    def neighbours(self) -> list[Neighbour]:
+        """Return the other scripts of the database that write to the same target database."""
+        return []
 
     def status(self) -> tuple[str, str | None]:
         return ("NotActive", self._why_stopped()) if self.is_stopped(self.stored()) else ("Active", None)

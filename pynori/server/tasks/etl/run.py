@@ -21,6 +21,7 @@ from pynori.errors import OperationCanceled
 from pynori.etl.source import Position, Source
 from pynori.etl.targets.base import Target
 from pynori.server.tasks.etl.batch import Batch
+from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
 from pynori.server.tasks.etl.reader import BatchReader
 from pynori.server.tasks.etl.resends import Resends
@@ -35,11 +36,11 @@ FULL_TARGET_PAUSE_MS_MAX: Final = 1_000
 class Run:
     """The work of a script from one stored progress on, until it fails or another node stores a progress."""
 
-    def __init__(self, pipeline: Pipeline, source: Source, target: Target, progress: Progress) -> None:
+    def __init__(self, pipeline: Pipeline, source: Source, target: Target, outbox: Outbox, progress: Progress) -> None:
         self._pipeline = pipeline
         self._database = pipeline.site.database
         self._target = target
-        self.writer = BatchWriter(pipeline, target, progress)
+        self.writer = BatchWriter(pipeline, target, outbox, progress)
         self._reader = BatchReader(pipeline, source, target, self.writer)
         self._retry_schedule = RetrySchedule(pipeline.site.clock)
         self.resends = Resends()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
 from pynori_core.documents import DocumentSnapshot, now_ticks
@@ -19,8 +19,10 @@ from pynori.errors import InvalidArgument, Unavailable
 from pynori.etl.definitions import UNENCRYPTED, Definition, Transform
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
-from pynori.etl.targets.base import Setting, Target
+from pynori.etl.targets.base import Neighbour, Setting, Target
+from pynori.etl.targets.sql import SqlTarget
 from pynori.runtime.problems import Problem
+from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
 from pynori.server.tasks.etl.run import Run
 
@@ -62,6 +64,7 @@ class ScriptPipeline(Pipeline):
         unopened_target = target_class(self.setting)
         self._takes_deletions = unopened_target.takes_deletions
         self._source = Source(site.database, transform.collections, unopened_target.extensions)
+        self._outbox = Outbox(self)
         self._run: Run | None = None
         self._end_of_last_run: _EndOfRun | None = None
         self._tombstone_holder: Follower | None = None  # follows the stored position
@@ -76,11 +79,33 @@ class ScriptPipeline(Pipeline):
         )
 
     def end(self, is_removed: bool) -> None:
+        self._outbox.close()
         if self._tombstone_holder is not None:
             self._tombstone_holder.close()
         self._tombstone_holder = None
 
+    def reads(self, collection: str) -> bool:
+        return self._source.has(collection)
+
+    def neighbours(self) -> list[Neighbour]:
+        scripts = (other for other in self.site.pipelines.values() if isinstance(other, ScriptPipeline))
+        others = (other for other in scripts if other.key != self.key and other.destination == self.destination)
+        return [other._as_neighbour for other in others]
+
+    @cached_property
+    def destination(self) -> list[object]:
+        """What identifies the target database, as far as the connection string tells."""
+        connection_string = self.setting.string
+        description = self.target_class.shape(connection_string)
+        port = SqlTarget.port(connection_string) if self.target_class is SqlTarget else None
+        return [self.target_class, port, *(description[name] for name in description if name.startswith("Destination"))]
+
+    @cached_property
+    def _as_neighbour(self) -> Neighbour:
+        return Neighbour(self._source.has, frozenset(map(str.lower, self.setting.transform.loaded())))
+
     def progress_changed(self) -> None:
+        self._outbox.check_again()
         if self._run is not None:
             self._run.note_stored_progress(self.stored())
 
@@ -94,7 +119,7 @@ class ScriptPipeline(Pipeline):
         while True:
             if progress != self.stored():
                 await self.save(progress)
-            run = Run(self, self._source, self._create_target(), progress)
+            run = Run(self, self._source, self._create_target(), self._outbox, progress)
             self._run = run
             try:
                 progress = await run.work()
@@ -111,6 +136,7 @@ class ScriptPipeline(Pipeline):
 
     async def measure_backlog(self) -> None:
         """Release the tombstones that have been sent, and count the changes that have not."""
+        self._outbox.check_again()
         async with self._measuring:
             holder = self._tombstone_holder
             if holder is None:
@@ -141,7 +167,7 @@ class ScriptPipeline(Pipeline):
         stall = self._describe_stall()
         advice = "Look at the target for locks, a full queue or a full disk. The task goes on by itself."
         stalls = [Problem(f"etl-target/{self.first_id}/{self.name}", stall, advice)] if stall else []
-        return stalls + super().problems()
+        return stalls + self._outbox.problems() + super().problems()
 
     def _create_target(self) -> Target:
         state = self.site.state

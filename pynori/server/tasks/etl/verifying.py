@@ -143,17 +143,12 @@ def _source_of(script: ScriptPipeline) -> Source:
 def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
     """Return whether two scripts plainly load to some of the same tables or collections."""
 
-    def place(script: ScriptPipeline) -> list[Any]:
-        shape = script.target_class.shape(script.setting.string)
-        port = SqlTarget.port(script.setting.string) if script.target_class is SqlTarget else None
-        return [port, *(value for name, value in shape.items() if name.startswith("Destination"))]
-
     def names(script: ScriptPipeline) -> set[str]:
         transform = script.setting.transform
         return {name.lower() for name in transform.loaded() or transform.collections}
 
     is_overlapping = not names(first) or not names(second) or not names(first).isdisjoint(names(second))
-    return place(first) == place(second) and is_overlapping
+    return first.destination == second.destination and is_overlapping
 
 
 class _Watching(Generic[Watched]):

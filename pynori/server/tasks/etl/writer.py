@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 from pynori_core.documents import key_of
 
 from pynori import limits
-from pynori.errors import ConcurrencyError, OperationCanceled
+from pynori.errors import OperationCanceled
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Extension
 from pynori.etl.targets.base import Target
@@ -24,21 +23,22 @@ from pynori.runtime.clock import wire_time
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.tasks.etl.batch import Batch
 from pynori.server.tasks.etl.connection import TargetConnection
+from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
 from pynori.server.tasks.etl.siblings import Siblings
 
 TARGET_MEMORY: Final = "Target"  # the field of a position that holds `Target.memory`
-OUTBOX_DELETIONS_AT_ONCE: Final = 32
 
 
 class BatchWriter:
     """Belongs to the event loop, and writes one batch at a time. Its coroutines raise PynoriError."""
 
-    def __init__(self, pipeline: Pipeline, target: Target, progress: Progress) -> None:
+    def __init__(self, pipeline: Pipeline, target: Target, outbox: Outbox, progress: Progress) -> None:
         self._pipeline = pipeline
         self._database = pipeline.site.database
         self._clock = pipeline.site.clock
         self._target = target
+        self._outbox = outbox
         self.connection = TargetConnection(target, self._clock, Job(self._database.id))
         self.siblings = Siblings(pipeline)
         self.progress = progress  # how far the target has come
@@ -211,19 +211,16 @@ class BatchWriter:
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:
             await self._pipeline.confirm()
         target = self._target
+        target.neighbours = self._pipeline.neighbours()
         if target.has_cascades:
             target.read_unsent = self.siblings.unsent(entries, self.progress.failures, has_backlog)
         refused = await self.connection.load(entries, failures_max)
 
         delivered = target.processed
         target.processed = []
-        for start in range(0, len(delivered), OUTBOX_DELETIONS_AT_ONCE):
-            await asyncio.gather(*map(self._delete_from_outbox, delivered[start : start + OUTBOX_DELETIONS_AT_ONCE]))
+        if delivered:
+            await self._outbox.add(delivered)
         return refused
-
-    async def _delete_from_outbox(self, document: Any) -> None:
-        with suppress(ConcurrencyError):  # it has changed, so a later batch has it again
-            await self._database.delete(document.id, document.change_vector)
 
 
 def _without_times(failures: Sequence[Failure]) -> dict[str, tuple[str, bool]]:
