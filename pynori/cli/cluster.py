@@ -149,10 +149,10 @@ def demote(url: str, tag: str, dry_run: bool) -> None:
 def decisions(url: str) -> None:
     """Show the supervisor's latest decisions about databases, with their reasons."""
     with server_at(url) as client:
-        found = client.get_json("/admin/cluster/observer/decisions")
-    for each in found["ObserverLog"]:
-        show(f"{each['Date'][:19]} {each['Database']:20} {each['Message']}")
-    if found["Suspended"]:
+        response = client.get_json("/admin/cluster/observer/decisions")
+    for decision in response["ObserverLog"]:
+        show(f"{decision['Date'][:19]} {decision['Database']:20} {decision['Message']}")
+    if response["Suspended"]:
         say("the supervisor is suspended; try: pynori cluster resume")
 
 
@@ -207,6 +207,11 @@ def _is_live(status: Any) -> bool:
 
 
 def _spare(spare: int, down: int, abstaining: int, is_leaderless: bool) -> str:
+    """Describe how many more members may fail.
+
+    `spare` is the number of live members beyond the quorum, `down` the number that are not reached, and `abstaining`
+    the number of live ones that cannot vote.
+    """
     if spare < 0:
         return f"{down} not reached, so there is no majority"
     if is_leaderless:
@@ -228,7 +233,7 @@ def _suspend(url: str, value: bool) -> None:
 
 
 def _reached(status: Any) -> str:
-    """Whether the asked node reaches another one, and since when not."""
+    """Describe whether the asked node reaches another one and, if not, for how long it has not."""
     if status and status.get("Connected"):
         return "reached"
     since = status.get("SilentForMs") if status else None

@@ -42,14 +42,15 @@ class Round:
     seed: int
     number: int
     stop: threading.Event = field(default_factory=threading.Event)
-    forgotten: list[tuple[int, float, float]] = field(default_factory=list)  # (node, restored to, restored at)
+    # The rollbacks of this round: the node, the time that its files were set back to, and the time of the rollback.
+    forgotten: list[tuple[int, float, float]] = field(default_factory=list)
 
     def random_for(self, whose: str) -> Random:
         """Return a generator for one client, whose numbers depend only on the seed, the round and its name."""
         return Random(f"{self.seed}/{self.number}/{whose}")
 
     def is_forgotten(self, observation: Observation) -> bool:
-        """Whether the disk that had a write may have been set back before another one had it."""
+        """Return whether a write may be lost because its node was rolled back before it could replicate."""
         return any(
             observation.node == node and since <= observation.end and observation.begin <= until
             for node, since, until in self.forgotten
@@ -66,7 +67,7 @@ class Workload(ABC):
 
     @abstractmethod
     def checks(self, round: Round) -> Iterator[Check]:
-        """When the clients have ended, and all nodes are healthy."""
+        """Check the round's observations. This is called when the clients have ended and all nodes are healthy."""
 
     def close(self) -> None:  # noqa: B027
         """End the processes and connections of the workload."""

@@ -43,10 +43,12 @@ class OpenFiles(Protocol):
 
 
 class _Unwatched:
+    """Stands in for the operation of a patch or delete by query, which nobody watches in an embedded database."""
+
     progress: dict[str, Any] | None = None
 
     def check_killed(self) -> None:
-        """Only `close` ends it."""
+        """Do nothing: only closing the database ends the operation."""
 
 
 class HeldOperations:
@@ -119,7 +121,10 @@ class HeldOperations:
         self._held.parts().on_loop(lambda: indexes.reset(name))
 
     def check_model(self) -> None:
-        """Rebuild the vectors of texts if `embed` is another model than the one that has made them."""
+        """Rebuild the indexes that embed text if `embed` is a different model from the one that built them.
+
+        A model is recognised by its vector for PROBE_TEXT, which is stored in the folder.
+        """
         from pynori.security.sealed_files import read_file, replace_file
 
         with self._probing:
@@ -147,7 +152,7 @@ class HeldOperations:
         from pynori.documents.counters import counters_of
 
         with closing(self._held.snapshot()) as snapshot:
-            return {each.name: each.value for each in counters_of(snapshot, id)}
+            return {counter.name: counter.value for counter in counters_of(snapshot, id)}
 
     def add_to_counter(self, id: str, name: str, delta: int, batch: Batch | None = None) -> int:
         """Add to a counter and return its new value. The commands in `batch` are written in the same transaction."""
@@ -194,16 +199,16 @@ class HeldOperations:
         from pynori.documents.contents import CHUNK_SIZE_BYTES, read_chunk
 
         with closing(self._held.snapshot()) as snapshot:
-            if (found := find_attachment(snapshot, id, name)) is None:
+            if (attachment := find_attachment(snapshot, id, name)) is None:
                 return "", b""
-            numbers = range(start // CHUNK_SIZE_BYTES, min(-(-end // CHUNK_SIZE_BYTES), found.content.chunk_count))
-            data = b"".join(read_chunk(snapshot, found.content, number) for number in numbers)
-        return found.content.hash, data[start % CHUNK_SIZE_BYTES :][: end - start]
+            numbers = range(start // CHUNK_SIZE_BYTES, min(-(-end // CHUNK_SIZE_BYTES), attachment.content.chunk_count))
+            data = b"".join(read_chunk(snapshot, attachment.content, number) for number in numbers)
+        return attachment.content.hash, data[start % CHUNK_SIZE_BYTES :][: end - start]
 
     def delete_attachment(self, id: str, name: str) -> None:
         from pynori.documents.attachments import delete_attachment
 
-        self._held.parts()  # they drop contents that nothing names
+        self._held.parts()  # start the background parts, which delete contents that no attachment refers to
         self._extend(delete_attachment(id, name))
 
     # ---- revisions and time series
@@ -243,6 +248,7 @@ class HeldOperations:
 
 
 def _is_alike(first: list[float], second: list[float]) -> bool:
+    """Return whether two vectors are equal, or have a cosine similarity above EMBEDDING_PROBE_SIMILARITY."""
     if first == second or len(first) != len(second):
         return first == second
     product = sum(one * other for one, other in zip(first, second, strict=True))

@@ -50,7 +50,7 @@ NAMES_LIBRARY = re.compile(
     r"\b(?:startsWith|endsWith|regex|lastModified|scalarToRawString|compareDates|convertJsTimeToTimeSpanString"
     r"|convertToTimeSpanString|toStringWithFormat|spatial|tryConvertToNumber|recurse|Raven_Min|Raven_Max|format)\b"
 )
-# Files with functions over what documents carry: the kinds of programs that get each, and the names that ask for it.
+# Optional script files. Each is loaded for the listed kinds of programs, if their text matches the pattern.
 EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
     "extensions.js": (
         ("patch", "project"),
@@ -89,7 +89,7 @@ class Program:
     memory_size_bytes_max: int = 0
 
     def check(self) -> None:
-        """Raises JavaScriptError when the program is too large, is no valid text, or has a wrong name."""
+        """Raise JavaScriptError if the program is too large, is not valid text, or has an invalid alias."""
         size = 0
         for source in (*self.sources, *self.names):
             try:
@@ -198,7 +198,8 @@ class ScriptContext:
         except JavaScriptError:
             if [*sources, *names] == plain:
                 raise
-            # What is wrong is told of the text as it was given, unless only the change was wrong.
+            # Compile the original text instead. An error then refers to what the user wrote, and if only the null-safe
+            # rewrite was at fault, the program runs.
             self._start(program.kind, plain, len(sources), limits)
 
     def _start(self, kind: str, texts: Sequence[NullSafe], sources: int, limits: ScriptLimits) -> None:
@@ -254,14 +255,14 @@ class ScriptContext:
         return answer
 
     def _failure(self, answer: str) -> JavaScriptError:
-        found = decode_error(answer)
-        if found.error.startswith("InternalError: out of memory"):
+        failure = decode_error(answer)
+        if failure.error.startswith("InternalError: out of memory"):
             self.spoilt = True
-            return self._limit_error(found.error)
-        column = found.column
-        if found.text >= 0:
-            column = self._texts[found.text].original_column(found.line, column)
-        return JavaScriptError(found.error, found.line, column)
+            return self._limit_error(failure.error)
+        column = failure.column
+        if failure.text >= 0:
+            column = self._texts[failure.text].original_column(failure.line, column)
+        return JavaScriptError(failure.error, failure.line, column)
 
     def _limit_error(self, message: str) -> JavaScriptError:
         """The error for a script that a limit has stopped."""
@@ -292,12 +293,12 @@ def _require_memory(size_bytes: int) -> None:
 
 
 def definition_error(error: JavaScriptError) -> JavaScriptError:
-    """The error for a program that does not compile: what is no JavaScript has a class of its own."""
+    """Return the error to raise for a program that does not compile: a SyntaxError becomes JavaScriptParseError."""
     if not str(error).startswith("SyntaxError"):
         return error
-    found = JavaScriptParseError(str(error))
-    found.line, found.column = error.line, error.column
-    return found
+    parse_error = JavaScriptParseError(str(error))
+    parse_error.line, parse_error.column = error.line, error.column
+    return parse_error
 
 
 class ScriptEngine:
@@ -325,7 +326,7 @@ class ScriptEngine:
                     answers.append(self._call(script, call).encode())
                 except JavaScriptError as error:
                     if self.limits.is_guarded and isinstance(error, ScriptTooSlow):
-                        return answers + [error] * (len(calls) - len(answers))  # the rest belongs into a child too
+                        return answers + [error] * (len(calls) - len(answers))  # the rest needs a child process
                     answers.append(error)
                     if script.spoilt:
                         script = ScriptContext(program, self.limits)

@@ -109,10 +109,10 @@ _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
 def parse(text: str) -> Node:
     """The tree of a query. Raises InvalidQuery with the place where it is wrong."""
     parser = _Parser(text)
-    found = parser.clauses(0)
+    tree = parser.clauses(0)
     if parser.here < len(text):
         raise parser.wrong("the end")
-    return found
+    return tree
 
 
 class _Parser:
@@ -125,9 +125,9 @@ class _Parser:
         self.skip()
 
     def wrong(self, expected: str) -> InvalidQuery:
-        found = self.text[self.here : self.here + 20] or "the end"
+        upcoming = self.text[self.here : self.here + 20] or "the end"
         return InvalidQuery(f"expected {expected} at character {self.here} of the search '{self.text[:80]}', "
-                            f"got '{found}'")  # fmt: skip
+                            f"got '{upcoming}'")  # fmt: skip
 
     def skip(self) -> None:
         space = _SPACE.match(self.text, self.here)
@@ -135,7 +135,7 @@ class _Parser:
             self.here = space.end()
 
     def accept(self, *marks: str) -> str | None:
-        """The first of these marks that stands here. The parser steps over it and the blanks behind it."""
+        """Consume the first of these marks that is next in the text, with the blanks after it. Return it, or None."""
         for mark in marks:
             if self.text.startswith(mark, self.here):
                 self.here += len(mark)
@@ -144,7 +144,7 @@ class _Parser:
         return None
 
     def operator(self, *words: str) -> str | None:
-        """A word in capitals that stands alone."""
+        """Consume and return one of these operator words if it is next as a whole word; otherwise return None."""
         for word in words:
             end = self.here + len(word)
             if self.text.startswith(word, self.here) and (end == len(self.text) or self.text[end] in " \t\r\n\u3000()"):
@@ -157,24 +157,24 @@ class _Parser:
         """Clauses up to a closing parenthesis or the end."""
         if depth > SEARCH_DEPTH_MAX:
             raise InvalidQuery(f"parentheses are nested deeper than SEARCH_DEPTH_MAX ({SEARCH_DEPTH_MAX})")
-        found: list[tuple[Occur, Node]] = []
+        clauses: list[tuple[Occur, Node]] = []
         while self.here < len(self.text) and self.text[self.here] != ")":
-            both = self.accept("&&") or self.operator("AND")
-            if both is None:
+            and_operator = self.accept("&&") or self.operator("AND")
+            if and_operator is None:
                 _ = self.accept("||") or self.operator("OR")
-            elif found and found[-1][0] is Occur.SHOULD:
-                found[-1] = (Occur.MUST, found[-1][1])
-            occur = Occur.MUST if both is not None else Occur.SHOULD
+            elif clauses and clauses[-1][0] is Occur.SHOULD:
+                clauses[-1] = (Occur.MUST, clauses[-1][1])
+            occur = Occur.MUST if and_operator is not None else Occur.SHOULD
             if self.operator("NOT") or self.accept("-", "!"):
                 occur = Occur.MUST_NOT
             elif self.accept("+"):
                 occur = Occur.MUST
-            found.append((occur, self.clause(depth)))
-        if not found:
+            clauses.append((occur, self.clause(depth)))
+        if not clauses:
             raise self.wrong("a term")
-        if len(found) == 1 and found[0][0] is not Occur.MUST_NOT:
-            return found[0][1]
-        return Clauses(tuple(found))
+        if len(clauses) == 1 and clauses[0][0] is not Occur.MUST_NOT:
+            return clauses[0][1]
+        return Clauses(tuple(clauses))
 
     def clause(self, depth: int) -> Node:
         """One condition with the field before it and the boost behind it."""
@@ -259,7 +259,7 @@ class _Parser:
         return Pattern(text) if "*" in bare or "?" in bare else Term(unescape(text))
 
     def tilde(self, default: float) -> float | None:
-        """The number behind a `~`; None where there is none."""
+        """Consume a `~` and return the number after it, or `default` if it has none. Without a `~`, return None."""
         if not self.text.startswith("~", self.here):
             return None
         self.here += 1

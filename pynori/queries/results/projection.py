@@ -142,9 +142,9 @@ def projector_of(query: Query, sources: Sources) -> Projector:
 
 
 def _single(selected: SelectField, query: Query, sources: Sources) -> Projector | None:
-    """The projector for a select of one thing that is a result as a whole; None when it takes `Fields`.
+    """Return the projector for a `select` whose one expression is the whole result, or None if `Fields` is needed.
 
-    The thing is the source's alias or a loaded document, whatever it is called, or a call of a declared function.
+    Such an expression is the source's alias, a loaded document's alias, or a call of a declared function.
     """
     expression = selected.expression
     if isinstance(expression, Call) and expression.name in declared_functions(query) and selected.alias is None:
@@ -226,16 +226,16 @@ class LoadedWhole:
         return [self._one(row) for row in rows]
 
     def _one(self, row: Row) -> bytes | list[bytes]:
-        found = row.loaded.get(self._alias)
-        if isinstance(found, list):
-            return [encode(each) for each in found]
-        return b'{"@metadata":%b}' % self._sources.metadata(row) if found is None else encode(found)
+        loaded = row.loaded.get(self._alias)
+        if isinstance(loaded, list):
+            return [encode(document) for document in loaded]
+        return b'{"@metadata":%b}' % self._sources.metadata(row) if loaded is None else encode(loaded)
 
 
 def loaded_json(row: Row, alias: str) -> bytes | None:
     """A loaded document (or an array of them) as JSON; None when there is none."""
-    found = row.loaded.get(alias)
-    return None if found is None else encode(found)
+    loaded = row.loaded.get(alias)
+    return None if loaded is None else encode(loaded)
 
 
 # ---------------------------------------------------------------- fields
@@ -298,10 +298,10 @@ class Fields:
         lowered = text.lower()
 
         def get(row: Row) -> bytes:
-            found = row.fields.get(text)
-            if found is None:
-                found = next((each for name, each in row.fields.items() if name.lower() == lowered), None)
-            return NULL if found is None else bytes(found)
+            value = row.fields.get(text)
+            if value is None:
+                value = next((candidate for name, candidate in row.fields.items() if name.lower() == lowered), None)
+            return NULL if value is None else bytes(value)
 
         return get
 
@@ -325,18 +325,18 @@ class Fields:
             return lambda row: cut(row.fields, parts) or missing
 
         def get(row: Row) -> bytes | None:
-            found = cut(row.fields, names) or cut(row.fields, parts)
-            if found is None and is_required:
+            value = cut(row.fields, names) or cut(row.fields, parts)
+            if value is None and is_required:
                 raise InvalidQuery(
                     f"Could not extract field '{path.text}' from document '{row.id}', because document does not "
                     "contain such a field."
                 )
-            return found or missing
+            return value or missing
 
         return get
 
     def _kept_getter(self, path: Path, of_document: Getter) -> Getter:
-        """Gives the field that the index stores, else the document's, unless the query wants the index alone."""
+        """Return a getter that reads the index's stored field or, if the behavior allows, the document's."""
         (name, joined), behavior = stored_names(path), self._sources.behavior
 
         def get(row: Row) -> bytes | None:
@@ -391,13 +391,13 @@ GETTERS: Final[dict[str, Callable[[Fields, Call], Getter]]] = {
 
 def loaded_field(row: Row, parts: Sequence[str]) -> bytes | None:
     """A field of a loaded document; None when it has none. Several documents give one flat array."""
-    found = row.loaded.get(parts[0])
-    if found is None:
+    loaded = row.loaded.get(parts[0])
+    if loaded is None:
         return None
-    if isinstance(found, list):
-        texts = (cut(each, parts[1:]) or b"[]" for each in found)
+    if isinstance(loaded, list):
+        texts = (cut(each, parts[1:]) or b"[]" for each in loaded)
         return b"[%b]" % b",".join(filter(None, (each[1:-1] if each[0] == OPEN_BRACKET else each for each in texts)))
-    return cut(found, parts[1:])
+    return cut(loaded, parts[1:])
 
 
 # ---------------------------------------------------------------- scripts
@@ -431,7 +431,7 @@ class ScriptResults:
 
     def render(self, rows: Sequence[Row]) -> list[bytes | list[bytes] | None]:
         texts = [row.json for row in rows]
-        made = iter(self._runner.run(list(compress(rows, texts))))
+        script_results = iter(self._runner.run(list(compress(rows, texts))))
         finished: list[bytes | list[bytes] | None] = []
         shows_metadata = not self._sources.distinct
         score: float | None = None
@@ -440,9 +440,10 @@ class ScriptResults:
             if not text:
                 finished.append(None)
                 continue
-            result = next(made)
+            result = next(script_results)
             own, name, metadata = text.rpartition(b'"@metadata":')
-            # What `_finish` makes of most rows, without its calls: an object, and a document with one `@metadata`.
+            # A fast path with the same result as `_finish`, for the usual case: the script returns an object without
+            # metadata, and the document has one `@metadata`.
             if shows_metadata and name and row.id and result[:2] == b'{"' and (own + result).rfind(name) < 0:
                 if row.score is not score:
                     score, end = row.score, metadata_end(row.score)
