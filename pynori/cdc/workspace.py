@@ -191,5 +191,8 @@ class Workspace:
             if (draft := self._drafts.get(key(name))) is not None:
                 return None if draft.body is None else encode(draft.body)
             stored = snapshot.get(name)
+            if stored is None and (newest := snapshot.newest(name)) is not None and newest.kind == "CONFLICT":
+                body = self._read(name).body
+                return None if body is None else encode(body)
             return None if stored is None else stored.json
         return None

@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
+from typing import Final
 
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
@@ -54,6 +55,8 @@ from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.jobs import Job
 
+RETRY_TURN_MS: Final = 1_000  # for which the retries of one request may hold up the other patches
+
 
 class Preparer:
     """Takes the requests of one database. Belongs to its event loop."""
@@ -79,15 +82,20 @@ class Preparer:
         """How many scripts have run in a child process since the database was opened."""
         return self._patcher.long
 
-    def submit(self, commands: Sequence[Command], job: Job | None = None) -> asyncio.Future[Results]:
-        """Prepare and write the commands, all or nothing. Gives their results in order. job: may end the scripts."""
+    def submit(
+        self, commands: Sequence[Command], job: Job | None = None, tries_max: int | None = None
+    ) -> asyncio.Future[Results]:
+        """Prepare and write the commands, all or nothing. Gives their results in order.
+
+        job: may end the scripts. tries_max: replaces PREPARE_TRIES_MAX.
+        """
         if self._closed:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
         if len(self._waiting) >= PREPARE_REQUESTS_WAITING_MAX:
             raise Overloaded(
                 f"more patches are waiting than PREPARE_REQUESTS_WAITING_MAX ({PREPARE_REQUESTS_WAITING_MAX})"
             )
-        request = PatchRequest(commands, self._loop.create_future(), job=job)
+        request = PatchRequest(commands, self._loop.create_future(), job=job, tries_left=tries_max or PREPARE_TRIES_MAX)
         self._waiting.append(request)
         if self._running is None:
             self._running = self._loop.create_task(self._run(), name=f"patches of {self._database.name}")
@@ -224,15 +232,21 @@ class Preparer:
     async def _run_alone(self, request: PatchRequest, refusal: PynoriError | None) -> None:
         """Prepare and write one request until it succeeds, or fails for a reason of its own.
 
+        All other patches wait meanwhile, so a request that keeps being refused goes to the end of the queue.
         refusal: the error with which it was just refused, if there is one.
         """
+        began_ms = self._clock.monotonic_ms()
         try:
-            for _ in range(PREPARE_TRIES_MAX):
+            while request.tries_left:
+                request.tries_left -= 1
                 if refusal is not None:
-                    has_moved = isinstance(refusal, ConcurrencyError) and self._has_moved(request)
-                    if not has_moved and not isinstance(refusal, CounterMoved):
+                    if not self._is_lost_race(request, refusal):
                         raise refusal
                     self.repeated += 1
+                    if self._clock.monotonic_ms() - began_ms > RETRY_TURN_MS:
+                        request.clear()
+                        self._waiting.append(request)
+                        return
                 request.clear()
                 await self._prepare(request, PreparedView())
                 batch = await gil.run(request.is_large, partial(batch_of, [request]))
@@ -241,6 +255,8 @@ class Preparer:
                     return
                 except PynoriError as error:
                     refusal = error
+            if refusal is not None and not self._is_lost_race(request, refusal):
+                raise refusal
             raise ConcurrencyError(
                 f"a document of the patch was changed by other writers PREPARE_TRIES_MAX ({PREPARE_TRIES_MAX}) times "
                 "while it was being patched"
@@ -249,6 +265,10 @@ class Preparer:
             request.fail(error)
             if not isinstance(error, Exception):
                 raise
+
+    def _is_lost_race(self, request: PatchRequest, refusal: PynoriError) -> bool:
+        """Return whether the writer has refused a request only because something that it read has changed."""
+        return isinstance(refusal, CounterMoved) or (isinstance(refusal, ConcurrencyError) and self._has_moved(request))
 
     def _has_moved(self, request: PatchRequest) -> bool:
         """Whether a document that the request has read has changed since."""

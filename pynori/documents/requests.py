@@ -67,6 +67,7 @@ class PatchRequest:
     # The id and the change vector of each document that was read, by the key of the id.
     rested_on: dict[bytes, tuple[str, str]] = field(default_factory=dict)
     job: Job | None = None  # ends the scripts when it is cancelled
+    tries_left: int = 1  # of preparing it again on its own, after another write has come in between
 
     def clear(self) -> None:
         self.simple, self.results, self.written, self.rested_on = [], [], [], {}
@@ -209,6 +210,8 @@ def write_patched(
                 PutCommand(change.id, _unarchived(change.id, bytes(change.body)), change.expected_change_vector),
             )
         elif change.kind == "del":
+            for guard in reads.guards_of_deletion(change.id):
+                write(request, view, guard)
             write(request, view, DeleteCommand(change.id, change.expected_change_vector))
             if is_own:  # it is gone, whatever the script did to it besides
                 result.document = None

@@ -42,9 +42,18 @@ class ScriptReads:
         """Yield a guard for each counter that the script has read and that this command changes."""
         for _, name, _ in operations_of(command) if command.kind is Kind.COUNTER else ():
             if (key(command.id), lower(name)) in self._counters:
-                value = self._counters.pop((key(command.id), lower(name)))
-                action = CounterAction.EXPECT_NONE if value is None else CounterAction.EXPECT
-                yield counter_command(command.id, [(action, name, value or 0)])
+                yield self._guard(command.id, name)
+
+    def guards_of_deletion(self, id: str) -> list[ExtensionCommand]:
+        """Return what has to stand before the deletion of a document, which deletes its counters too."""
+        names = [name for document_key, name in self._counters if document_key == key(id)]
+        return [self._guard(id, name) for name in names]
+
+    def _guard(self, id: str, name: str) -> ExtensionCommand:
+        """Return a command that fails unless a counter still has the value that the script has seen."""
+        value = self._counters.pop((key(id), lower(name)))
+        action = CounterAction.EXPECT_NONE if value is None else CounterAction.EXPECT
+        return counter_command(id, [(action, name, value or 0)])
 
     def _stored(self, read: Callable[..., Any], snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
         """Answer a question about extensions from what is stored, which lacks the changes that are being prepared."""

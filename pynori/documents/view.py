@@ -16,7 +16,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, Stored
 
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand
-from pynori.errors import InvalidArgument, PynoriError, from_engine
+from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 
@@ -105,6 +105,8 @@ class PreparedView:
         """Return the JSON of a document for a script, or None if it is missing or the id is invalid."""
         try:
             document = self.find(id)
+        except DocumentConflict:
+            raise  # null would say that it does not exist
         except (EngineError, PynoriError):
             return None  # no id can be like this
         return None if document is None else document.json

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from pynori.documents.mass_patch import MassPatch, PatchedPart
 from pynori.documents.patch import PatchCommand, PatchResult, PatchScript
 from pynori.errors import (
+    ConcurrencyError,
     Conflict,
     InvalidQuery,
     JavaScriptParseError,
@@ -217,7 +218,6 @@ class _Patching:
                 part, self._ahead = self._ahead or await self._prepare(ids, job), None
                 ids = ids[len(part.ids) :]
                 results += await self._write(part, ids or self.following, job)
-                self.processed += len(part.ids)
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the update clause contains an invalid script: {error}") from error
         kind = DETAILS_CLASS.format("Patch")
@@ -243,14 +243,20 @@ class _Patching:
                 await asyncio.gather(writing, return_exceptions=True)  # an operation that has ended writes nothing more
             with suppress(Conflict):  # another write came between
                 written = writing.result()
+                self.processed += len(part.ids)
                 return part.results(written) if self._details else ()
         return await self._one_by_one(part.ids, job)
 
     async def _one_by_one(self, ids: Sequence[str], job: jobs.Job | None) -> Sequence[object]:
-        """Patch documents with one command each, halving the batch whenever it exceeds a limit."""
+        """Patch documents in one transaction. Halve it if it is too large, or too slow to get between other writes."""
+        half = len(ids) // 2
+        commands = [PatchCommand(id, self._script) for id in ids]
         try:
-            return await self._database.patches.submit([PatchCommand(id, self._script) for id in ids], job)
-        except LimitExceeded:
-            if not (half := len(ids) // 2):
+            results = await self._database.patches.submit(commands, job, tries_max=1 if half else None)
+        except (LimitExceeded, ConcurrencyError):
+            if not half:
                 raise
+        else:
+            self.processed += len(ids)
+            return results
         return [*await self._one_by_one(ids[:half], job), *await self._one_by_one(ids[half:], job)]

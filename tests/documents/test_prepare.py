@@ -12,6 +12,7 @@ import uvloop
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.patch import PatchCommand, PatchScript
 from pynori.documents.prepare import Preparer
+from pynori.documents.requests import Patcher
 from pynori.documents.view import PreparedDatabase
 from pynori.errors import JavaScriptError
 from pynori.js.scripts import Scripts
@@ -134,3 +135,29 @@ def test_new_ids_hit_no_document() -> None:
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(play())
+
+
+def test_a_patch_that_keeps_being_refused_lets_others_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pynori.documents.prepare.RETRY_TURN_MS", 0)
+    call = Patcher._call
+
+    async def play() -> None:
+        database = await Database.create(None, "patches", DatabaseOptions(in_memory=True))
+        await build(database)
+        others: list[asyncio.Future[object]] = []
+
+        async def call_beside_a_writer(patcher: Patcher, script: PatchScript, *arguments: object) -> object:
+            outcome = await call(patcher, script, *arguments)
+            if not others:
+                others.append(database.prepare([PatchCommand("orders/2", PatchScript("this.Total += 1"))]))
+            if script is loading and not others[0].done():
+                await database.put("rate", b"{}")
+            return outcome
+
+        monkeypatch.setattr(Patcher, "_call", call_beside_a_writer)
+        loading = PatchScript("this.Rate = load('rate')")
+        (result,) = await database.prepare([PatchCommand("orders/1", loading)])
+        assert result.status == "Patched" and others[0].done()
+        await database.close()
+
+    asyncio.run(play())

@@ -102,7 +102,7 @@ def test_conflicts_are_named_counted_and_resolved() -> None:
 
 
 def test_patches_of_a_document_in_conflict_are_refused() -> None:
-    """A script cannot see several versions; one that loads such a document finds nothing; HiLo goes on."""
+    """A script cannot see several versions; nor may `load` say that such a document is missing; HiLo goes on."""
 
     async def body(a: Database, b: Database) -> None:
         await conflict(a, b)
@@ -111,9 +111,10 @@ def test_patches_of_a_document_in_conflict_are_refused() -> None:
             await a.prepare([PatchCommand("users/1", script)])
         await a.put("users/2", b"{}")
         loading = PatchScript("this.Found = load('users/1') === null")
-        await a.prepare([PatchCommand("users/2", loading)])
+        with pytest.raises(DocumentConflict):
+            await a.prepare([PatchCommand("users/2", loading)])
         found = a.get("users/2")
-        assert found is not None and json.loads(found.json)["Found"] is True
+        assert found is not None and "Found" not in json.loads(found.json)
         with pytest.raises(DocumentConflict):
             await a.put("users/1", b"{}", "")
         assert (await a.next_hilo("users", 32, None, "/", 0)).high == 32

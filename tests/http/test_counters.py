@@ -254,3 +254,23 @@ def test_a_script_sees_nothing_that_was_committed_after_its_document_was_read(po
         assert database.get("b") is None
 
     posts(steps)
+
+
+def test_a_script_that_deletes_a_document_for_its_counter_misses_no_increment(posts, monkeypatch) -> None:
+    async def steps(api: Any) -> None:
+        database = api.server.databases.find("db").database
+        call = Patcher._call
+
+        async def call_before_an_increment(*arguments: Any) -> Any:
+            monkeypatch.setattr(Patcher, "_call", call)
+            outcome = await call(*arguments)
+            await change(api, "a", ("Increment", "Likes", 1))
+            return outcome
+
+        monkeypatch.setattr(Patcher, "_call", call_before_an_increment)
+        for likes, is_deleted in ((5, False), (6, True)):
+            script = PatchScript(f"if (counter(this, 'Likes') === {likes}) del(id(this))")
+            await database.prepare([PatchCommand("a", script)])
+            assert (database.get("a") is None) == is_deleted
+
+    posts(steps)
