@@ -8,7 +8,6 @@ caller hands those documents to `prepare.py`, which patches them one over the ot
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -68,20 +67,19 @@ class MassPatch:
             snapshot = self._database.snapshot()
         except EngineError:
             return PatchedPart(ids)
-        with closing(snapshot):
-            return self._prepare(snapshot, ids)
+        view = PreparedView()
+        with view.reading(snapshot):
+            return self._prepare(view, ids)
 
-    def _prepare(self, snapshot: DocumentSnapshot, ids: Sequence[str]) -> PatchedPart:
+    def _prepare(self, view: PreparedView, ids: Sequence[str]) -> PatchedPart:
         try:
-            documents = self._read(snapshot, ids)
+            documents = self._read(view.snapshot, ids)
         except EngineError:
             return PatchedPart(ids)
         if self._pause:
             self._pause -= 1
             return PatchedPart(ids[: len(documents)])
         existing, texts = tuple(filter(None, documents)), list[bytes]()
-        view = PreparedView()
-        view.read_from(snapshot)
         batch = self._batch(view, existing, texts)
         if batch is None:
             self._pause = SCRIPT_MANY_PAUSE_BATCHES

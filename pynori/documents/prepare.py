@@ -17,13 +17,13 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Sequence
-from contextlib import closing
 from functools import partial
 from typing import Final
 
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
+from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand, PatchCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import Command, Patcher, PatchRequest, Results, append, batch_of, write
@@ -283,9 +283,7 @@ class Preparer:
     async def _prepare(self, request: PatchRequest, view: PreparedView) -> None:
         """Turn the commands of a request into simple ones. Raises PynoriError."""
         try:
-            with closing(self._database.snapshot()) as snapshot:
-                view.read_from(snapshot)
-                await self._prepare_commands(request, view)
+            await self._prepare_commands(request, view)
             if request.simple:
                 request.simple += view.checks()
         except EngineError as error:
@@ -294,13 +292,18 @@ class Preparer:
             request.rested_on = view.rested_on
 
     async def _prepare_commands(self, request: PatchRequest, view: PreparedView) -> None:
+        """Each command that reads gets a new snapshot. With an older one, a long request would lose more races."""
         turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
         for command in request.commands:
             if self._clock.monotonic_ms() > turn_ms:
                 await asyncio.sleep(0)
                 turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
             if isinstance(command, PatchCommand):
-                request.results.append(await self._patcher.run(request, view, command))
+                with view.reading(self._database.snapshot()):
+                    request.results.append(await self._patcher.run(request, view, command))
+            elif isinstance(command, ExtensionCommand):
+                with view.reading(self._database.snapshot()):
+                    request.results.append(write(request, view, command))
             elif isinstance(command, CheckCommand):
                 request.results.append(len(request.simple))
                 request.simple.append(command)

@@ -1,13 +1,14 @@
 """The database with changes that are prepared and not written yet.
 
 A `PreparedView` lies over the database, or over another view. It notes what is read through it, so that a write can
-state the change vectors that it expects. All its reads come from one snapshot: a script that writes nothing, or that
-throws, is never checked by the writer, and must still not see part of a transaction.
+state the change vectors that it expects. All reads of a patch come from one snapshot: a script that writes nothing,
+or that throws, is never checked by the writer, and must still not see part of a transaction.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from dataclasses import dataclass, replace
 from typing import Protocol
 
@@ -73,9 +74,10 @@ class PreparedView:
         # Extensions were read from the database although other requests have changed them.
         self.missed_unwritten = False
 
-    def read_from(self, snapshot: DocumentSnapshot) -> None:
-        """Give the view its snapshot, which the caller closes. A view that only collects changes needs none."""
+    def reading(self, snapshot: DocumentSnapshot) -> closing[DocumentSnapshot]:
+        """Return a context in which the view reads from this snapshot. The snapshot is closed at its end."""
         self._snapshot = snapshot
+        return closing(snapshot)
 
     @property
     def snapshot(self) -> DocumentSnapshot:

@@ -161,3 +161,24 @@ def test_a_patch_that_keeps_being_refused_lets_others_pass(monkeypatch: pytest.M
         await database.close()
 
     asyncio.run(play())
+
+
+def test_a_write_before_the_turn_of_a_patch_does_not_repeat_its_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    call = Patcher._call
+
+    async def play() -> None:
+        database = await Database.create(None, "patches", DatabaseOptions(in_memory=True))
+        await build(database)
+
+        async def call_beside_a_writer(*arguments: object) -> object:
+            monkeypatch.setattr(Patcher, "_call", call)
+            await database.put("busy", b'{"Total": 5}')
+            return await call(*arguments)
+
+        monkeypatch.setattr(Patcher, "_call", call_beside_a_writer)
+        script = PatchScript("for (const step of [1]) this.Total += step")
+        await database.prepare([PatchCommand("orders/1", script), PatchCommand("busy", script)])
+        assert (json.loads(database.get("busy").json)["Total"], database.patches.repeated) == (6, 0)
+        await database.close()
+
+    asyncio.run(play())

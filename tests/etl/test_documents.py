@@ -244,6 +244,18 @@ def test_an_id_that_moves_to_the_collection_of_another_task_stays_in_the_target(
     assert target.call("GET", "/docs", id="people/1")["Results"][0]["@metadata"]["@collection"] == "Customers"
 
 
+def test_a_parent_does_not_delete_what_a_document_named_like_its_prefix_has_loaded(db, target):
+    script = """
+        if (getMetadata(this)['@collection'] == 'Users') loadToUsers(this);
+        else { loadToSettings(this); loadToOptions({}) }"""
+    db.put("u/1/settings", "Settings")
+    feed(db, target, script, ("Users", "Settings"))
+    db.settle()
+    db.put("u/1", "Users")
+    db.settle()
+    assert sorted(target.documents()) == ["u/1", "u/1/settings", "u/1/settings/options/1"]
+
+
 def test_a_parent_does_not_delete_the_kept_copies_below_its_id(db, target):
     script = """
         if (getMetadata(this)['@collection'] == 'Orders') loadToOrders(this); else loadToCustomers(this);

@@ -32,7 +32,10 @@ _WITH_ZONE: Final = re.compile(r"(?i)(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d)?)(\.
 _MYSQL_NUMBER_TYPE: Final = re.compile(r"(?:tiny|small|medium|big)?int|decimal|float|double|bit|year")
 # Strings that MySQL reads to their end.
 _NUMBER: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?")
-_DATE_OR_TIME: Final = re.compile(r"[0-9]+(?:[-+/.:T ][0-9]+)*Z?")
+_DATE_OR_TIME: Final = re.compile(
+    r"[0-9]+(?:[-/.][0-9]+){0,2}(?:[T ][0-9]+(?::[0-9]+){0,2}(?:\.[0-9]+)?(?:Z|[-+][0-9:]+)?)?"
+    r"|-?[0-9]+(?::[0-9]+){1,2}(?:\.[0-9]+)?"
+)
 _WITHOUT_ZONE: Final = ("timestamp without time zone", "date")  # PostgreSQL drops the offset of their values
 
 

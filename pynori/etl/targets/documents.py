@@ -217,7 +217,7 @@ class DocumentTarget(HalvingTarget):
                 yield from self._deletions_by_prefix(snapshot, change, command)
             elif command["Type"] == "DELETE" and isinstance(change, Departure) and self._has_moved(snapshot, change):
                 yield from self._deletion_of_moved(change)
-            elif command["Type"] == "PUT" and id != change.id and self._has_own_copy(snapshot, id):
+            elif command["Type"] == "PUT" and id != change.id and self._is_copied(snapshot, id):
                 raise Refused(
                     f"a loaded object would overwrite the copy of the document '{id}'. "
                     "Give the script a 'DocumentIdPostfix'."
@@ -267,13 +267,25 @@ class DocumentTarget(HalvingTarget):
 
     def _reads_below(self, snapshot: DocumentSnapshot, prefix: str) -> bool:
         """Return whether the script reads some document whose id has this prefix."""
-        documents = snapshot.by_prefix(prefix) if is_possible_id(prefix) else ()
-        return any(self._source.has(document.collection) for document in documents)
+        if not is_possible_id(prefix):
+            return False
+        at_prefix = snapshot.head(prefix.removesuffix("/"))  # as `users/1/settings` is for `users/1/settings/`
+        if at_prefix is not None and self._source.has(at_prefix.collection):
+            return True
+        return any(self._source.has(document.collection) for document in snapshot.by_prefix(prefix))
 
     def _loaded_among(self, snapshot: DocumentSnapshot, prefix: str, ids: Sequence[str]) -> list[str]:
         """Return the ids that the owner of a prefix may have generated."""
         directly_below = (id for id in ids if id.count("/") == prefix.count("/"))
         return [id for id in directly_below if not self._has_own_copy(snapshot, id)]
+
+    def _is_copied(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Return whether the script does load a source document of this id under its own id."""
+        document = snapshot.get(id) if self._has_own_copy(snapshot, id) else None
+        if document is None:
+            return False
+        entries, _ = self.script().run(snapshot, [document])
+        return any(key_of(load.name) == key_of(document.collection) for _, loads in entries for load in loads)
 
     def _has_own_copy(self, snapshot: DocumentSnapshot, id: str) -> bool:
         """Return whether an id is that of a source document which the script may copy under the same id."""
