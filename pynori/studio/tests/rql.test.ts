@@ -44,6 +44,8 @@ test("the query of an export loses its includes and keeps its paging", () => {
     "from A where a = 'x' limit $n",
   );
   assert.equal(withoutIncludes("from 'A' include B"), "from 'A' ");
+  assert.equal(withoutIncludes("from A include B limit null, 5"), "from A limit null, 5");
+  assert.equal(withoutIncludes("from A include Select, a.Load where a = 1"), "from A where a = 1");
 });
 
 test("a field with the name of a keyword is not taken for a clause", () => {

@@ -153,8 +153,8 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
 
 function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   const { start, size } = paging();
-  const turn = (label: string, to: number, hasChanges: boolean) =>
-    hasChanges ? (
+  const turn = (label: string, to: number, pageExists: boolean) =>
+    pageExists ? (
       <a class="button" href={linkWith({ start: `${to}` })}>
         {label}
       </a>

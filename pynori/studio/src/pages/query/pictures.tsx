@@ -9,7 +9,7 @@ import { linkWith, replace, route } from "../../route";
 
 const BARS_MAX = 200;
 
-const parseCount = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);
+const numberOf = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);
 
 export function Bars({ label, bars }: { label: string; bars: { name: string; value: number; text?: string }[] }) {
   const most = Math.max(Number.MIN_VALUE, ...bars.map((bar) => Math.abs(bar.value)));
@@ -91,7 +91,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
     labels.find((label) => label === given.x) ?? (labels[0] === numbers[0] && numbers.length < 2 ? "@id" : labels[0]);
   const y = numbers.find((number) => number === given.y) ?? numbers.find((number) => number !== x) ?? x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
-  const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: parseCount(at(row, y)) }));
+  const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
   const timed = points
     .map(({ name, value }) => ({ time: +dateOf(name), value }))
     .filter((each) => !Number.isNaN(each.time))

@@ -14,8 +14,10 @@ const CLAUSES = /^(where|group|order|load|select|include|limit|offset|update|fil
 const NOT_WITHIN_NAME = String.raw`(?<![\p{L}\w.$@])`;
 const NOT_AN_OPERAND = String.raw`(?<!(?:${NOT_WITHIN_NAME}(?:where|and|or|not|by|select|as|from|filter|include|load)|[,=<>])\s*)`;
 const INCLUDE = new RegExp(String.raw`${NOT_WITHIN_NAME}include(?<=${NOT_AN_OPERAND}include)(?![\p{L}\w])`, "iu");
-const PAGING = new RegExp(String.raw`${NOT_WITHIN_NAME}(?:limit|offset)\s+[\d$]`, "iu");
-const AFTER_INCLUDES = new RegExp(String.raw`${NOT_WITHIN_NAME}(?:limit|offset|filter_limit)\s+[\d$]`, "iu");
+const AMOUNT = String.raw`\s+(?:[\d$]|null\b)`;
+const PAGING = new RegExp(`${NOT_WITHIN_NAME}(?:limit|offset)${AMOUNT}`, "iu");
+const OTHER_CLAUSE = String.raw`${NOT_AN_OPERAND}(?:where|select|load|filter|update|(?:order|group)\s+by)(?![\p{L}\w])`;
+const AFTER_INCLUDES = new RegExp(`${NOT_WITHIN_NAME}(?:(?:limit|offset|filter_limit)${AMOUNT}|${OTHER_CLAUSE})`, "iu");
 
 /**
  * Returns a text of the same length as the query, in which keywords can be searched for safely.
