@@ -26,6 +26,7 @@ _VARIABLE_ARGUMENT = re.compile(r"\s*(?:\(\s*)?([A-Za-z_$][\w$]*)\s*\)")
 _STRING_OR_KEY = re.compile(rf"{_STRING}|[{{,]\s*[\w$]+\s*:")
 _OPEN_NAMES = re.compile(r"\.\.\.|\]\s*:")  # a spread, or a computed name
 _BEHAVIOR = re.compile(r"\bfunction\s+((?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior)\b")
+_DELETE_BEHAVIOR = re.compile(r"\b(?:function|const|let|var)\s+(deleteDocuments(?:Of\w+)?Behavior)\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +58,10 @@ class Transform:
 
     def behaviors(self) -> list[str]:
         return list(dict.fromkeys(_BEHAVIOR.findall(self.code)))
+
+    def delete_behaviors(self) -> list[str]:
+        """Return the delete behaviors that the script defines, also in a form that `behaviors` does not recognize."""
+        return _DELETE_BEHAVIOR.findall(self.code)
 
     def mentions(self, *functions: str) -> bool:
         return re.search(rf"\b(?:{'|'.join(functions)})\s*\(", self.code) is not None

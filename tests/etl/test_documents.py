@@ -267,3 +267,27 @@ def test_a_parent_does_not_delete_the_kept_copies_below_its_id(db, target):
     db.put("c/1", "Customers")
     db.settle()
     assert sorted(target.documents()) == ["c/1", "c/1/orders/1"]
+
+
+def test_a_filter_does_not_delete_the_originals_of_a_return_task(db, new_db):
+    branch = new_db()
+    db.put("orders/1", done=False)
+    feed(db, branch, None)
+    db.settle()
+    script = "if (this.done) loadToOrders(this);"
+    feed(branch, db, script)
+    assert "sends the same collection back" in branch.error()
+    assert list(db.documents()) == list(branch.documents()) == ["orders/1"]
+
+    keeping = script + "function deleteDocumentsBehavior(id, collection, deleted) { return deleted }"
+    string = {"Type": "Raven", "Database": db.name, "TopologyDiscoveryUrls": [db.server_url]}
+    branch.define(string, keeping, name="keeping")
+    branch.settle("keeping")
+    assert list(db.documents()) == ["orders/1"]
+
+
+def test_a_delete_behavior_that_would_not_be_called_is_rejected(db, target, sqlite):
+    with pytest.raises(RequestFailed, match="Declare it as `function deleteDocumentsBehavior"):
+        feed(db, target, "loadToOrders(this); const deleteDocumentsBehavior = () => false")
+    with pytest.raises(RequestFailed, match="SQL ETL does not call deleteDocumentsBehavior"):
+        db.define_sql(sqlite.url, "loadTot({}); function deleteDocumentsBehavior() { return false }", "t")

@@ -78,6 +78,7 @@ class Setting:
     tls: ClientTls | None = None
     identity: str = ""
     url: str = ""
+    node_urls: tuple[str, ...] = ()  # of all nodes of the cluster
 
 
 class Target(ABC):

@@ -15,11 +15,12 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, da
 from pynori.documents.contents import read_chunk
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_our_errors
-from pynori.etl.definitions import Definition
+from pynori.etl.definitions import Definition, Transform
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
+from pynori.etl.targets.return_tasks import find_return_task
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
@@ -77,6 +78,10 @@ class DocumentTarget(HalvingTarget):
     def admit(cls, task: Definition, string: Definition) -> None:
         if not string.get("Database") or not string.get("TopologyDiscoveryUrls"):
             raise InvalidArgument("the connection string must have 'Database' and 'TopologyDiscoveryUrls'")
+        for transform in map(Transform.of, task["Transforms"]):
+            for name in transform.delete_behaviors():
+                if name not in transform.behaviors():
+                    raise InvalidArgument(f"{name} would never be called. Declare it as `function {name}(...)`.")
 
     @classmethod
     def address(cls, string: Definition) -> str:
@@ -110,10 +115,11 @@ class DocumentTarget(HalvingTarget):
                         others = (node["Url"] for node in nodes if is_secure(node["Url"]) or not is_secure(url))
                         self._urls += [node for node in others if node not in self._urls]
                     instance = client.get_json(database_path(self._name, "/stats"))["DatabaseId"]
+                    self._refuse_loop(instance)
+                    self._refuse_return_task(client)
             except _NO_RESPONSE as error:
                 reasons.append(str(error).partition("\n")[0])
                 continue
-            self._refuse_loop(instance)
             self._client = HttpClient(url, limits.ETL_TIMEOUT_MS, self.setting.tls)
             return
         raise Unavailable(f"cannot reach {self.address(self.setting.string)}: {next(iter(reasons), 'it has no URL')}")
@@ -342,6 +348,23 @@ class DocumentTarget(HalvingTarget):
                 raise Refused(reason) from None
         texts.clear()
         attached.clear()
+
+    def _refuse_return_task(self, client: HttpClient) -> None:
+        """Raise InvalidArgument if the target sends the documents that this script copies back to this database.
+
+        The script would filter out what has come from there, and thereby delete the originals.
+        """
+        if not self._copied_collections or self._commands.has_delete_behavior:
+            return
+        with suppress(RequestFailed):  # the certificate need not be allowed to list tasks
+            tasks = client.get_json(database_path(self._name, "/tasks")).get("OngoingTasks") or []
+            name = find_return_task(tasks, self.setting, self._copied_collections)
+            if name is not None:
+                raise InvalidArgument(
+                    f"the task '{name}' of the target sends the same collection back, so documents that this script "
+                    "filters out would be deleted there. Add "
+                    "`function deleteDocumentsBehavior(id, collection, deleted) { return deleted }` to the script."
+                )
 
     def _refuse_loop(self, instance: str) -> None:
         """Raise InvalidArgument if the target is this database and the script would read what it writes."""

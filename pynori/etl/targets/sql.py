@@ -19,7 +19,7 @@ from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
-from pynori.etl.definitions import Definition
+from pynori.etl.definitions import Definition, Transform
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry, Failed
 from pynori.etl.targets.base import (
     HELD_DELETION,
@@ -97,6 +97,9 @@ class SqlTarget(HalvingTarget):
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
         require_driver(_address_of(string, task).kind)
+        behaviors = [name for script in task["Transforms"] for name in Transform.of(script).delete_behaviors()]
+        if behaviors and not all(table["InsertOnlyMode"] for table in task["SqlTables"]):
+            raise InvalidArgument(f"SQL ETL does not call {behaviors[0]}. To keep rows, make the tables insert-only.")
 
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:

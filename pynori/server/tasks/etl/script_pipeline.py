@@ -171,8 +171,8 @@ class ScriptPipeline(Pipeline):
 
     def _create_target(self) -> Target:
         state = self.site.state
-        _, url_of_first_node = min(state.node_urls(state.url).items())
-        return self.target_class(replace(self.setting, url=url_of_first_node, tls=state.tls))
+        urls = tuple(url for _, url in sorted(state.node_urls(state.url).items()))
+        return self.target_class(replace(self.setting, url=urls[0], node_urls=urls, tls=state.tls))
 
     def _skip_sent_changes(
         self, stored: Position, snapshot: DocumentSnapshot, held_etag: int
