@@ -106,10 +106,11 @@ class TableComparison(OutgoingComparison):
                     spellings[id] = item.id
                 obstacle = "" if is_own else self.other_claim(snapshot, [id])
                 findings[id] = Finding(Kind.EXTRA, "", obstacle, is_unknown=not is_own)
-        tables = self._tables_with(list(findings), self._replaced)
-        covered = self._tables_with(list(spellings.values()), self._replaced)
+        tables_by_id = self._tables_with(list(findings), self._replaced)
+        # Where an id column ignores case, the document's own id selects these rows too, so they are not strays.
+        owned_tables_by_id = self._tables_with(list(spellings.values()), self._replaced)
         for id, finding in list(findings.items()):
-            names = [name for name in tables.get(id, ()) if name not in covered.get(id, ())]
+            names = [name for name in tables_by_id.get(id, ()) if name not in owned_tables_by_id.get(id, ())]
             if not names:
                 del findings[id]
                 continue
@@ -140,7 +141,10 @@ class TableComparison(OutgoingComparison):
         return super().notes() + [f"Extra rows are allowed in the insert-only table {name}." for name in names]
 
     def _tables_with(self, ids: Sequence[str], tables: Sequence[Table]) -> dict[str, list[str]]:
-        """Return the names of the tables in which these ids select rows, by the id that the rows have."""
+        """Look up the ids in the tables, and return the names of the tables that have rows for each.
+
+        The result's keys are the ids as the rows spell them, which may differ from `ids`, for example in case.
+        """
         names: dict[str, list[str]] = defaultdict(list)
         if ids and tables:
             reader = self._target.reader
@@ -152,24 +156,27 @@ class TableComparison(OutgoingComparison):
 
     def _compare_part(self, entries: Sequence[Entry]) -> Findings:
         ids = [change.id for change, _ in entries]
-        parts: dict[str, list[Finding]] = defaultdict(list)
+        findings_by_id: dict[str, list[Finding]] = defaultdict(list)
         inserted: set[str] = set()  # the ids that have some of their rows in an insert-only table
         with self._target.reader.transaction(keeps=False):
             for table, rows in self._target.rows(entries).items():
                 findings, absent = self._compare_table(table, ids, rows)
                 for id, finding in findings.items():
-                    parts[id].append(finding)
+                    findings_by_id[id].append(finding)
                 if table.is_insert_only:
                     inserted |= {id for owners, _ in rows.values() for id in owners} - absent
         obstacle = "the rows that an insert-only table has of it would be repeated"
-        return {id: combined(parts[id])._replace(obstacle=obstacle if id in inserted else "") for id in parts}
+        return {
+            id: combined(findings_by_id[id])._replace(obstacle=obstacle if id in inserted else "")
+            for id in findings_by_id
+        }
 
     def _compare_table(self, table: Table, ids: Sequence[str], rows: Rows) -> tuple[Findings, set[str]]:
         """Return the findings, and the ids of which no expected row is there."""
         reader, relation = self._target.reader, self._target.relation(table)
         groups = [part for group in rows.values() for part in self._without_ignored(table, group)]
-        loaded = [list(reader.columns_of(relation, fields[0])) for _, fields in groups]
-        columns = list(dict.fromkeys(column for group in loaded for column in group))
+        columns_by_group = [list(reader.columns_of(relation, fields[0])) for _, fields in groups]
+        columns = list(dict.fromkeys(column for group in columns_by_group for column in group))
         if len(groups) == 1 and reader.has_exactly(relation, columns, ids, groups[0]):
             return {}, set()
         converted = reader.converted(relation, columns, groups) if groups else []
@@ -184,7 +191,8 @@ class TableComparison(OutgoingComparison):
         if not differing:
             return {}, set()
         expected_by_key: dict[str, list[_Expected]] = defaultdict(list)
-        for group, loaded_columns in zip(converted, loaded, strict=True):
+        for group, loaded_columns in zip(converted, columns_by_group, strict=True):
+            # A row begins with its id, and the columns follow.
             positions = tuple(columns.index(column) + 1 for column in loaded_columns)
             for row in group:
                 expected_by_key[lower(row[0])].append(_Expected(row, positions))
@@ -228,7 +236,10 @@ def _is_respelled(converted: Sequence[list[Row]], ids: Sequence[str]) -> bool:
 
 
 def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[str]:
-    """Return the keys of the ids whose rows are not plainly the same on both sides."""
+    """Return the ids, in lower case, whose expected and stored rows may differ.
+
+    Several groups load different columns, so their rows cannot be compared whole. All ids are returned then.
+    """
     if len(converted) > 1:
         return {lower(row[0]) for rows in (*converted, stored) for row in rows}
     expected = Counter(converted[0] if converted else ())

@@ -28,6 +28,8 @@ from pynori.client.http import HttpClient, ServerNotReachable
 from pynori.drill.launcher import LaunchedServer
 from tests import soak_seeds
 
+# "plain" only writes documents. "carrying" also increments a counter in each transaction. "agreed" uses cluster-wide
+# transactions, each of which also adds a compare-exchange value.
 WRITERS = ("plain", "carrying", "agreed")
 WAIT_SECONDS_MAX = 120
 ITEMS = {"@metadata": {"@collection": "Items"}}
@@ -35,6 +37,7 @@ INDEX = {"Name": "ByNumber", "Maps": ["from i in docs.Items select new { i.N }"]
 
 
 def changes(writer: str, number: int) -> dict[str, dict[str, Any] | None]:
+    """Return the documents that a writer's transaction puts, by id. None stands for a deletion."""
     dice = random.Random(f"{writer}{number}")
     text = base64.b64encode(dice.randbytes(dice.choice((10, 600, 30_000)))).decode()
     document = {"N": number, "Text": text}
@@ -42,19 +45,24 @@ def changes(writer: str, number: int) -> dict[str, dict[str, Any] | None]:
 
 
 def check_history(documents: dict[str, Any]) -> dict[str, int]:
-    """The documents are those of one moment. Returns the number of each writer."""
+    """Assert that the documents show a single moment, and return the number of each writer's last transaction.
+
+    A writer's *head* is the document that has its name as the id. It holds that number, and in `Seen` the numbers that
+    all writers had got acknowledged before that transaction. The heads are removed from `documents`.
+    """
     heads = {writer: documents.pop(writer) for writer in WRITERS}
     expected: dict[str, Any] = {}
     for writer, head in heads.items():
         assert all(seen <= heads[other]["Number"] for other, seen in head["Seen"].items()), heads
         for number in range(1, head["Number"] + 1):
             expected |= changes(writer, number)
-    found = {id: {"N": each["N"], "Text": each["Text"]} for id, each in documents.items()}
-    assert found == {id: each for id, each in expected.items() if each}, f"not the moment of {heads}"
+    actual = {id: {"N": each["N"], "Text": each["Text"]} for id, each in documents.items()}
+    assert actual == {id: each for id, each in expected.items() if each}, f"not the moment of {heads}"
     return {writer: head["Number"] for writer, head in heads.items()}
 
 
 def operate(client: HttpClient, owner: str, path: str, body: dict[str, Any]) -> dict[str, Any]:
+    """Start an operation and wait for its result. `owner` is the path of a database, or "" for the server."""
     id = client.call("POST", owner + path, body)["OperationId"]
     while (state := client.get_json(f"{owner}/operations/state?id={id}"))["Status"] == "InProgress":
         time.sleep(0.01)
@@ -66,7 +74,8 @@ class Soak:
     def __init__(self, seed: int, folder: Path) -> None:
         self.dice, self.folder, self.url = random.Random(seed), folder, ""
         self.acknowledged = dict.fromkeys(WRITERS, 0)
-        self.bounds: dict[str, tuple[dict[str, int], dict[str, int]]] = {}  # by the name of a file
+        # For each backup file, the numbers that were acknowledged before the backup began and after it ended.
+        self.bounds: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
         self.begun: dict[str, str] = {}  # the file of each restore, by database
         self.completed: set[str] = set()
         self.numbers = itertools.count()
@@ -82,6 +91,7 @@ class Soak:
                 process.kill()
 
     def run(self, kills: int) -> None:
+        """Start the server and kill it under load, `kills` times. Each restart checks what the kill has left."""
         for life in range(kills + 1):
             options = ("--url=127.0.0.1:0", f"--data-dir={self.folder}/data", "--log-level=error")
             server = LaunchedServer(*options, stderr=subprocess.DEVNULL)
@@ -148,22 +158,24 @@ class Soak:
         self.restore(client, among_newest=1)
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         while True:
-            there = {each["Name"]: each["Disabled"] for each in client.get_json("/databases")["Databases"]}
+            disabled_by_name = {each["Name"]: each["Disabled"] for each in client.get_json("/databases")["Databases"]}
             folders = {each.name for each in self.folder.glob("data/Databases/*")}
-            if not any(there.values()) and folders == set(there):
+            if not any(disabled_by_name.values()) and folders == set(disabled_by_name):
                 break
-            assert time.monotonic() < deadline, f"half a database stays: {there}, {folders}"
+            assert time.monotonic() < deadline, f"half a database stays: {disabled_by_name}, {folders}"
             time.sleep(0.02)
-        assert self.completed <= set(there)
-        for name in there.keys() - {"db"}:
+        assert self.completed <= set(disabled_by_name)
+        for name in disabled_by_name.keys() - {"db"}:
             numbers = self.compare(client, name)
             before, after = self.bounds.get(self.begun[name], (numbers, numbers))
+            # The backup may hold one more transaction, which was committed but not yet acknowledged.
             assert all(before[each] <= numbers[each] <= after[each] + 1 for each in WRITERS), (before, numbers, after)
             client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True})
             self.compared += 1
         self.completed.clear()
 
     def compare(self, client: HttpClient, name: str) -> dict[str, int]:
+        """Check a database against the writers' transactions, and return the number of each writer's last one."""
         path = f"/databases/{name}"
         documents = {each["@metadata"]["@id"]: each for each in client.get_json(f"{path}/streams/docs")["Results"]}
         numbers = check_history(documents)

@@ -477,7 +477,10 @@ def test_a_key_within_a_document_decides_which_row_stays_and_keeps_its_spelling(
 
 
 def define_script_for_each(db, sql, scripts):
-    """scripts: by table, which is also the collection. Returns a function that lists the ids of failed documents."""
+    """Define a task with a script for each table, and return a function that lists the ids of its failed documents.
+
+    scripts: by the name of the table, which is also that of the script's collection.
+    """
     task = db.define_sql(sql.url, next(iter(scripts.values())), *scripts)
     task["Transforms"] = [{"Name": name, "Collections": [name], "Script": script} for name, script in scripts.items()]
     db.call("PUT", "/admin/etl", task, id=task["TaskId"])
@@ -495,6 +498,7 @@ def create_child(sql, name, parent):
 
 
 def test_a_deletion_does_not_cascade_through_one_that_is_held(db, sql):
+    """Each of the tables c, o, p and a is the parent of the next. A held deletion waits for children to move away."""
     sql.execute("CREATE TABLE c (id varchar(9) PRIMARY KEY, parent varchar(9))")
     for name, parent in ("oc", "po", "ap"):
         create_child(sql, name, parent)

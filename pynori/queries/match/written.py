@@ -1,4 +1,7 @@
-"""Lists the values that a string in a condition matches: `Number = '9'` finds the number 9 as well as the string."""
+"""Lists the values that a string in a condition matches: `Number = '9'` finds the number 9 as well as the string.
+
+It also recognizes numbers that an index may have rounded, and checks the size of a text for a partial match.
+"""
 
 from __future__ import annotations
 

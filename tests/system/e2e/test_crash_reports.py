@@ -13,7 +13,10 @@ import pytest
 from tests.encrypted import MARKER
 from tests.system.e2e.conftest import ROOT, Serve
 
-# A process with the server's handler and an encrypted environment, whose pages come back by faults that are no crash.
+# A program that installs the server's crash handler, and then crashes in the function that its second argument names.
+# The engine has signal handlers too: reading an evicted page of an encrypted environment causes a fault, upon which the
+# engine restores the page. Such a fault must not be reported as a crash. `filled` writes more than the page budget,
+# starts an iterator, reads all values to evict that iterator's page, and returns the iterator.
 PROGRAM = """
 import ctypes, os, resource, signal, sys, threading
 from pathlib import Path
@@ -57,6 +60,7 @@ def read_a_cut_file():
 
 globals()[sys.argv[2]]()
 """
+# These variables keep the sanitizers from handling the signals themselves.
 WITHOUT_SANITIZERS = {
     name: os.environ.get(name, "") + ":handle_segv=0:handle_sigbus=0:handle_sigfpe=0"
     for name in ("ASAN_OPTIONS", "TSAN_OPTIONS")

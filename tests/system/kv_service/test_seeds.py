@@ -1,4 +1,4 @@
-"""Nodes find their cluster by seeds, and those that start together found exactly one."""
+"""Nodes find their cluster through seed nodes, and nodes that start together form exactly one cluster."""
 
 import shutil
 from itertools import combinations, product
@@ -16,17 +16,20 @@ from tests.waiting import until
 
 
 def test_nodes_that_know_of_each_other_have_one_founder() -> None:
-    """For every way in which three nodes can name each other: each reaches a founder, and no founder another."""
-    lists = [set(some) for size in (1, 2, 3) for some in combinations("abc", size)]
-    for chosen in product(lists, repeat=3):
-        named, reached = dict(zip("abc", chosen, strict=True)), {}
-        for node in named:
-            reached[node] = set(named[node])
-            for _ in named:
-                reached[node] |= {seed for each in reached[node] for seed in named[each]}
-        founders = {node for node in named if is_founder(node, {each: named[each] for each in reached[node]})}
-        assert all(reached[node] & founders for node in named), named
-        assert all(reached[node] & founders == {node} for node in founders), named
+    """Try all seed lists that three nodes can have.
+
+    By following seeds, every node must reach a founder, and a founder must reach no other founder.
+    """
+    seed_lists = [set(some) for size in (1, 2, 3) for some in combinations("abc", size)]
+    for chosen in product(seed_lists, repeat=3):
+        seeds_of, reached = dict(zip("abc", chosen, strict=True)), {}
+        for node in seeds_of:
+            reached[node] = set(seeds_of[node])
+            for _ in seeds_of:  # enough rounds to reach the seeds of seeds, however far
+                reached[node] |= {seed for each in reached[node] for seed in seeds_of[each]}
+        founders = {node for node in seeds_of if is_founder(node, {each: seeds_of[each] for each in reached[node]})}
+        assert all(reached[node] & founders for node in seeds_of), seeds_of
+        assert all(reached[node] & founders == {node} for node in founders), seeds_of
 
 
 def are_one_cluster(nodes: list[Node]) -> bool:
@@ -60,7 +63,7 @@ def test_nodes_wait_for_all_seeds_and_then_form_a_cluster(tmp_path: Path, monkey
 
 
 def test_nodes_that_join_at_once_get_their_own_tags(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Through different members; those beyond the limit of voters are watchers, and hold shards all the same."""
+    """They join through different members. Nodes beyond the limit of voters become watchers, but still hold shards."""
     monkeypatch.setattr(limits, "SEED_VOTERS_MAX", 3)
 
     async def steps(cluster: Cluster) -> None:

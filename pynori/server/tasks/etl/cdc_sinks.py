@@ -71,7 +71,7 @@ def source_address(string: Definition, folders: Folders) -> SqlAddress:
 
 
 class CdcSink(Pipeline):
-    """The only pipeline of a CDC sink.
+    """The only pipeline of a CDC sink. `string` is the definition of its source's connection string.
 
     It also implements `Surroundings`, through which its capture calls back. That protocol, in `cdc/writer.py`,
     describes the methods in the section "for the capture".
@@ -93,8 +93,9 @@ class CdcSink(Pipeline):
     async def run(self) -> None:
         """Run the capture. If too many documents fail, stay idle until the pipeline is replaced."""
         progress, self.is_working = self.stored(), False
-        kept = progress.failures if progress.discards == self.discards else []
-        failures = {failure.document_id: _failed_row(failure) for failure in kept}
+        # The stored failures are dropped if a user has asked to discard them since they were saved.
+        kept_failures = progress.failures if progress.discards == self.discards else []
+        failures = {failure.document_id: _failed_row(failure) for failure in kept_failures}
         address = await asyncio.to_thread(source_address, self._string, self.site.folders)
         entry = registered_slots(self.site.state).get(self._slot_key)
         self._alterations = alterations_of(entry)
@@ -104,7 +105,7 @@ class CdcSink(Pipeline):
             discards=self.discards,
         )  # fmt: skip
         writer = Writer(self.site.database, self.site.clock, self, failures)
-        if len(kept) != len(progress.failures):
+        if len(kept_failures) != len(progress.failures):
             await self.report(failures, 0, progress.position.get("LastLsn", ""))
         capture = Capture(plan, writer)
         capture.activity.slot = self._activity.slot
@@ -114,8 +115,9 @@ class CdcSink(Pipeline):
                 await capture.run()
         finally:
             self._is_running = False
+        # `is_working` tells the runner that the run has made progress. A stop for failed documents counts as such.
         self.is_working = True
-        await Task.run(self)
+        await Task.run(self)  # waits until it is cancelled
 
     # ---- for the capture
 
@@ -143,11 +145,12 @@ class CdcSink(Pipeline):
 
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
         before, now = self.stored(), wire_time(self.site.clock.now())
-        since = {(failure.document_id, failure.error): failure.at for failure in before.failures}
+        # A document that still fails with the same error keeps the time of its first failure.
+        failed_at = {(failure.document_id, failure.error): failure.at for failure in before.failures}
         listed = [
             Failure(
                 id, "Transformation" if "the script" in failure.error else "Load", failure.error,
-                since.get((id, failure.error), now), [failure.collection, failure.key],
+                failed_at.get((id, failure.error), now), [failure.collection, failure.key],
             )
             for id, failure in failures.items()
         ]  # fmt: skip
@@ -262,13 +265,15 @@ class CdcSink(Pipeline):
         if is_removed and not self._has_task():
             with suppress(PynoriError):
                 deletion = self.site.database.delete(state_id(self._state_name))
+                # Retrieve any error, so that it is not logged as unhandled.
                 deletion.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     def _lag_seconds(self) -> float:
         if self._is_running and self._activity.phase == "streaming":
             return self._activity.lag_seconds
-        last = self._activity.heard_at or ((at := self.stored().succeeded_at) and datetime.fromisoformat(at))
-        return (self.site.clock.now() - last).total_seconds() if last else 0.0
+        # Without a stream, the lag is the time since the source was last heard from, or else since the last batch.
+        last_contact = self._activity.heard_at or ((at := self.stored().succeeded_at) and datetime.fromisoformat(at))
+        return (self.site.clock.now() - last_contact).total_seconds() if last_contact else 0.0
 
     def _has_task(self) -> bool:
         return any(status_id(task) == status_id(self.task) for task in self._tasks())

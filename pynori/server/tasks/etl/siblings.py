@@ -1,7 +1,8 @@
 """Tells a script of an ETL task how far it and the other scripts have come, so that its deletions do not overtake them.
 
-A position does not show that, since a document that changes again moves past it. A script has sent the state of an etag
-once it has written a batch that left no change behind, from a snapshot that had the etag.
+A script's position in the stream of changes is not enough for that. A document that changes again gets a later etag, so
+the position can pass its earlier change although the document has not been sent. Each script therefore announces a
+*caught-up etag*: whenever it has written all changes of a snapshot, it announces the last etag of that snapshot.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ POLL_INTERVAL_MS: Final = 5
 
 
 class _ScriptState(NamedTuple):
-    """As `Unsent`, but with the etag whose state the script has sent in place of the ids that are ahead of it."""
+    """The data for a script's `Unsent`. Its `early_ids` are computed later, from `caught_up_etag`."""
 
     tables: frozenset[str]
     caught_up_etag: float
@@ -64,16 +65,19 @@ class Siblings:
     def unsent(
         self, entries: Sequence[Entry], failures: Sequence[Failure], has_backlog: bool
     ) -> Callable[[], list[Unsent]]:
-        """Return a function that tells what this script, and then each of the others, has not sent before a batch.
+        """Return a function that lists what each script has yet to send before `entries`, with this script first.
 
-        It describes the present moment, and any thread may call it. Only a batch that deletes rows does so.
-        failures: those of this script. has_backlog: it may have later changes, and is going to read them.
+        The function reports the state at the time of this call, and any thread may call it. The target calls it only
+        for a batch that deletes rows.
+
+        failures: the failed documents of this script.
+        has_backlog: whether this script may have changes after the batch, which it is going to read.
         """
         last_etag = self._pipeline.site.database.last_etag
-        still_listed = {failure.document_id for failure in failures}
-        if still_listed:
-            still_listed -= {change.id for change, _ in entries if change.etag}
-        self._retry_etags = {id: self._retry_etags.get(id, last_etag) for id in still_listed}
+        retry_ids = {failure.document_id for failure in failures}
+        if retry_ids:  # a new change of a failed document has an etag of its own
+            retry_ids -= {change.id for change, _ in entries if change.etag}
+        self._retry_etags = {id: self._retry_etags.get(id, last_etag) for id in retry_ids}
 
         own_etag = self._caught_up_etag(self._pipeline.name) if has_backlog else math.inf
         own = _ScriptState(self._own_tables, own_etag, tuple(failure.document_id for failure in failures), ())
@@ -87,7 +91,7 @@ class Siblings:
         return _ScriptState(self._tables[name], self._caught_up_etag(name), failed_ids, held_ids)
 
     def _caught_up_etag(self, name: str) -> int:
-        """Return the last etag whose state a script has sent. After a reset, it has everything to send again."""
+        """Return a script's caught-up etag. It is 0 after a reset, since the script has everything to send again."""
         generation, etag = self._pipeline.site.caught_up.get((self._pipeline.first_id, name), (0, 0))
         return etag if generation == self._pipeline.generation_of(name) else 0
 
@@ -98,6 +102,7 @@ def _collect_unsent(
     etags = {change.id: change.etag or retry_etags.get(change.id, last_etag) for change, _ in entries}
     unsent = []
     for script in scripts:
+        # These entries come too early: the script has not caught up with their etags.
         early_ids = frozenset(id for id, etag in etags.items() if etag > script.caught_up_etag)
         unsent.append(Unsent(script.tables, early_ids, script.failed_ids, script.held_ids))
     return unsent

@@ -42,6 +42,7 @@ function queryCall({ database, id, stored }: TabProps, series: Series, select: s
 
 function Plot({ series, ...props }: TabProps & { series: Series }) {
   const { database, id } = props;
+  // This query of the first entry serves only to get the names of the values, which come in its metadata.
   const named = useAnswer<{ Results: JsonObject[] }>(queryCall(props, series, "", [series.StartDate, series.StartDate]))
     .value?.Results[0];
   const names = (member(named?.["@metadata"], "@timeseries-named-values") ?? []) as string[];

@@ -31,7 +31,10 @@ function locationOf(value: Json): Location | undefined {
   return isObject(value) || Array.isArray(value) ? Object.values(value).map(locationOf).find(Boolean) : undefined;
 }
 
-/** The countries as one path, in degrees. TopoJSON has arcs of differences, and rings that number their arcs. */
+/**
+ * The countries as one SVG path, in degrees. In TopoJSON, each point of an arc is an offset from the point before it.
+ * A ring is a list of indexes of arcs, where a negative index means the arc `~index` in reverse.
+ */
 function land(): string {
   const { scale, translate } = world.transform;
   const arcs = world.arcs.map((arc) => {
@@ -60,7 +63,7 @@ function land(): string {
     .join("");
 }
 
-/** What is at the centre, and the pixels for a degree of latitude. */
+/** The longitude and latitude at the centre, and the pixels for a degree of latitude. */
 interface View {
   x: number;
   y: number;
@@ -70,16 +73,18 @@ interface View {
 function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
   const svg = useRef<SVGSVGElement>(null);
   const [[width, height], setSize] = useState([0, 0]);
-  const [moved, setView] = useState<View>();
+  const [moved, setView] = useState<View>(); // undefined until the user pans or zooms
   useLayoutEffect(() => {
     const observer = new ResizeObserver(([{ contentRect }]) => setSize([contentRect.width, contentRect.height]));
     observer.observe(svg.current!.parentElement!);
     return () => observer.disconnect();
   }, []);
   const countries = useMemo(land, []);
+  // The bounding box of the points.
   const [[west, east], [south, north]] = [0, 1].map((axis) =>
     [Math.min, Math.max].map((pick) => pick(...points.map(({ at }) => at[axis]))),
   );
+  // The length of a degree of longitude relative to one of latitude, at the middle latitude of the points.
   const narrowing = Math.max(0.3, Math.cos(((south + north) * Math.PI) / 360));
   const bounded = (scale: number) => Math.min(SCALE_MAX, Math.max(SCALE_MIN, scale));
   const extent = (degrees: number) => (north > south || east > west ? degrees : 10); // one place is shown with its surroundings
@@ -88,13 +93,14 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
     (width - 2 * MARGIN) / narrowing / extent(east - west),
   );
   const view = moved ?? { x: (west + east) / 2, y: (south + north) / 2, scale: bounded(fit || 0) };
-  const across = view.scale * narrowing;
+  const across = view.scale * narrowing; // pixels for a degree of longitude
   const xOf = (longitude: number) => width / 2 + (longitude - view.x) * across;
   const yOf = (latitude: number) => height / 2 - (latitude - view.y) * view.scale;
   const pan = (right: number, down: number) =>
     setView({ ...view, x: view.x - right / across, y: view.y + down / view.scale });
-  /** The place at these pixels from the centre stays where it is. */
+  /** Zooms around the point that is `right` and `down` pixels from the centre. That point stays where it is. */
   function zoom(factor: number, right = 0, down = 0) {
+    // The centre moves towards the point by this fraction of the distance.
     const share = 1 - view.scale / bounded(view.scale * factor);
     setView({
       x: view.x + (right / across) * share,
@@ -115,6 +121,7 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
     }
   }
   const step = GRID_STEPS.find((step) => step * across > 70) ?? 90;
+  // The degrees of the grid lines: the one nearest to `middle` and 15 on each side, as far as they are within `limit`.
   const lines = (middle: number, limit: number) =>
     Array.from({ length: 31 }, (_, index) =>
       Number(((Math.round(middle / step) + index - 15) * step).toFixed(4)),
