@@ -59,12 +59,25 @@ class Discovery:
         self._name = name
         self._options = options
         self._cache = _cache_file(given, name, options)
+        self._slow_addresses: list[Address] = []  # they have accepted a request of `first`, and not responded in time
         self.tls = tls_for(given[0], options)
         if options.key is not None and self.tls is None:
             raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
 
     def first(self) -> Topology:
-        """Raises: DatabaseDoesNotExist; Forbidden; NodesNotReachable, which names each address with its reason."""
+        """Raises: DatabaseDoesNotExist; Forbidden; NodesNotReachable, which names each address with its reason.
+
+        Each node gets only a short time at first, so that a frozen one does not hold up the others.
+        """
+        self._slow_addresses = []
+        try:
+            return self._first_within(min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
+        except NodesNotReachable:
+            if not self._slow_addresses or self._options.timeout_ms <= limits.NODE_CONNECT_MS:
+                raise
+        return self._first_within(max(limits.NODE_CONNECT_MS, self._options.timeout_ms // len(self._slow_addresses)))
+
+    def _first_within(self, timeout_ms: int) -> Topology:
         reasons: list[str] = []
         lacking: Node | None = None
         for address in dict.fromkeys([*self._given, *self._cached()]):
@@ -72,8 +85,10 @@ class Discovery:
                 break
             node = Node(address, self.tls)
             try:
-                return self._ask_first(node)
+                return self._ask_first(node, timeout_ms)
             except NoAnswer as error:
+                if error.is_pending:
+                    self._slow_addresses.append(address)
                 reasons.append(str(error))
             except DatabaseDoesNotExist:
                 reasons.append(f"{address} does not know the database")
@@ -83,14 +98,14 @@ class Discovery:
                 raise DatabaseDoesNotExist(self._name)
             try:
                 self._create(lacking)
-                return self._ask_first(lacking)
+                return self._ask_first(lacking, self._options.timeout_ms)
             except NoAnswer as error:
                 reasons.append(str(error))
         raise not_reachable(self._name, reasons)
 
-    def _ask_first(self, node: Node) -> Topology:
+    def _ask_first(self, node: Node, timeout_ms: int) -> Topology:
         """A server has the key itself. Who gives one must not write into a database in the clear."""
-        topology = self.ask(node)
+        topology = self._ask_within(node, timeout_ms)
         if self._options.key is not None:
             reply = node.send(Call("GET", with_query("/databases", name=self._name)), self._options.timeout_ms)
             if reply.status != 200:
@@ -108,7 +123,9 @@ class Discovery:
 
     def ask(self, node: Node) -> Topology:
         """Raises: NoAnswer, DatabaseDoesNotExist, Forbidden."""
-        timeout_ms = min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
+        return self._ask_within(node, min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
+
+    def _ask_within(self, node: Node, timeout_ms: int) -> Topology:
         reply = node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms)
         if "database-missing" in reply.fields:
             raise DatabaseDoesNotExist(self._name)

@@ -211,6 +211,16 @@ def test_a_slow_node_is_left(relays: list[Relay]) -> None:
         assert db.get("users/1") is None and db.put("users/1", {}).change_vector.startswith("B:")
 
 
+def test_opening_waits_for_the_only_node_although_it_is_slow(relays: list[Relay], monkeypatch) -> None:
+    a = relays[0]
+    url = made_on(a, "A")
+    monkeypatch.setattr("pynori.limits.NODE_CONNECT_MS", 500)
+    a.delay_s = 0.7
+    with pynori.open(url, topology_cache=False) as db:
+        a.delay_s = 0
+        assert db.get("users/1") is None
+
+
 def test_the_cache(relays: list[Relay]) -> None:
     """A repeated read gets a 304; an aggressive one asks nothing until somebody writes; lazy reads are one request."""
     a = relays[0]
