@@ -286,6 +286,17 @@ def test_a_filter_does_not_delete_the_originals_of_a_return_task(db, new_db):
     assert list(db.documents()) == ["orders/1"]
 
 
+def test_a_new_task_is_stopped_if_the_filter_of_an_older_one_would_delete_its_originals(db, new_db):
+    branch = new_db()
+    db.put("orders/head", site="head")
+    feed(db, branch, "if (this.site == 'head') loadToOrders(this)")
+    db.settle()
+    branch.put("orders/branch", site="branch")
+    feed(branch, db, None)
+    assert "to both scripts" in branch.error()
+    assert sorted(branch.documents()) == ["orders/branch", "orders/head"]
+
+
 def test_a_delete_behavior_that_would_not_be_called_is_rejected(db, target, sqlite):
     with pytest.raises(RequestFailed, match="Declare it as `function deleteDocumentsBehavior"):
         feed(db, target, "loadToOrders(this); const deleteDocumentsBehavior = () => false")

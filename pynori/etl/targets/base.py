@@ -58,7 +58,8 @@ class Neighbour(NamedTuple):
     """Another script that writes to the same target database."""
 
     reads: Callable[[str], bool]  # whether it reads a collection
-    loaded_names: frozenset[str]  # the tables or collections to which it loads, in lower case
+    loaded_names: frozenset[str]  # the tables or collections in which it replaces data, in lower case
+    id_postfix: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +172,8 @@ class Target(ABC):
         if document is None or key_of(document.collection) == key_of(deletion.collection):
             return set()
         readers = (neighbour for neighbour in self.neighbours if neighbour.reads(document.collection))
-        return {name for neighbour in readers for name in neighbour.loaded_names}
+        alike = (neighbour for neighbour in readers if neighbour.id_postfix == self.setting.transform.id_postfix)
+        return {name for neighbour in alike for name in neighbour.loaded_names}
 
     def obstacle(self) -> str:
         """Return why the target takes nothing at present, if it has said so. Any thread may ask, also during `load`."""

@@ -20,7 +20,7 @@ from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
-from pynori.etl.targets.return_tasks import find_return_task
+from pynori.etl.targets.return_tasks import find_harmful_return_task
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
@@ -78,7 +78,7 @@ class DocumentTarget(HalvingTarget):
     def admit(cls, task: Definition, string: Definition) -> None:
         if not string.get("Database") or not string.get("TopologyDiscoveryUrls"):
             raise InvalidArgument("the connection string must have 'Database' and 'TopologyDiscoveryUrls'")
-        for transform in map(Transform.of, task["Transforms"]):
+        for transform in (Transform.of(script) for script in task["Transforms"] if not script["Disabled"]):
             for name in transform.delete_behaviors():
                 if name not in transform.behaviors():
                     raise InvalidArgument(f"{name} would never be called. Declare it as `function {name}(...)`.")
@@ -237,18 +237,29 @@ class DocumentTarget(HalvingTarget):
         The objects that `customers/1` loads to Orders have the same prefix as the document `customers/1/orders/7`.
         """
         prefix = command["Id"]
-        if isinstance(change, Departure):
-            taken_over = tuple(f"{change.id.lower()}/{name}/" for name in self.names_taken_over(snapshot, change))
-            if prefix.lower().startswith(taken_over):
-                return
-        other_collections = self._copied_collections - {key_of(change.collection)}
-        may_have_kept_copies = self._commands.has_delete_behavior and bool(other_collections)
+        if isinstance(change, Departure) and self._is_prefix_taken_over(snapshot, change, prefix):
+            return
+        # A postfix keeps generated ids apart from those of source documents.
+        may_have_kept_copies = (
+            self._commands.has_delete_behavior
+            and not self.setting.transform.id_postfix
+            and bool(self._copied_collections - {key_of(change.collection)})
+        )
         if not may_have_kept_copies and not self._reads_below(snapshot, prefix):
             yield command
             return
         for heads in self.head_pages(prefix):
-            ids = [head.id for head in heads if not self._may_be_kept_copy(snapshot, head)]
+            ids = [head.id for head in heads if not (may_have_kept_copies and self._may_be_kept_copy(snapshot, head))]
             yield from map(delete_command, self._loaded_among(snapshot, prefix, ids))
+
+    def _is_prefix_taken_over(self, snapshot: DocumentSnapshot, deletion: Departure, prefix: str) -> bool:
+        """Return whether the id has moved to the collection of another script, which generates the same prefix."""
+        names = self.names_taken_over(snapshot, deletion)
+        document = snapshot.head(deletion.id) if names else None
+        if document is None:
+            return False
+        names.discard(document.collection.lower())  # there the other script uses the document's own id
+        return prefix.lower().startswith(tuple(f"{deletion.id.lower()}/{name}/" for name in names))
 
     def _may_be_kept_copy(self, snapshot: DocumentSnapshot, head: Head) -> bool:
         """Return whether the script would have kept this document of the target after its original was deleted."""
@@ -350,21 +361,18 @@ class DocumentTarget(HalvingTarget):
         attached.clear()
 
     def _refuse_return_task(self, client: HttpClient) -> None:
-        """Raise InvalidArgument if the target sends the documents that this script copies back to this database.
-
-        The script would filter out what has come from there, and thereby delete the originals.
-        """
-        if not self._copied_collections or self._commands.has_delete_behavior:
+        """Raise InvalidArgument if this script and one of the target would delete each other's originals."""
+        try:
+            tasks = client.get_json(database_path(self._name, "/tasks"))["OngoingTasks"]
+        except _NO_RESPONSE:  # the certificate need not be allowed to list tasks
             return
-        with suppress(RequestFailed):  # the certificate need not be allowed to list tasks
-            tasks = client.get_json(database_path(self._name, "/tasks")).get("OngoingTasks") or []
-            name = find_return_task(tasks, self.setting, self._copied_collections)
-            if name is not None:
-                raise InvalidArgument(
-                    f"the task '{name}' of the target sends the same collection back, so documents that this script "
-                    "filters out would be deleted there. Add "
-                    "`function deleteDocumentsBehavior(id, collection, deleted) { return deleted }` to the script."
-                )
+        name = find_harmful_return_task(tasks or (), self.setting)
+        if name is not None:
+            raise InvalidArgument(
+                f"the task '{name}' of the target sends the same collection back, so a document that either script "
+                "filters out would be deleted where it came from. Add "
+                "`function deleteDocumentsBehavior(id, collection, deleted) { return deleted }` to both scripts."
+            )
 
     def _refuse_loop(self, instance: str) -> None:
         """Raise InvalidArgument if the target is this database and the script would read what it writes."""

@@ -1,9 +1,12 @@
-"""Recognizes an ETL task of a target database that sends documents back to the source."""
+"""Recognizes a pair of ETL tasks that send a collection to each other's database, and would delete its originals.
+
+A script that filters a document out deletes its id in the target. If the document has come from there, that is the
+original. A delete behavior prevents it, so each script of such a pair that can filter needs one.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 from pynori_core.documents import key_of
 
@@ -11,38 +14,47 @@ from pynori.etl.definitions import Definition, Transform
 from pynori.etl.targets.base import Setting
 from pynori.runtime.net.address import without_users
 
+_SCRIPT_DEFAULTS = {"Name": "", "Script": "", "ApplyToAllDocuments": False, "DocumentIdPostfix": ""}
 
-def find_return_task(tasks: Iterable[Definition], setting: Setting, collection_keys: Collection[bytes]) -> str | None:
-    """Return the name of an enabled task that copies one of these collections to the database of `setting`.
 
-    `tasks` are those of the target, as `/tasks` lists them. One that reaches this cluster under another URL than its
-    nodes have is not recognized.
+def find_harmful_return_task(tasks: Iterable[Definition], setting: Setting) -> str | None:
+    """Return the name of a task that forms such a pair with the script of `setting`.
+
+    `tasks` are those of the target, as `/tasks` lists them.
     """
-    own_urls = set(map(_comparable, setting.node_urls))
+    own = setting.transform
     for task in tasks:
-        if task.get("TaskType") != "RavenEtl" or task.get("TaskState") == "Disabled":
-            continue
-        has_own_name = str(task.get("DestinationDatabase")).lower() == setting.database.name.lower()
-        has_own_url = not own_urls.isdisjoint(map(_comparable, task.get("TopologyDiscoveryUrls") or ()))
-        scripts = (task.get("Configuration") or {}).get("Transforms") or ()
-        if has_own_name and has_own_url and any(_copies_any(script, collection_keys) for script in scripts):
-            return str(task.get("TaskName"))
+        for other in _enabled_scripts(task) if _writes_to(task, setting) else ():
+            if _copy_same_collection(own, other) and (_deletes_filtered(own) or _deletes_filtered(other)):
+                return str(task.get("TaskName"))
     return None
+
+
+def _writes_to(task: Definition, setting: Setting) -> bool:
+    """Return whether a task's target is the database of `setting`, named by the URL of one of its nodes."""
+    if task.get("TaskType") != "RavenEtl" or task.get("TaskState") == "Disabled":
+        return False
+    has_same_name = str(task.get("DestinationDatabase")).lower() == setting.database.name.lower()
+    urls = set(map(_comparable, task.get("TopologyDiscoveryUrls") or ()))
+    return has_same_name and not urls.isdisjoint(map(_comparable, setting.node_urls))
 
 
 def _comparable(url: str) -> str:
     return without_users(url).lower().rstrip("/").replace("//localhost", "//127.0.0.1")
 
 
-def _copies_any(script: dict[str, Any], collection_keys: Collection[bytes]) -> bool:
-    """Return whether a script reads one of the collections, and loads to that same collection."""
-    if script.get("Disabled"):
-        return False
-    defaults = {"Name": "", "Script": "", "ApplyToAllDocuments": False, "DocumentIdPostfix": ""}
-    transform = Transform.of(defaults | script | {"Collections": script.get("Collections") or ()})
-    copied = set(collection_keys)
-    if transform.collections:
-        copied &= set(map(key_of, transform.collections))
-    if transform.loaded():
-        copied &= set(map(key_of, transform.loaded()))
-    return bool(copied)
+def _enabled_scripts(task: Definition) -> Iterator[Transform]:
+    for script in (task.get("Configuration") or {}).get("Transforms") or ():
+        if not script.get("Disabled"):
+            yield Transform.of(_SCRIPT_DEFAULTS | script | {"Collections": script.get("Collections") or ()})
+
+
+def _copy_same_collection(first: Transform, second: Transform) -> bool:
+    """Return whether some collection is read by both scripts, and loaded to that same collection by both."""
+    name_lists = (first.collections, first.loaded(), second.collections, second.loaded())
+    restrictions = [set(map(key_of, names)) for names in name_lists if names]  # an empty list stands for all
+    return not restrictions or bool(set.intersection(*restrictions))
+
+
+def _deletes_filtered(script: Transform) -> bool:
+    return bool(script.loaded()) and not script.delete_behaviors()

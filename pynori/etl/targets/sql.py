@@ -97,9 +97,11 @@ class SqlTarget(HalvingTarget):
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
         require_driver(_address_of(string, task).kind)
-        behaviors = [name for script in task["Transforms"] for name in Transform.of(script).delete_behaviors()]
-        if behaviors and not all(table["InsertOnlyMode"] for table in task["SqlTables"]):
-            raise InvalidArgument(f"SQL ETL does not call {behaviors[0]}. To keep rows, make the tables insert-only.")
+        deleting_tables = {table["TableName"].lower() for table in task["SqlTables"] if not table["InsertOnlyMode"]}
+        for transform in (Transform.of(script) for script in task["Transforms"] if not script["Disabled"]):
+            behaviors = transform.delete_behaviors()
+            if behaviors and not deleting_tables.isdisjoint(map(str.lower, transform.loaded())):
+                raise InvalidArgument(f"SQL ETL does not call {behaviors[0]}. To keep rows, use insert-only tables.")
 
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from pynori_core.documents import key_of
 
-from pynori.errors import ConcurrencyError, PynoriError
+from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
 from pynori.etl.source import Change, Extension, Position
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.etl.pipeline import Pipeline
@@ -127,7 +127,8 @@ class Outbox:
         return sent
 
     async def _delete(self, waiting: dict[str, _Delivered], document: _Delivered) -> None:
-        with suppress(ConcurrencyError):  # it has changed, so a later batch has it again; or another script was first
+        # If the document has changed or is in conflict, a later batch has it again. Or another script was first.
+        with suppress(ConcurrencyError, DocumentConflict):
             await self._database.delete(document.id, document.change_vector)
         if waiting.get(document.id) is document:
             del waiting[document.id]

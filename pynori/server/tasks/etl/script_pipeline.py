@@ -55,6 +55,7 @@ class ScriptPipeline(Pipeline):
     ) -> None:
         super().__init__(site, task, script["Name"], connection_string)
         self.is_enabled = self.is_enabled and not script["Disabled"]
+        self._script = script
         transform = Transform.of(script)
         identity = f"{site.group_id}/{self.key}/{self.generation}"
         self.setting = Setting(
@@ -102,7 +103,11 @@ class ScriptPipeline(Pipeline):
 
     @cached_property
     def _as_neighbour(self) -> Neighbour:
-        return Neighbour(self._source.has, frozenset(map(str.lower, self.setting.transform.loaded())))
+        transform = self.setting.transform
+        tables = self.task["SqlTables"] if self.target_class is SqlTarget else ()
+        insert_only = {table["TableName"].lower() for table in tables if table["InsertOnlyMode"]}
+        names = frozenset(map(str.lower, transform.loaded())) - insert_only
+        return Neighbour(self._source.has, names, transform.id_postfix)
 
     def progress_changed(self) -> None:
         self._outbox.check_again()
@@ -111,7 +116,7 @@ class ScriptPipeline(Pipeline):
 
     async def run(self) -> None:
         self.is_working = False
-        self.target_class.admit(self.task, self.setting.string)
+        self.target_class.admit({**self.task, "Transforms": [self._script]}, self.setting.string)
         check_channel(self.site, self.target_class, self.task, self.setting.string)
         progress = self.stored()
         if self._end_of_last_run is not None and self._end_of_last_run.stored == progress:
