@@ -9,10 +9,15 @@ import { may } from "./session";
 
 const NAMES_SHOWN = 6;
 const IDS_SHOWN = 8;
-const ID_LENGTH_MAX = 128; // characters, of four bytes at most: the server refuses a longer prefix
+// The server refuses a prefix of more than 512 bytes, and a character takes at most four.
+const ID_LENGTH_MAX = 128;
 
 type Option = [title: string, kind: string, address: string];
 
+/**
+ * Returns the suggestions for what was typed: matching names first, then matching document ids, and last an offer to
+ * open the text itself as an id.
+ */
 function useOptions(typed: string, database: string, databases: string[]): Option[] {
   const known = useContext(KnownCollections);
   const path = databasePath(database, "docs", {
@@ -32,11 +37,11 @@ function useOptions(typed: string, database: string, databases: string[]): Optio
     ...databases.map((name): Option => [name, "database", link("databases/documents", { database: name })]),
   ];
   const place = ([title]: Option) => title.toLowerCase().indexOf(wanted);
-  const ids = found.map((each) => metadata(each, "@id")).filter((each) => each.toLowerCase().startsWith(wanted));
-  const isListed = ids.some((each) => each.toLowerCase() === wanted);
+  const ids = found.map((document) => metadata(document, "@id")).filter((id) => id.toLowerCase().startsWith(wanted));
+  const isListed = ids.some((id) => id.toLowerCase() === wanted);
   return [
     ...named
-      .filter((each) => place(each) >= 0)
+      .filter((option) => place(option) >= 0)
       .sort((one, other) => place(one) - place(other))
       .slice(0, NAMES_SHOWN),
     ...ids.map((id): Option => [id, "document", documentLink(id)]),
@@ -44,6 +49,7 @@ function useOptions(typed: string, database: string, databases: string[]): Optio
   ];
 }
 
+/** Shows the search box with its list of suggestions. Ctrl+K focuses it, and the arrow keys choose a suggestion. */
 export function Search({
   database,
   databases,

@@ -9,8 +9,12 @@ const PATIENCE_MS = 15_000;
 
 export const isConnected = signal(true);
 
+/**
+ * Polls the node for as long as the page is open, updates `isConnected`, and refreshes the page when the node is back.
+ */
 export async function watchConnection(): Promise<never> {
   let wake = () => {};
+  // A failed request ends the pause between polls, unless the node is already known to be unreachable.
   failedRequests.subscribe(() => isConnected.peek() && wake());
   for (let isFirst = true; ; isFirst = false) {
     if (isFirst || !document.hidden) {

@@ -8,10 +8,11 @@ const TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d/;
 
 export interface FieldSummary {
   path: string;
-  /** The documents that have it. */
+  /** The documents that have this field. */
   holders: Set<JsonObject>;
+  /** How many values of each type the field has. */
   types: Map<string, number>;
-  /** Its strings, numbers and booleans. */
+  /** The strings, numbers and booleans that the field holds. */
   values: Json[];
 }
 
@@ -26,6 +27,7 @@ const typeOf = (value: Json) =>
           ? "timestamp"
           : typeof value;
 
+/** Summarizes every field of the documents. Nested fields have paths such as Address.City and Lines[].Product. */
 export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldSummary[] {
   const factsByPath = new Map<string, FieldSummary>();
   function visit(document: JsonObject, path: string, value: Json, depth: number) {

@@ -2,6 +2,7 @@
 
 export const count = (number: number) => number.toLocaleString("en");
 
+/** Writes a number with a noun in the singular or plural, as in "1 document" and "2,000 documents". */
 export const counted = (number: number, noun: string) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
 export function size(bytes: number): string {
@@ -40,6 +41,7 @@ export function unquoted(literal: string): string {
   });
 }
 
+/** Returns the query for all documents of a collection or, without one, of the database. */
 export const queryOf = (collection?: string) => `from ${collection ? quoted(collection) : "@all_docs"}`;
 
 const PATH = String.raw`[\p{L}_][\p{L}\w]*(?:\[\d*\]|\.[\p{L}\w]+)*`;
@@ -49,6 +51,7 @@ const PLAIN_FIELD = new RegExp(String.raw`^(?:${PATH}(?:\(\))?|(?:search|exact)\
 /** Writes the path of a field for RQL, in quotes unless it is valid without them. */
 export const fieldName = (path: string) => (PLAIN_FIELD.test(path) ? path : quoted(path));
 
+/** Formats milliseconds in the largest unit that fits, as in "1.5 min". */
 export function duration(ms: number): string {
   const [unit, length] = (
     [
@@ -57,13 +60,13 @@ export function duration(ms: number): string {
       ["min", 6e4],
       ["s", 1e3],
     ] as const
-  ).find(([, each]) => ms >= each) ?? ["ms", 1];
+  ).find(([, unitMs]) => ms >= unitMs) ?? ["ms", 1];
   return `${(ms / length).toLocaleString("en", { maximumFractionDigits: ms / length < 10 ? 1 : 0 })} ${unit}`;
 }
 
-/** The server leaves out the Z of some timestamps in UTC. */
+/** Parses a timestamp of the server, which leaves out the Z of some timestamps in UTC. */
 export const dateOf = (utc: string) => new Date(/(Z|[+-]\d\d:\d\d)$/.test(utc) ? utc : `${utc}Z`);
 
-/** Milliseconds since 1970 as an input of local time takes them. */
+/** Converts milliseconds since 1970 to the value of a datetime-local input. */
 export const toLocalInput = (ms: number) =>
   Number.isNaN(ms) ? "" : new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);

@@ -29,6 +29,7 @@ effect(() => {
   document.querySelector<HTMLLinkElement>("link[rel=icon]")!.href = `data:image/svg+xml,${encodeURIComponent(icon)}`;
 });
 
+/** Shows the links to the pages that the user may open: those of `database`, or else those of the server. */
 function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: string; conflicts?: number }) {
   const entries = PAGES.filter((page) => page.title && isOfDatabase(page) === Boolean(database) && may(page.needs));
   return (
@@ -48,6 +49,7 @@ function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: st
   );
 }
 
+/** Lets the user switch to another database. From a page without a menu entry it leads to the page above it. */
 function DatabaseChoice({ entry, database, names }: { entry?: PageEntry; database: string; names: string[] }) {
   const page = entry?.title ? entry.page : (entry?.under ?? "databases/documents");
   return (
@@ -65,7 +67,9 @@ function DatabaseChoice({ entry, database, names }: { entry?: PageEntry; databas
   );
 }
 
+/** Shows the header with the server's menu, the choice of database, the search box and the Refresh button. */
 export function Head({ entry, database }: { entry?: PageEntry; database: string }) {
+  // This counts how often the search box got the focus. The names of the databases are fetched again each time.
   const [searches, setSearches] = useState(0);
   const call = (database || searches) && !isEmbedded.value ? { path: "databases?namesOnly=true" } : undefined;
   const names = useAnswer<{ Databases: string[] }>(call, undefined, searches).value?.Databases ?? [];
@@ -90,6 +94,7 @@ export function Head({ entry, database }: { entry?: PageEntry; database: string 
   );
 }
 
+/** Shows the menu of a database and its collections. Collections whose names begin with @ come last. */
 export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collections }) {
   const { page, given } = route.value;
   const isInternal = (name: string) => Number(name.startsWith("@"));
@@ -129,7 +134,7 @@ function ContinueTest() {
   return <Action label="Continue test" kind="primary" call={call} done="The test continues." />;
 }
 
-/** The start page lists them. */
+/** Shows the number of alerts that are more than hints, as a link to the start page, which lists them. */
 function AlertCount() {
   const call = may("server") && route.value.page !== "databases" ? { path: "alerts" } : undefined;
   const alerts = useAnswer<{ Alerts: { Severity: string }[] }>(call, ALERTS_POLL_MS).value?.Alerts.filter(
@@ -142,6 +147,7 @@ function AlertCount() {
   ) : null;
 }
 
+/** Shows the footer with the node's health, the recent actions, the certificate, the theme and the version. */
 export function Foot({ version }: { version?: string }) {
   const node = health.value;
   const links = { Health: "health", ...(may("operator") ? { Metrics: "metrics" } : {}), Routes: "debug/routes" };

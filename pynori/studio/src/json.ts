@@ -10,6 +10,7 @@ export class ExactNumber {
 export type Json = null | boolean | number | string | ExactNumber | Json[] | JsonObject;
 export type JsonObject = { [name: string]: Json };
 
+/** Parses JSON. A number that JavaScript would write with other digits, such as 1.0, becomes an ExactNumber. */
 export function parse(text: string): unknown {
   return JSON.parse(text, (_, value, context?: { source: string }) =>
     typeof value === "number" && context && String(value) !== context.source ? new ExactNumber(context.source) : value,
@@ -31,6 +32,7 @@ export const isNumber = (value: Json | undefined) => typeof value === "number" |
 export const isObject = (value: Json | undefined): value is JsonObject =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isNumber(value);
 
+/** Returns an object's own property, or undefined if the value is not an object or lacks the property. */
 export const member = (value: Json | undefined, name: string): Json | undefined =>
   isObject(value) && Object.hasOwn(value, name) ? value[name] : undefined;
 
@@ -51,6 +53,7 @@ export function valueAt(value: Json | undefined, path: string): Json | undefined
   return undefined;
 }
 
+/** Returns a string from a document's @metadata, or "" if there is none under that name. */
 export function metadata(document: Json, name: string): string {
   const value = member(member(document, "@metadata"), name);
   return typeof value === "string" ? value : "";
@@ -63,10 +66,10 @@ export function stringify(value: Json, indent?: string): string {
   const isList = Array.isArray(value);
   const inner = indent === undefined || (isList && value.every(isNumber)) ? undefined : `${indent}  `;
   const parts = isList
-    ? value.map((each) => stringify(each, inner))
+    ? value.map((item) => stringify(item, inner))
     : Object.entries(value)
-        .filter(([, each]) => each !== undefined)
-        .map(([name, each]) => `${JSON.stringify(name)}: ${stringify(each, inner)}`);
+        .filter(([, content]) => content !== undefined)
+        .map(([name, content]) => `${JSON.stringify(name)}: ${stringify(content, inner)}`);
   const body = inner && parts.length ? `\n${inner}${parts.join(`,\n${inner}`)}\n${indent}` : parts.join(", ");
   return isList ? `[${body}]` : `{${body}}`;
 }

@@ -7,6 +7,7 @@ export interface Mark {
   message: string;
 }
 
+/** Returns the first syntax error of a JSON text, or undefined if the text is valid. */
 export function jsonProblem(text: string): Mark | undefined {
   try {
     JSON.parse(text);
@@ -125,5 +126,6 @@ export function membersOf(text = "{}"): Map<string, string> {
   );
 }
 
+/** Writes a JSON object from pairs of a name and the JSON text of its value. It is the reverse of `membersOf`. */
 export const objectOf = (members: Iterable<[string, string]>) =>
   `{${[...members].map(([name, text]) => `${JSON.stringify(name)}:${text}`).join(",")}}`;

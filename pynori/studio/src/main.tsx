@@ -28,9 +28,14 @@ const COMPONENTS = new Map(PAGES.map((page) => [page, lazy(page.load)]));
 const entryNow = () => PAGES.find((page) => page.page === route.value.page);
 const stateCall = (name: string) => ({ path: pathOf("databases", { name }) });
 
+/**
+ * Shows the page of `entry`, or says why it cannot: the page failed, does not exist or is not allowed, or this node
+ * does not serve its database.
+ */
 function Content({ entry, database, state }: { entry?: PageEntry; database: string; state: Answer<Database> }) {
   const [error] = useErrorBoundary((thrown) => console.error(thrown));
-  const wasServed = useRef(false); // an editor stays open when its database is closed under it
+  // A page that was shown once stays, so that an editor is not lost when its database is closed.
+  const wasServed = useRef(false);
   if (error)
     return (
       <>
@@ -68,6 +73,7 @@ function Content({ entry, database, state }: { entry?: PageEntry; database: stri
   );
 }
 
+/** Draws the frame and the current page. It polls the state of the current database and its collections. */
 function Studio({ version }: { version?: string }) {
   const { page, given } = route.value;
   const entry = entryNow();
@@ -80,7 +86,7 @@ function Studio({ version }: { version?: string }) {
   ).value;
   const main = useRef<HTMLElement>(null);
   const isFirst = useRef(true);
-  // After a link, the keyboard goes on in the new page.
+  // After navigation, move the keyboard focus into the new page.
   useLayoutEffect(() => {
     if (!isFirst.current && !main.current!.contains(document.activeElement))
       main.current!.focus({ preventScroll: true });
@@ -106,12 +112,16 @@ function Studio({ version }: { version?: string }) {
   );
 }
 
+/** Asks the server which certificate the browser has presented, and stores it in `caller`. */
 async function identify() {
   const { value } = await ask<Caller | null>({ path: "certificates/whoami" });
   if (value?.SecurityClearance) caller.value = value;
 }
 
-/** No page is drawn before it is known what the caller may see. Its code and its first data are fetched meanwhile. */
+/**
+ * Starts the Studio. No page is drawn before the user's permissions are known, but the page's code and its first data
+ * are fetched in the meantime.
+ */
 async function start() {
   const { page, given } = route.value;
   for (const call of given.database
@@ -127,7 +137,8 @@ async function start() {
   ]);
   isEmbedded.value = Boolean(build.value?.IsEmbedded);
   render(<Studio version={build.value?.PynoriVersion} />, document.getElementById("studio")!);
-  effect(() => void (refreshes() && location.protocol === "https:" && identify())); // permissions may have changed
+  // Permissions may change, so they are read again after every refresh. Calling `refreshes` subscribes to those.
+  effect(() => void (refreshes() && location.protocol === "https:" && identify()));
   watchConnection();
 }
 

@@ -17,7 +17,7 @@ export interface PageEntry {
 
 export const isOfDatabase = (entry: PageEntry) => entry.page.startsWith("databases/");
 
-/** Whether it reads the database's data on this node. The other pages work from any node. */
+/** Tells whether a page reads the database's data on this node. The other pages work from any node. */
 export const needsInstance = ({ page }: PageEntry) =>
   /^databases\/(documents|edit|query|import|export|conflicts|deleted|indexes|cmpxchg)/.test(page);
 
@@ -62,7 +62,7 @@ export const PAGES: PageEntry[] = [
     needs: "server",
     load: async () => (await import("./pages/documents/Revisions")).Deleted,
   },
-  ...ADMINISTRATION.filter((each) => !isOfIndexes(each)),
+  ...ADMINISTRATION.filter((entry) => !isOfIndexes(entry)),
   {
     page: "databases/cmpxchg",
     title: "Compare-exchange",

@@ -12,12 +12,13 @@ function read(): { page: Page; given: Arguments } {
   return { page: page || "databases", given: Object.fromEntries(new URLSearchParams(rest.join("?"))) };
 }
 
+/** The current page, and in `given` the arguments of its URL. A component that reads it follows its changes. */
 export const route = signal(read());
 
 /** Set while an editor has changes that leaving its page would lose. */
 export const unsaved = { hasChanges: false };
 
-/** What a page is about. While this stays, its editor does. */
+/** Identifies what a page shows. An editor survives a change of the URL as long as this stays the same. */
 const subjectOf = ({ page, given }: ReturnType<typeof read>) =>
   JSON.stringify([page, given.database, given.id, given.clone, given.newId, given.collection]);
 
@@ -29,6 +30,7 @@ addEventListener("hashchange", (event) => {
   else route.value = read();
 });
 
+/** Returns the address of a page. Empty arguments are left out. */
 export function link(page: Page, given: Arguments): string {
   return `#${page}?&${new URLSearchParams(Object.entries(given).flatMap(([name, value]) => (value ? [[name, value]] : [])))}`;
 }
@@ -40,6 +42,7 @@ export const linkWithin = (page: Page, given: Arguments = {}) =>
 /** The current page with other arguments. */
 export const linkWith = (changed: Arguments) => link(route.value.page, { ...route.value.given, ...changed });
 
+/** Navigates to an address. With unsaved changes, the `hashchange` listener decides whether the page changes. */
 export function go(address: string): void {
   location.hash = address;
   if (!unsaved.hasChanges) route.value = read();
@@ -51,10 +54,11 @@ export function replace(address: string): void {
   route.value = read();
 }
 
+/** Returns the position of the first row and the page size from the URL, or their defaults. */
 export function paging(): { start: number; size: number } {
   const { start = "", size } = route.value.given;
   return {
     start: /^\d{1,9}$/.test(start) ? Number(start) : 0,
-    size: PAGE_SIZES.find((each) => each === Number(size)) ?? PAGE_SIZES[0],
+    size: PAGE_SIZES.find((allowed) => allowed === Number(size)) ?? PAGE_SIZES[0],
   };
 }

@@ -4,6 +4,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { shellWord } from "./format";
 import { type Json, parse, parseStatistics, stringify } from "./json";
 
+/** A request to the server. Its path is relative to the server's root. */
 export interface Call {
   path: string;
   /** The default is GET, or POST with a body. */
@@ -17,7 +18,7 @@ export interface Call {
   acceptedStatus?: number;
 }
 
-/** It has neither value nor error while the server works. */
+/** The outcome of a call. It has neither a value nor an error while the server is working. */
 export interface Answer<Value> {
   value?: Value;
   error?: string;
@@ -55,7 +56,7 @@ const GATEWAY_STATUSES = [502, 503, 504]; // of a proxy, if they come without a 
 export const failedRequests = signal(0);
 const round = signal(0);
 
-/** Ask again for all that the page shows. */
+/** Makes every `useAnswer` on the page send its call again. */
 export const refresh = () => void round.value++;
 
 /** The number of refreshes so far. A component that calls this is drawn again after each. */
@@ -67,7 +68,7 @@ type Given = Record<string, Scalar | Scalar[] | undefined>;
 /** A path with a query string. A list repeats its name. */
 export function pathOf(path: string, given: Given = {}): string {
   const query = Object.entries(given)
-    .flatMap(([name, value]) => [value ?? []].flat().map((each) => `${name}=${encodeURIComponent(each)}`))
+    .flatMap(([name, value]) => [value ?? []].flat().map((item) => `${name}=${encodeURIComponent(item)}`))
     .join("&");
   return `${path}${query && "?"}${query}`;
 }
@@ -75,7 +76,7 @@ export function pathOf(path: string, given: Given = {}): string {
 export const databasePath = (database: string, path: string, given: Given = {}) =>
   pathOf(`databases/${encodeURIComponent(database)}/${path}`, given);
 
-/** Relative to the page, so that a proxy may serve the node under a path. */
+/** Returns the URL of a route. It is derived from the page's URL, so that a proxy may serve the node under a path. */
 export const urlOf = (path: string) => new URL(`../${path}`, location.href).href;
 
 const CURL = location.protocol === "https:" ? "curl --cert client.pem" : "curl";
@@ -106,7 +107,7 @@ async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
   return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseStatistics(text);
 }
 
-/** Never rejects. A response without a body has the value null. */
+/** Sends a call. It never rejects: a failure becomes the `error` of the result. An empty JSON body gives null. */
 export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;
   function gone() {
@@ -141,9 +142,9 @@ const early = new Map<string, Promise<Answer<unknown>>>();
 export const askEarly = (call: Call) => void early.set(JSON.stringify(call), ask(call));
 
 /**
- * The response to a call, asked again after `refresh`, when `version` changes and, while the page is visible, every `everyMs`.
- * While the server does not respond, the last value stays, beside the error.
- * A call that nobody waits for any more is cancelled, which also ends its query.
+ * Sends a call and returns its response. It sends the call again after `refresh`, when `version` changes and, while the
+ * page is visible, every `everyMs`. While the server does not respond, the last value stays beside the error. A call
+ * that is no longer needed is cancelled, which also ends its query. An undefined call sends nothing.
  */
 export function useAnswer<Value>(call: Call | undefined, everyMs?: number, version?: unknown): Answer<Value> {
   const key = JSON.stringify(call);

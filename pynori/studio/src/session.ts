@@ -17,7 +17,10 @@ export interface Health {
   problems: string[];
 }
 
-/** "server" is reading, but not from a program that shows its own database. */
+/**
+ * What a page or an action requires. "server" means reading from a real server, as opposed to an embedded database.
+ * "write" and "admin" apply to one database, while "operator" and "clusterAdmin" are clearances.
+ */
 export type Need = "read" | "server" | "write" | "admin" | "operator" | "clusterAdmin";
 
 export const caller = signal<Caller | undefined>(undefined);
@@ -25,8 +28,13 @@ export const health = signal<Health | undefined>(undefined);
 export const isEmbedded = signal(false);
 export const nodeTag = computed(() => health.value?.node_tag);
 
+/** Tells whether the user's certificate is limited to the databases that it lists. */
 export const isTenant = () => caller.value?.SecurityClearance === "ValidUser";
 
+/**
+ * Tells whether the user has a permission. An embedded database is read-only, and a server without certificates allows
+ * everything.
+ */
 export function may(need: Need, database = route.value.given.database): boolean {
   if (isEmbedded.value) return need === "read";
   if (!caller.value || need === "read" || need === "server") return true;
@@ -37,7 +45,7 @@ export function may(need: Need, database = route.value.given.database): boolean 
   return need === "write" ? held === "ReadWrite" || held === "Admin" : need === "admin" && held === "Admin";
 }
 
-/** A preference that this browser keeps. A browser that stores nothing gives the default. */
+/** Reads a preference from the browser's storage, and returns `otherwise` if it is missing or unreadable. */
 export function recall<Value>(name: string, otherwise: Value): Value {
   try {
     return JSON.parse(localStorage.getItem(`pynori/${name}`) ?? "null") ?? otherwise;

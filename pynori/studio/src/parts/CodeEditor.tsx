@@ -24,13 +24,13 @@ export interface EditorProps {
   value: string;
   /** Without it the text is read-only. */
   onChange?: (value: string) => void;
-  /** Ctrl+Enter and Ctrl+S. */
+  /** Is called on Ctrl+Enter and Ctrl+S. */
   onSubmit?: () => void;
   placeholder?: string;
   /** An error to underline. JSON is checked without it. */
   mark?: Mark;
   complete?: CompletionSource;
-  /** Take the height that is left, in the place of growing with the text. */
+  /** Makes the editor fill the remaining height instead of growing with its text. */
   fills?: boolean;
   /** It gets the focus when it is first drawn. */
   takesFocus?: boolean;
@@ -86,6 +86,7 @@ const FOLDING = [
   }),
 ];
 
+/** Converts a mark to CodeMirror's form, with its range kept within a text of this length. */
 const diagnosticsOf = (mark: Mark | undefined, length: number) =>
   !mark
     ? []
@@ -98,6 +99,7 @@ const diagnosticsOf = (mark: Mark | undefined, length: number) =>
         },
       ];
 
+/** Configures CodeMirror. `now` always holds the latest props, so that the handlers never call outdated callbacks. */
 function extensionsOf(now: { current: EditorProps }, onText: (text: string) => void): Extension[] {
   const { label, language, onChange, complete } = now.current;
   const submit = (view: EditorView) => {
@@ -144,10 +146,12 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
   ];
 }
 
+/** Shows a CodeMirror editor and keeps its text equal to `value`. */
 export function CodeEditor(props: EditorProps) {
   const { value, mark, language, fills, lines = 3 } = props;
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>();
+  // This is the text in the editor. It tells the user's own edits from changes of `value` that come from outside.
   const shown = useRef(value);
   const now = useRef(props);
   now.current = props;
@@ -184,5 +188,6 @@ export function CodeEditor(props: EditorProps) {
     if (language !== "json") view.current!.dispatch(setDiagnostics(state, diagnosticsOf(mark, state.doc.length)));
   }, [mark?.from, mark?.to, mark?.message]);
 
+  // A line is about 21 pixels high, and 18 more leave room for the padding.
   return <div ref={host} class={fills ? "code fills" : "code"} style={{ minHeight: `${lines * 21 + 18}px` }} />;
 }

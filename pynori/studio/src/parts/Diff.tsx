@@ -10,10 +10,16 @@ const AROUND_LENGTH = 300;
 
 type Row = [before: string | undefined, after: string | undefined];
 
-/** The runs of equal lines on a shortest way from one text to the other (Myers), as [start before, start after, length]. */
+/**
+ * Finds the runs of equal lines with Myers' diff algorithm, each as [start in before, start in after, length]. It
+ * returns none if the texts differ by more than EDITS_MAX lines.
+ */
 function commonRuns(before: string[], after: string[]): number[][] {
+  // A way is a sequence of edits. `left` counts the lines of `before` that it has consumed, and `run` is the run of
+  // equal lines at its end. Its diagonal is the number of removed lines minus the number of added ones.
   type Way = { left: number; run: number[]; previous?: Way };
-  const ways = new Map<number, Way>(); // the one that has come furthest on each diagonal
+  // For each diagonal, only the way that has come furthest is kept.
+  const ways = new Map<number, Way>();
   for (let edits = 0; edits <= EDITS_MAX; edits++) {
     for (let diagonal = -edits; diagonal <= edits; diagonal += 2) {
       const [removing, adding] = [ways.get(diagonal - 1), ways.get(diagonal + 1)];
@@ -25,7 +31,7 @@ function commonRuns(before: string[], after: string[]): number[][] {
       ways.set(diagonal, way);
       if (left < before.length || left - diagonal < after.length) continue;
       const runs = [];
-      for (let each: Way | undefined = way; each; each = each.previous) if (each.run[2]) runs.push(each.run);
+      for (let step: Way | undefined = way; step; step = step.previous) if (step.run[2]) runs.push(step.run);
       return runs.reverse();
     }
   }
@@ -44,10 +50,11 @@ function aligned(before: string[], after: string[]): Row[] {
   return rows;
 }
 
-/** The rows to draw; a number stands for so many equal lines. */
+/** Returns the rows to draw. A number stands for that many equal lines that are left out. */
 function rowsOf(beforeText: string, afterText: string): (Row | number)[] {
-  const [before, after] = [beforeText, afterText].map((each) => (each ? each.split("\n") : []));
+  const [before, after] = [beforeText, afterText].map((text) => (text ? text.split("\n") : []));
   const shortest = Math.min(before.length, after.length);
+  // The equal lines at the start (`head`) and at the end (`tail`) need no diff.
   let [head, tail] = [0, 0];
   while (head < shortest && before[head] === after[head]) head++;
   while (head + tail < shortest && before.at(-1 - tail) === after.at(-1 - tail)) tail++;
@@ -65,10 +72,12 @@ function rowsOf(beforeText: string, afterText: string): (Row | number)[] {
 
 const cut = (line = "", length = LINE_LENGTH_MAX) => (line.length > length ? `${line.slice(0, length)}…` : line);
 
-/** A changed line, with the part marked that differs from the other side. Of a long line, what is around that part. */
+/**
+ * Shows a changed line, and marks the words that differ from `other`. A long line is cut down to their surroundings.
+ */
 function Changed({ line, other }: { line: string; other?: string }) {
   if (other === undefined) return <>{cut(line)}</>;
-  const [mine, theirs] = [line, other].map((each) => each.split(/(?<=[^\p{L}\p{N}])/u)); // words
+  const [mine, theirs] = [line, other].map((text) => text.split(/(?<=[^\p{L}\p{N}])/u)); // words
   const shortest = Math.min(mine.length, theirs.length);
   let [head, tail] = [0, 0];
   while (head < shortest && mine[head] === theirs[head]) head++;
@@ -77,7 +86,7 @@ function Changed({ line, other }: { line: string; other?: string }) {
     mine.slice(0, head),
     mine.slice(head, mine.length - tail),
     mine.slice(mine.length - tail),
-  ].map((each) => each.join(""));
+  ].map((words) => words.join(""));
   return (
     <>
       {start.length > AROUND_LENGTH ? `…${start.slice(-AROUND_LENGTH)}` : start}

@@ -11,6 +11,7 @@ export function JsonView({ value }: { value: Json }) {
   const [length, setLength] = useState(PIECE_LENGTH);
   const isId = useIsId();
 
+  /** Colours one part of the split text. The parts at odd positions are tokens, and the others lie between tokens. */
   function token(part: string, index: number) {
     if (index % 2 === 0) return part;
     if (!part.startsWith('"')) return <span class="literal">{part}</span>;

@@ -23,7 +23,7 @@ export interface ChartProps {
 
 const plain = (value: number) => value.toLocaleString("en", { maximumSignificantDigits: 7 });
 
-/** As precise as the step between two ticks asks for. Midnight shows its date. */
+/** Labels a tick of the time axis as precisely as the step between ticks requires. Midnight shows its date. */
 function tickText(ms: number, stepMs: number): string {
   const date = new Date(ms);
   if (stepMs >= 28 * 864e5) return date.toLocaleDateString(undefined, { month: "short", year: "numeric" });
@@ -35,6 +35,9 @@ function tickText(ms: number, stepMs: number): string {
   );
 }
 
+/**
+ * Draws the series with uPlot. New data updates the chart, while new labels, a new height or a new theme rebuild it.
+ */
 export function LineChart({
   label,
   x,
@@ -49,7 +52,7 @@ export function LineChart({
   const plot = useRef<Plot>();
   const zoomed = useRef(onZoom);
   zoomed.current = onZoom;
-  const data: Plot.AlignedData = [x, ...series.map((each) => each.values)];
+  const data: Plot.AlignedData = [x, ...series.map((line) => line.values)];
   useLayoutEffect(() => {
     const element = host.current!;
     const lines = { stroke: "#8883", width: 1 };
@@ -85,8 +88,8 @@ export function LineChart({
         series: [
           { label: xLabel ?? "Time" },
           ...series.map(
-            (each, index): Plot.Series => ({
-              label: each.label,
+            (line, index): Plot.Series => ({
+              label: line.label,
               stroke: COLOURS[index % COLOURS.length],
               dash: DASHES[index % DASHES.length],
               width: 1.5,
@@ -107,7 +110,7 @@ export function LineChart({
       observer.disconnect();
       chart.destroy();
     };
-  }, [JSON.stringify(series.map((each) => each.label)), xLabel, height, theme.value]);
+  }, [JSON.stringify(series.map((line) => line.label)), xLabel, height, theme.value]);
   useLayoutEffect(() => plot.current!.setData(data), [x, series]);
   return <div ref={host} class="chart" role="img" aria-label={label} />;
 }

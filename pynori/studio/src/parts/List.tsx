@@ -16,7 +16,7 @@ interface Props<Row> {
   columns: ListColumn<Row>[];
   /** Needed where rows come and go while a row's dialog is open. */
   keyOf?: (row: Row) => string | number;
-  /** What stands in the place of no rows. */
+  /** What is shown instead of the table if there are no rows. */
   children?: ComponentChildren;
 }
 
@@ -28,6 +28,9 @@ export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>)
     ? rows.toSorted((one, other) => order!.sign * (by(one) < by(other) ? -1 : Number(by(one) > by(other))))
     : rows;
 
+  /**
+   * Draws a column's title. The first click sorts numbers descending and others ascending, and the next reverses that.
+   */
   function head({ title, kind, sort }: ListColumn<Row>) {
     const sign = order?.title === title ? order.sign : 0;
     return (

@@ -32,6 +32,7 @@ interface Props<Result> {
   children?: (result: Result) => ComponentChildren;
 }
 
+/** Polls an operation, and shows its progress until it ends and then its result. */
 function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>) {
   const [ended, setEnded] = useState<OperationState<Result>>();
   const path = database ? databasePath(database, "operations/state", { id }) : pathOf("operations/state", { id });
@@ -83,7 +84,7 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
   );
 }
 
-/** If its page is left before it ends, it goes on among the notices. */
+/** Shows an operation. If the user leaves the page before it ends, its progress moves to the notices. */
 function Followed<Result>(props: Props<Result>) {
   const hasEnded = useRef(false);
   useEffect(() => {
@@ -110,4 +111,5 @@ function Followed<Result>(props: Props<Result>) {
   );
 }
 
+/** Shows the progress of an operation. The key makes it start afresh for another id. */
 export const Operation = <Result,>(props: Props<Result>) => <Followed key={props.id} {...props} />;

@@ -10,11 +10,16 @@ const HEIGHT_MAX = 15_000_000; // pixels; browsers draw no element that is much 
 const SPARE_ROWS = 8;
 const COLUMNS_MAX = 40;
 
-/** The rows to draw and the gaps around them. Beyond HEIGHT_MAX, a pixel of scrolling passes more than one of rows. */
+/**
+ * Computes which rows to draw (`first`, `length`) and the heights of the gaps `above` and `below` them, from the number
+ * of rows, the scroll position `top` and the visible height `view`.
+ */
 function windowOf(total: number, top: number, view: number) {
   const height = Math.min(total * ROW_HEIGHT, HEIGHT_MAX);
+  // If the rows are higher than HEIGHT_MAX, the excess is skipped in proportion to the scroll position.
   const skipped = (total * ROW_HEIGHT - height) * Math.min(1, top / Math.max(1, height - view));
-  const inSight = Math.floor((top + skipped) / ROW_HEIGHT / SPARE_ROWS) * SPARE_ROWS; // in steps, so that most frames change no row
+  // The first visible row is rounded down to a multiple of SPARE_ROWS, so that most frames change no row.
+  const inSight = Math.floor((top + skipped) / ROW_HEIGHT / SPARE_ROWS) * SPARE_ROWS;
   const first = Math.min(total, Math.max(Math.ceil(skipped / ROW_HEIGHT), inSight - SPARE_ROWS));
   const above = first * ROW_HEIGHT - skipped;
   const length = Math.min(
@@ -25,7 +30,7 @@ function windowOf(total: number, top: number, view: number) {
   return { first, length, above, below: height - above - length * ROW_HEIGHT };
 }
 
-/** Dragging it makes its column wider or narrower. */
+/** Shows the handle at the edge of a title, which the user drags to change the width of the column. */
 function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
   function onMove({ currentTarget, pointerId, clientX }: PointerEvent & { currentTarget: HTMLElement }) {
     if (currentTarget.hasPointerCapture(pointerId))
@@ -45,7 +50,7 @@ function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
 
 type IsId = (text: string) => boolean;
 
-/** Without `isId` nothing is a link. */
+/** Draws one cell. A document id becomes a link, unless `isId` is absent. */
 function cell({ kind, of }: Column, row: JsonObject, isId?: IsId) {
   const value = of(row);
   const text = textOf(value);
@@ -70,7 +75,7 @@ function cell({ kind, of }: Column, row: JsonObject, isId?: IsId) {
   );
 }
 
-/** Scrolling draws only the rows that come into sight. */
+/** Draws the cells of a row. They are memoized, so that scrolling draws only the rows that come into sight. */
 const Cells = ({ columns, row, isId }: { columns: Column[]; row: JsonObject; isId?: IsId }) =>
   useMemo(() => <>{columns.map((column) => cell(column, row, isId))}</>, [columns, row, isId]);
 
@@ -87,9 +92,10 @@ interface Props {
   };
   /** Titles of columns, or paths such as Address.City. */
   chosen?: string[];
+  /** The rows come from several collections, and get one column for their content instead of one for each field. */
   isMixed?: boolean;
   hasLinks?: boolean;
-  /** For rows that are all there are. */
+  /** Lets the user sort. That makes sense only if `rows` is the complete result. */
   isSortable?: boolean;
   /** `all` is what the box in the head selects. */
   selection?: {
@@ -99,15 +105,16 @@ interface Props {
   };
 }
 
+/** Returns the columns to draw with their widths, and how many more did not fit. */
 function useColumns({ rows, chosen, isMixed }: Props) {
   const all = useMemo(() => {
     const found = columnsOf(rows, isMixed);
     const named = (title: string): Column =>
-      found.find((each) => each.title === title) ?? { title, of: (row) => valueAt(row, title) };
-    return chosen ? [...found.filter((each) => each.kind === "id"), ...chosen.map(named)] : found;
+      found.find((column) => column.title === title) ?? { title, of: (row) => valueAt(row, title) };
+    return chosen ? [...found.filter((column) => column.kind === "id"), ...chosen.map(named)] : found;
   }, [rows, isMixed, JSON.stringify(chosen)]);
   return {
-    columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((each) => fitColumn(each, rows)), [all]),
+    columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((column) => fitColumn(column, rows)), [all]),
     leftOut: all.length - COLUMNS_MAX,
   };
 }
@@ -176,6 +183,7 @@ export function Table(props: Props) {
   const { first, length, above, below } = windowOf(total, top, view);
   const at = (index: number) => (source ? source.at(index) : sorting.sorted[index]);
   useEffect(() => source?.onSight(first, first + length), [first, length]);
+  // This is the number of rows that one pixel of scrolling passes.
   const rowsByPixel = () =>
     (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
   useLayoutEffect(() => {
@@ -194,10 +202,11 @@ export function Table(props: Props) {
     const from = shiftKey ? anchor.current : index;
     anchor.current = index;
     return Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step)).filter(
-      (each) => each !== undefined,
+      (row) => row !== undefined,
     );
   }
 
+  /** Draws the checkbox that selects the rows in `own`. `index` is absent for the checkbox in the header. */
   const tick = (label: string, own: JsonObject[], index?: number) =>
     selection && (
       <td class="tick">

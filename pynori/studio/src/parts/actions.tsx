@@ -35,13 +35,14 @@ export async function perform<Value>(label: string, call: Call, done?: string): 
   return answer;
 }
 
-/** Operations that went on when their page was left, by a key. */
+/** The operations that were still running when the user left their page, keyed by database and id. */
 export const background = signal<Record<string, ComponentChildren>>({});
 
 export function dropBackground(key: string): void {
-  background.value = Object.fromEntries(Object.entries(background.value).filter(([each]) => each !== key));
+  background.value = Object.fromEntries(Object.entries(background.value).filter(([otherKey]) => otherKey !== key));
 }
 
+/** Shows the background operations and the notice about the last action. */
 export function Notices() {
   const shown = notice.value;
   return (
@@ -67,6 +68,7 @@ export function Notices() {
   );
 }
 
+/** Shows the button and the dialog that list the recent actions as curl commands. */
 export function History() {
   const [isOpen, setOpen] = useState(false);
   if (!performed.value.length) return null;
@@ -136,6 +138,7 @@ export interface FieldSpec {
 
 export type Values = Record<string, string>;
 
+/** Shows a labelled input, checkbox, text area or list. Its value is always a string. */
 export function Field(props: Omit<FieldSpec, "name"> & { name?: string; onChange: (value: string) => void }) {
   const { name, label, type = "text", value = "", options, hint, placeholder, required, onChange } = props;
   const id = useId();
@@ -205,8 +208,10 @@ export interface FormProps<Value> {
   children?: ComponentChildren | ((values: Values) => ComponentChildren);
 }
 
+/** Returns the initial value of a field: its own, or else that of its first option. */
 const firstValue = ({ value, options }: FieldSpec) => value ?? [options?.[0] ?? ""].flat()[0];
 
+/** Shows fields and a button that sends the call built from their values. An error is shown within the form. */
 export function Form<Value>(props: FormProps<Value>) {
   const { label, kind = "primary", fields = [], call, typeToConfirm, children } = props;
   const [changed, setChanged] = useState<Values>({});
@@ -215,6 +220,7 @@ export function Form<Value>(props: FormProps<Value>) {
   const values = { ...Object.fromEntries(fields.map((field) => [field.name, firstValue(field)])), ...changed };
   const isHeld = Boolean(state.isBusy) || (typeToConfirm !== undefined && typed !== typeToConfirm);
 
+  /** Builds the call from the present values. If they are invalid, it shows the error and returns undefined. */
   function made(): Call | undefined {
     try {
       return typeof call === "function" ? call(values) : call;
@@ -269,11 +275,11 @@ export function Form<Value>(props: FormProps<Value>) {
 }
 
 interface ActionProps<Value> extends FormProps<Value> {
-  /** The title of its dialog, which names what is destroyed. With a title, fields or children it asks first. */
+  /** The title of the dialog, which names what is destroyed. An action with a title, fields or children asks first. */
   title?: string;
   /** The text of the dialog's button; the default is `label`. */
   submit?: string;
-  /** It is not drawn for a caller who lacks this. */
+  /** The permission without which the button is not drawn. */
   needs?: Need;
   disabled?: boolean;
   isWide?: boolean;

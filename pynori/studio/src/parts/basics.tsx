@@ -7,8 +7,10 @@ import { linkWith, linkWithin, paging, route } from "../route";
 import type { Answer, Collections } from "../server";
 import { nodeTag } from "../session";
 
+/** The collections of the current database with their counts, or undefined until they are loaded. */
 export const KnownCollections = createContext<Collections | undefined>(undefined);
 
+/** Shows the title of a page with its buttons, and sets the title of the browser's tab. */
 export function Heading({ title, note, children }: { title: string; note?: string; children?: ComponentChildren }) {
   const { database } = route.value.given;
   const tag = nodeTag.value;
@@ -24,7 +26,7 @@ export function Heading({ title, note, children }: { title: string; note?: strin
   );
 }
 
-/** What stands in the place of an answer that has no value. */
+/** Stands in for a response that has no value, by showing its error or that it is still loading. */
 export function Pending({ answer }: { answer: Answer<unknown> }) {
   if (answer.isUnreachable && !isConnected.value) return <p class="quiet">Waiting for the server …</p>;
   if (answer.error)
@@ -49,6 +51,7 @@ export function Empty({ title, children }: { title: string; children?: Component
   );
 }
 
+/** Shows a button that copies a text to the clipboard. A function is asked for the text at the time of the click. */
 export function Copy({ label, text: given }: { label: string; text: string | (() => string | undefined) }) {
   const [isCopied, setCopied] = useState(false);
   async function copy() {
@@ -71,6 +74,7 @@ export function Copy({ label, text: given }: { label: string; text: string | (()
 
 let momentFormat: Intl.DateTimeFormat | undefined; // making one takes longer than drawing a row
 
+/** Shows a timestamp in the user's time zone, with the original as a tooltip. */
 export function Moment({ utc }: { utc: string }) {
   const date = dateOf(utc);
   momentFormat ??= new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
@@ -99,7 +103,7 @@ export const Problem = ({ error }: { error?: string }) =>
     </pre>
   ) : null;
 
-/** The chosen one of `names`: the address has it in `argument`, and the first is the default. */
+/** Returns the tab that the URL names in `argument`, or else the first one. */
 export const chosenTab = (names: readonly string[], argument = "view") =>
   names.find((name) => name === route.value.given[argument]) ?? names[0];
 
@@ -108,7 +112,7 @@ interface TabsProps {
   argument?: string;
   label?: string;
   counts?: Record<string, number | undefined>;
-  /** The tabs show the same rows in different ways. */
+  /** Keeps the position in the list when the tab changes, for tabs that show the same rows in different ways. */
   keepsPage?: boolean;
 }
 
@@ -178,12 +182,12 @@ export function download(name: string, content: BlobPart | BlobPart[]): void {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-/** A change vector: a badge for each of its entries. */
+/** Shows a change vector as a badge for each entry, with the node's tag and the etag. */
 export const Vector = ({ text }: { text: string }) => (
   <>
-    {text.split(/, */).map((each) => (
-      <span class="badge" title={each}>
-        {each.split("-")[0]}
+    {text.split(/, */).map((entry) => (
+      <span class="badge" title={entry}>
+        {entry.split("-")[0]}
       </span>
     ))}
   </>

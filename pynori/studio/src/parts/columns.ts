@@ -21,6 +21,7 @@ function scoreOf(row: JsonObject): number | undefined {
   return score === undefined ? undefined : Number(Number(stringify(score)).toPrecision(4));
 }
 
+/** Returns the text of a cell: on one line, shortened if it is long, and without a timestamp's fraction of zeros. */
 export function textOf(value: Json | undefined): string {
   const text =
     value === undefined ? "" : typeof value === "string" ? value.replace(WHOLE_SECONDS, "$1$2") : stringify(value);
@@ -28,9 +29,10 @@ export function textOf(value: Json | undefined): string {
   return (text.length > CELL_LENGTH_MAX ? `${start}…` : text).replace(/\r?\n|\r/g, " ↵ ");
 }
 
-/** For documents of many collections, which have no columns in common. */
+/** The column with a document's whole content, for documents of many collections, which share no fields. */
 const CONTENT: Column = { title: "@content", of: ({ "@metadata": _, ...fields }) => fields };
 
+/** Returns a column for each top-level field of the rows, and for the metadata that they have. */
 export function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
   const names = new Set(isMixed ? [] : rows.flatMap(Object.keys));
   names.delete("@metadata");
@@ -46,11 +48,11 @@ export function columnsOf(rows: JsonObject[], isMixed?: boolean): Column[] {
   ];
 }
 
-/** A column with the width and alignment that its first values ask for. */
+/** Adds the width, in characters, and the alignment that suit the first values of a column. */
 export function fitColumn(column: Column, rows: JsonObject[]): Column & { width: number } {
   const values = rows
     .map(column.of)
-    .filter((each) => each != null)
+    .filter((value) => value != null)
     .slice(0, FITTED_ROWS);
   const longest = Math.max(4, column.title.length + 2, ...values.map((value) => textOf(value).length));
   const kind = column.kind ?? (values.length && values.every(isNumber) ? "number" : undefined);
@@ -64,5 +66,5 @@ export function fitColumn(column: Column, rows: JsonObject[]): Column & { width:
 /** The names of the columns that a table of these rows has by itself. */
 export const titlesOf = (rows: JsonObject[], isMixed?: boolean) =>
   columnsOf(rows, isMixed)
-    .map((each) => each.title)
-    .filter((each) => each !== "@id");
+    .map((column) => column.title)
+    .filter((title) => title !== "@id");

@@ -24,6 +24,7 @@ const COLOURS = syntaxHighlighting(
   ]),
 );
 
+/** Consumes the next token of a line and returns its style, or null for plain text. */
 function token(stream: StringStream, state: { isInComment: boolean }, language: Language): string | null {
   if (state.isInComment || stream.match("/*")) {
     state.isInComment = !stream.match(/^.*?\*\//);

@@ -12,7 +12,7 @@ import { Decisions } from "./Decisions";
 import { type GroupInfo, nodesOf } from "./groups";
 import { AddNode, Nodes } from "./Nodes";
 
-/** Shows what a balancing would move, and then starts it. */
+/** Shows a dialog with the copies of databases that balancing would move, and a button that starts it. */
 function Balancing({ onClose }: { onClose: () => void }) {
   const answer = useAnswer<{ Moves: { Database: string; From?: string; To: string }[] }>(
     post("admin/cluster/spread?dry-run=true"),
@@ -32,9 +32,9 @@ function Balancing({ onClose }: { onClose: () => void }) {
                 label="Moves"
                 rows={moves}
                 columns={[
-                  { title: "Database", cell: (each) => each.Database },
-                  { title: "From", cell: (each) => each.From ?? "a missing copy" },
-                  { title: "To", cell: (each) => each.To },
+                  { title: "Database", cell: (move) => move.Database },
+                  { title: "From", cell: (move) => move.From ?? "a missing copy" },
+                  { title: "To", cell: (move) => move.To },
                 ]}
               />
               <p class="quiet">The old copy is deleted when the new one has everything.</p>
@@ -48,12 +48,13 @@ function Balancing({ onClose }: { onClose: () => void }) {
   );
 }
 
+/** Shows a table with a row for each database, a column for each node, and the node's role in each cell. */
 function Groups({ cluster }: { cluster: Topology }) {
   const [isBalancing, setBalancing] = useState(false);
   const answer = useAnswer<{ Databases: GroupInfo[] }>({ path: "databases" }, POLL_MS);
   const tags = Object.keys(cluster.Topology.AllNodes).toSorted();
   function cell(database: GroupInfo, tag: string) {
-    const role = nodesOf(database).find((each) => each.NodeTag === tag)?.role;
+    const role = nodesOf(database).find((node) => node.NodeTag === tag)?.role;
     const isDown = cluster.Status[tag]?.Connected === false;
     return (
       role && (
@@ -75,9 +76,9 @@ function Groups({ cluster }: { cluster: Topology }) {
             columns={[
               {
                 title: "Database",
-                cell: (each) => <a href={link("databases/group", { database: each.Name })}>{each.Name}</a>,
+                cell: (group) => <a href={link("databases/group", { database: group.Name })}>{group.Name}</a>,
               },
-              ...tags.map((tag) => ({ title: `Node ${tag}`, cell: (each: GroupInfo) => cell(each, tag) })),
+              ...tags.map((tag) => ({ title: `Node ${tag}`, cell: (group: GroupInfo) => cell(group, tag) })),
             ]}
           >
             <Empty title="The cluster has no databases">
@@ -109,6 +110,7 @@ interface Raft {
   Events: { Time: string; Text: string }[];
 }
 
+/** Shows the Raft state of one node, with its latest log entries and its elections. */
 function RaftLog() {
   const answer = useAnswer<Raft>({ path: pathOf("admin/monitoring/raft", { node: route.value.given.node }) }, POLL_MS);
   return (
@@ -132,13 +134,13 @@ function RaftLog() {
                 label="Latest entries"
                 rows={raft.Entries.toReversed()}
                 columns={[
-                  { title: "Entry", kind: "number", cell: (each) => each.Index },
-                  { title: "Term", kind: "number", cell: (each) => each.Term },
+                  { title: "Entry", kind: "number", cell: (entry) => entry.Index },
+                  { title: "Term", kind: "number", cell: (entry) => entry.Term },
                   {
                     title: "Command",
-                    cell: (each) => (
+                    cell: (entry) => (
                       <>
-                        {each.Command} {!each.IsCommitted && <Badge text="not committed" isBad />}
+                        {entry.Command} {!entry.IsCommitted && <Badge text="not committed" isBad />}
                       </>
                     ),
                   },
@@ -148,8 +150,8 @@ function RaftLog() {
                 label="Elections"
                 rows={raft.Events.toReversed()}
                 columns={[
-                  { title: "Time", cell: (each) => <Moment utc={each.Time} /> },
-                  { title: "Event", kind: "wrap", cell: (each) => each.Text },
+                  { title: "Time", cell: (event) => <Moment utc={event.Time} /> },
+                  { title: "Event", kind: "wrap", cell: (event) => event.Text },
                 ]}
               />
             </div>

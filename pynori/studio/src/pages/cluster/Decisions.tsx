@@ -13,6 +13,7 @@ interface Log {
   ObserverLog: Decision[];
 }
 
+/** Lists the decisions of the supervisor, which changes the roles of nodes in database groups, newest first. */
 export function Decisions({ database }: { database?: string }) {
   const answer = useAnswer<Log>({ path: "admin/cluster/observer/decisions" }, POLL_MS);
   return (
@@ -35,21 +36,21 @@ export function Decisions({ database }: { database?: string }) {
           <List
             label="Decisions"
             rows={log
-              .filter((each) => !database || each.Database.toLowerCase() === database.toLowerCase())
+              .filter((decision) => !database || decision.Database.toLowerCase() === database.toLowerCase())
               .toReversed()}
             columns={[
-              { title: "Time", cell: (each) => <Moment utc={each.Date} /> },
+              { title: "Time", cell: (decision) => <Moment utc={decision.Date} /> },
               ...(database
                 ? []
                 : [
                     {
                       title: "Database",
-                      cell: (each: Decision) => (
-                        <a href={link("databases/group", { database: each.Database })}>{each.Database}</a>
+                      cell: (decision: Decision) => (
+                        <a href={link("databases/group", { database: decision.Database })}>{decision.Database}</a>
                       ),
                     },
                   ]),
-              { title: "Decision and reason", kind: "wrap", cell: (each) => each.Message },
+              { title: "Decision and reason", kind: "wrap", cell: (decision) => decision.Message },
             ]}
           >
             <Empty title="No decisions yet">

@@ -12,6 +12,7 @@ import { Decisions } from "./Decisions";
 import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
 
+/** Explains why a node is not yet a member of the group, for each status that the server reports. */
 const WAITS: Record<string, string> = {
   WaitingForFirstPromotion: "it is being prepared",
   DatabaseNotLoaded: "the database is not open there",
@@ -20,10 +21,12 @@ const WAITS: Record<string, string> = {
   IndexNotUpToDate: "its indexes are catching up",
 };
 
+/** Shows the buttons that move a node up in the order of members, promote it, or remove it from the group. */
 function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo; node: GroupNode }) {
   const { Name: name, NodesTopology: topology } = group;
   const members = topology.Members.map((member) => member.NodeTag);
   const place = members.indexOf(tag);
+  /** The body of the request that swaps this member with the one before it. */
   const order = {
     MembersOrder: members.toSpliced(place, 1).toSpliced(place - 1, 0, tag),
     Fixed: Boolean(topology.PriorityOrder?.length),
@@ -83,6 +86,7 @@ function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo
   );
 }
 
+/** Shows the group's switches: replacement of unreachable nodes, a fixed order of members, and paused replication. */
 function Options({ group: { Name: name, NodesTopology: topology } }: { group: GroupInfo }) {
   const isPaused = topology.PausedReplication.length > 0;
   const order = (Fixed: boolean) =>
@@ -160,6 +164,7 @@ function Options({ group: { Name: name, NodesTopology: topology } }: { group: Gr
   );
 }
 
+/** Shows the nodes of the group and its replication links, as tables and as a graph. */
 function Topology({
   group,
   instances,
@@ -177,8 +182,9 @@ function Topology({
     tasks
       .filter((task) => task.ResponsibleNode.NodeTag === tag && task.TaskState !== "Disabled")
       .map((task) => task.TaskName);
+  // The progress of a node that is catching up is measured against the node with the most documents.
   const most = Math.max(...instances.map((instance) => instance.Documents ?? 0));
-  const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((each) => ({ from, ...each })));
+  const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((outgoing) => ({ from, ...outgoing })));
   function state(node: GroupNode) {
     const { LastStatus: status, LastError: reason } = group.NodesTopology.Status[node.NodeTag];
     const { Documents: documents, Indexes: indexes = [] } = instanceOf(node) ?? {};
@@ -208,13 +214,13 @@ function Topology({
       <List
         label="Nodes of the group"
         rows={nodes}
-        keyOf={(each) => each.NodeTag}
+        keyOf={(node) => node.NodeTag}
         columns={[
           {
             title: "Node",
-            cell: (each) => (
-              <NodeLink tag={each.NodeTag} url={each.NodeUrl} hash={link("databases/group", { database: group.Name })}>
-                Node {each.NodeTag}
+            cell: (node) => (
+              <NodeLink tag={node.NodeTag} url={node.NodeUrl} hash={link("databases/group", { database: group.Name })}>
+                Node {node.NodeTag}
               </NodeLink>
             ),
           },
@@ -230,7 +236,7 @@ function Topology({
                 {
                   title: "Actions",
                   kind: "actions" as const,
-                  cell: (each: GroupNode) => <NodeButtons group={group} node={each} />,
+                  cell: (node: GroupNode) => <NodeButtons group={group} node={node} />,
                 },
               ]
             : []),
@@ -248,27 +254,27 @@ function Topology({
               {
                 title: "Link",
                 kind: "wrap",
-                cell: (each) => (
+                cell: (link) => (
                   <>
-                    {each.from} → {each.To}
-                    {each.Failure && <small>{each.Failure}</small>}
+                    {link.from} → {link.To}
+                    {link.Failure && <small>{link.Failure}</small>}
                   </>
                 ),
               },
               {
                 title: "State",
-                cell: (each) => (
-                  <Badge text={each.IsConnected ? "connected" : "disconnected"} isBad={!each.IsConnected} />
+                cell: (link) => (
+                  <Badge text={link.IsConnected ? "connected" : "disconnected"} isBad={!link.IsConnected} />
                 ),
               },
               {
                 title: "Lag",
                 kind: "number",
-                cell: (each) =>
-                  each.LagEtags ? (
+                cell: (link) =>
+                  link.LagEtags ? (
                     <>
-                      {counted(each.LagEtags, "etag")}
-                      <small>{seconds(each.LagSeconds)}</small>
+                      {counted(link.LagEtags, "etag")}
+                      <small>{seconds(link.LagSeconds)}</small>
                     </>
                   ) : (
                     "none"

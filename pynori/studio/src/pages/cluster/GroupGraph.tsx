@@ -13,6 +13,7 @@ interface Props {
   tasksOf: (tag: string) => string[];
 }
 
+/** Draws the nodes of the group and the targets of external replication on a ring, with the links between them. */
 export function GroupGraph({ nodes, instances, isDown, tasksOf }: Props) {
   const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((link) => ({ from, link })));
   const keyOf = (link: Link) => (link.IsInternal ? link.To : `task ${link.To}`);

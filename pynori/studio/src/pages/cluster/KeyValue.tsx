@@ -12,6 +12,7 @@ import { Badge, checkbox, Facts, Loaded, POLL_MS, post } from "../operations/sha
 import { Keys } from "./Keys";
 import { Snapshots } from "./Snapshots";
 
+/** The colours that tell the nodes apart, as hues in degrees. */
 const HUES = [150, 215, 35, 290, 345, 185, 70];
 
 interface Shard {
@@ -38,6 +39,7 @@ interface Placement {
   Shards: Shard[];
 }
 
+/** Shows the leader and replicas of a shard, and lets the user move it to any of the nodes in `names`. */
 function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
   const chosen = (values: Values) => names.filter((name) => values[`on ${name}`]);
   const [started, setStarted] = useState<Started>();
@@ -72,6 +74,7 @@ function ShardDetails({ shard, names }: { shard: Shard; names: string[] }) {
   );
 }
 
+/** Shows the nodes of the service, and a tile for each shard in the colour of its leader. */
 function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { placement: Placement }) {
   const chosen = shards.find((shard) => String(shard.Id) === route.value.given.shard);
   const indexOf = (name?: string) => nodes.findIndex((node) => node.Name === name);
@@ -94,35 +97,35 @@ function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { 
         columns={[
           {
             title: "Node",
-            cell: (each) => (
-              <span class="badge" style={{ ...colour(each.Name), color: "var(--text)" }}>
-                {each.Tag}
+            cell: (node) => (
+              <span class="badge" style={{ ...colour(node.Name), color: "var(--text)" }}>
+                {node.Tag}
               </span>
             ),
           },
-          { title: "Name", cell: (each) => each.Name },
-          { title: "Address", cell: (each) => each.Address },
-          { title: "Zone", cell: (each) => each.Zone },
+          { title: "Name", cell: (node) => node.Name },
+          { title: "Address", cell: (node) => node.Address },
+          { title: "Zone", cell: (node) => node.Zone },
           {
             title: "State",
-            cell: (each) => (
+            cell: (node) => (
               <Badge
-                text={each.IsLeaving ? `${each.State}, leaving` : each.State}
-                isBad={each.IsLeaving || each.State.toLowerCase() !== "alive"}
+                text={node.IsLeaving ? `${node.State}, leaving` : node.State}
+                isBad={node.IsLeaving || node.State.toLowerCase() !== "alive"}
               />
             ),
           },
-          { title: "Replicas", kind: "number", cell: (each) => count(each.Replicas) },
-          { title: "Leads", kind: "number", cell: (each) => count(each.Leads) },
+          { title: "Replicas", kind: "number", cell: (node) => count(node.Replicas) },
+          { title: "Leads", kind: "number", cell: (node) => count(node.Leads) },
           {
             title: "Actions",
             kind: "actions",
-            cell: (each) =>
-              each.IsLeaving && (
+            cell: (node) =>
+              node.IsLeaving && (
                 <Action
                   label="Keep"
                   needs="clusterAdmin"
-                  call={post(pathOf("admin/cluster/node/keep", { nodeTag: each.Tag }))}
+                  call={post(pathOf("admin/cluster/node/keep", { nodeTag: node.Tag }))}
                 />
               ),
           },

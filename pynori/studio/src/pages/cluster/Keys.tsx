@@ -11,6 +11,7 @@ import { Loaded, parseCount } from "../operations/shared";
 const PAGE_KEYS = 100;
 const PREVIEW_LENGTH = 200;
 
+/** A key with its value. A key or value that is not valid UTF-8 comes in the field that ends with _base64. */
 interface Entry {
   key?: string;
   key_base64?: string;
@@ -20,16 +21,17 @@ interface Entry {
   ttl_ms?: number;
 }
 
-const bytesOf = (base64: string) => Uint8Array.from(atob(base64), (each) => each.charCodeAt(0));
+const bytesOf = (base64: string) => Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 
-/** As an address has it, which also holds keys that are not UTF-8. */
+/** Percent-encodes a key for a URL. This form can also hold keys that are not UTF-8. */
 const escapedKey = ({ key, key_base64: packed }: Entry) =>
   packed
-    ? Array.from(bytesOf(packed), (each) => `%${each.toString(16).padStart(2, "0")}`).join("")
+    ? Array.from(bytesOf(packed), (byte) => `%${byte.toString(16).padStart(2, "0")}`).join("")
     : encodeURIComponent(key!);
 
 const nameOf = (entry: Entry) => entry.key ?? escapedKey(entry);
 
+/** Returns the header that makes a request fail unless the key still has the version that was shown. */
 const condition = ({ version }: Entry) => ({ "If-Match": `"${version.term}-${version.index}"` });
 
 function pathOfKey(escaped: string): string {
@@ -48,6 +50,7 @@ const valueFields = (entry?: Entry): FieldSpec[] => [
   },
 ];
 
+/** Builds the request that stores a key from the values of the form. */
 function put(escaped: string, { value, ttl }: Values, headers: Record<string, string>): Call {
   const seconds = parseCount("The expiration", ttl);
   return {
@@ -58,6 +61,7 @@ function put(escaped: string, { value, ttl }: Values, headers: Record<string, st
   };
 }
 
+/** Shows the dialog that edits or deletes one key. */
 function Change({ entry, isDeletion, onClose }: { entry: Entry; isDeletion: boolean; onClose: () => void }) {
   const escaped = escapedKey(entry);
   return (
@@ -86,9 +90,11 @@ function Change({ entry, isDeletion, onClose }: { entry: Entry; isDeletion: bool
   );
 }
 
+/** Lists one page of the keys that begin with a prefix. */
 export function Keys() {
   const { prefix = "", after = "" } = route.value.given;
   const [changed, setChanged] = useState<{ entry: Entry; isDeletion: boolean }>();
+  // `after` is the last key of the previous page. It is already percent-encoded, so it is checked and added as it is.
   const start = /^[\w%.!~*'()-]+$/.test(after) ? `&start_after=${after}` : "";
   const answer = useAnswer<{ entries: Entry[]; more: boolean }>({
     path: pathOf("kv", { prefix, limit: PAGE_KEYS }) + start,
@@ -132,18 +138,18 @@ export function Keys() {
               rows={entries}
               keyOf={escapedKey}
               columns={[
-                { title: "Key", cell: (each) => <bdi title={nameOf(each)}>{nameOf(each)}</bdi> },
+                { title: "Key", cell: (entry) => <bdi title={nameOf(entry)}>{nameOf(entry)}</bdi> },
                 {
                   title: "Value",
-                  cell: (each) =>
-                    each.value === undefined ? (
-                      <span class="quiet">binary, {size(atob(each.value_base64!).length)}</span>
+                  cell: (entry) =>
+                    entry.value === undefined ? (
+                      <span class="quiet">binary, {size(atob(entry.value_base64!).length)}</span>
                     ) : (
-                      <bdi>{each.value.slice(0, PREVIEW_LENGTH)}</bdi>
+                      <bdi>{entry.value.slice(0, PREVIEW_LENGTH)}</bdi>
                     ),
                 },
                 { title: "Version", cell: ({ version }) => `${version.term}-${version.index}` },
-                { title: "Expires in", cell: (each) => each.ttl_ms && duration(each.ttl_ms) },
+                { title: "Expires in", cell: (entry) => entry.ttl_ms && duration(entry.ttl_ms) },
                 { title: "Actions", kind: "actions", cell: buttons },
               ]}
             >

@@ -70,8 +70,10 @@ export const AddNode = () => (
   />
 );
 
+/** Shows the actions for one node: step down, replace, drain, promote or demote, and remove. */
 function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { node: Node }) {
   const change = (what: string, more = {}) => post(pathOf(`admin/cluster/${what}`, { nodeTag: tag, ...more }));
+  // These databases have no copy on another node.
   const alone = databases.filter((database) => nodesOf(database).length === 1);
   return (
     <>
@@ -149,6 +151,7 @@ function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { n
   );
 }
 
+/** Shows whether the node that serves the Studio reaches another node and, if not, which nodes do. */
 function Reach({ cluster, node: { tag } }: { cluster: Topology; node: Node }) {
   const seen = cluster.Status[tag];
   if (!seen) return <Badge text="this node" isPlain />;
@@ -177,6 +180,7 @@ function Reach({ cluster, node: { tag } }: { cluster: Topology; node: Node }) {
   );
 }
 
+/** Warns if the cluster has no leader, or if one more failure would cost it its majority. */
 function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { cluster: Topology; members: Node[] }) {
   const lost = members.filter((member) => member.isDown).map((member) => member.tag);
   const reached = members.length - lost.length;
@@ -203,6 +207,7 @@ function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { clu
   ) : null;
 }
 
+/** Shows the state of the cluster, and its nodes as a table and as a graph. */
 export function Nodes({ cluster }: { cluster: Topology }) {
   const { Topology: topology, Status: status, Leader: leader } = cluster;
   const groups = useAnswer<{ Databases: GroupInfo[] }>({ path: "databases" }, 2 * POLL_MS).value?.Databases ?? [];
@@ -266,27 +271,27 @@ export function Nodes({ cluster }: { cluster: Topology }) {
       <List
         label="Nodes"
         rows={nodes}
-        keyOf={(each) => each.tag}
+        keyOf={(node) => node.tag}
         columns={[
-          { title: "Node", cell: (each) => <strong>{each.tag}</strong> },
+          { title: "Node", cell: (node) => <strong>{node.tag}</strong> },
           {
             title: "Role",
-            cell: (each) => (
+            cell: (node) => (
               <>
-                <Badge text={each.role} isPlain={each.role !== "leader"} />{" "}
-                {each.isDrained && <Badge text="drained" isBad />}
+                <Badge text={node.role} isPlain={node.role !== "leader"} />{" "}
+                {node.isDrained && <Badge text="drained" isBad />}
               </>
             ),
           },
-          { title: "Connection", cell: (each) => <Reach cluster={cluster} node={each} /> },
+          { title: "Connection", cell: (node) => <Reach cluster={cluster} node={node} /> },
           { title: "Address", cell: address },
           {
             title: "Databases",
             kind: "number",
-            cell: (each) => <span title={namesOf(each.databases)}>{each.databases.length}</span>,
+            cell: (node) => <span title={namesOf(node.databases)}>{node.databases.length}</span>,
           },
           ...(nodes.length > 1 && may("operator")
-            ? [{ title: "Actions", kind: "actions" as const, cell: (each: Node) => <Buttons node={each} /> }]
+            ? [{ title: "Actions", kind: "actions" as const, cell: (node: Node) => <Buttons node={node} /> }]
             : []),
         ]}
       />

@@ -2,6 +2,7 @@
 
 const [WIDTH, HEIGHT, NODE_RADIUS, LINE_HEIGHT] = [460, 320, 23, 14];
 
+/** One shape on the ring, with the lines of text beside it. */
 export interface Spot {
   key: string;
   /** A spot without a tag is something outside the cluster, and is drawn as a square. */
@@ -20,14 +21,17 @@ export interface Edge {
 
 type Point = { x: number; y: number };
 
+/** Draws an arrow between the centres of two spots, shortened so that it touches neither of them. */
 function Arrow({ from, to, edge }: { from: Point; to: Point; edge: Edge }) {
   const length = Math.hypot(to.x - from.x, to.y - from.y);
   const [alongX, alongY] = [(to.x - from.x) / length, (to.y - from.y) / length];
-  // Each direction runs on its own side of the line between the centres.
+  // `at` gives the point `distance` pixels along the line between the centres and `aside` pixels to its right. Arrows
+  // in opposite directions thus run on different sides of that line.
   const at = (distance: number, aside: number) => ({
     x: from.x + alongX * distance - alongY * aside,
     y: from.y + alongY * distance + alongX * aside,
   });
+  // The label is a little before the middle, and further aside on a steep arrow, which wide text would cross.
   const [start, end, label] = [
     at(NODE_RADIUS + 3, 5),
     at(length - NODE_RADIUS - 5, 5),
@@ -52,6 +56,7 @@ function Arrow({ from, to, edge }: { from: Point; to: Point; edge: Edge }) {
   );
 }
 
+/** Places the spots evenly on an ellipse, clockwise from the top. Two spots are side by side, and one is centred. */
 export function Ring({ label, spots, edges }: { label: string; spots: Spot[]; edges: Edge[] }) {
   const isRound = spots.length > 2;
   const height = isRound ? HEIGHT : 124;
@@ -64,6 +69,7 @@ export function Ring({ label, spots, edges }: { label: string; spots: Spot[]; ed
   );
   function draw({ key, tag, captions, kind }: Spot) {
     const { x, y } = places.get(key)!;
+    // Captions are above a spot in the upper half of the drawing, and below any other spot.
     const top = y < height / 2 - 1 ? y - NODE_RADIUS - 7 - (captions.length - 1) * LINE_HEIGHT : y + NODE_RADIUS + 16;
     return (
       <g class={kind}>

@@ -13,6 +13,7 @@ import { newBackup, useBackup } from "../tasks/BackupEditor";
 import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "../tasks/destination";
 import { inWords } from "../tasks/Schedule";
 
+/** A schedule of snapshots, as the server lists it. */
 interface Planned {
   Name: string;
   FullBackupFrequency?: string;
@@ -26,11 +27,13 @@ interface Planned {
 
 const SHARD_FIELD = { name: "shard", label: "Only the shard", placeholder: "all shards" };
 
+/** Converts the form's shard and encryption key to the fields of a snapshot or restore request. */
 const chosen = ({ shard, key }: Values) => ({
   Shard: parseCount("The shard", shard),
   BackupEncryptionSettings: keyOf(key),
 });
 
+/** Shows the form for a new schedule of snapshots. */
 function ScheduleEditor() {
   const { draft, change, made, fields } = useBackup(
     { ...newBackup(), Name: "Snapshot", IncrementalBackupFrequency: null },
@@ -63,6 +66,10 @@ function ScheduleEditor() {
   );
 }
 
+/**
+ * Lists the snapshots in a folder or bucket, and lets the user take or restore one. It begins with `folder` or, without
+ * one, with the node's default folder.
+ */
 function Files({ folder }: { folder?: string }) {
   const [type, setType] = useState("Local");
   const [given, setGiven] = useState<Destinations>();
@@ -71,6 +78,7 @@ function Files({ folder }: { folder?: string }) {
   const answer = useAnswer<{ Location: string; Snapshots: { Name: string; SizeBytes: number; At: string }[] }>(
     post("admin/shards/snapshots", place),
   );
+  /** Returns a callback that shows the progress of the started operation under this label. */
   const watch =
     (label: string) =>
     ({ OperationId: id }: Started) =>
@@ -122,11 +130,11 @@ function Files({ folder }: { folder?: string }) {
           <List
             label="Snapshots"
             rows={files.toReversed()}
-            keyOf={(each) => each.Name}
+            keyOf={(snapshot) => snapshot.Name}
             columns={[
-              { title: "Taken", cell: (each) => <Moment utc={each.At} /> },
-              { title: "File", kind: "wrap", cell: (each) => each.Name },
-              { title: "Size", kind: "number", cell: (each) => size(each.SizeBytes) },
+              { title: "Taken", cell: (snapshot) => <Moment utc={snapshot.At} /> },
+              { title: "File", kind: "wrap", cell: (snapshot) => snapshot.Name },
+              { title: "Size", kind: "number", cell: (snapshot) => size(snapshot.SizeBytes) },
               {
                 title: "Actions",
                 kind: "actions",
@@ -169,6 +177,7 @@ function Files({ folder }: { folder?: string }) {
   );
 }
 
+/** Lists the schedules and, below them, the snapshots in the first local folder that a schedule writes to. */
 function Overview() {
   return (
     <Loaded answer={useAnswer<{ Schedules: Planned[] }>({ path: "admin/shards/schedules" }, POLL_MS)}>
@@ -183,16 +192,16 @@ function Overview() {
           <List
             label="Schedules"
             rows={schedules}
-            keyOf={(each) => each.Name}
+            keyOf={(schedule) => schedule.Name}
             columns={[
               {
                 title: "Schedule",
                 kind: "wrap",
-                cell: (each) => (
+                cell: (schedule) => (
                   <>
-                    {each.Name} {each.IsEncrypted && <Badge text="encrypted" isPlain />}
-                    <small>{each.Destinations.join(", ")}</small>
-                    {each.Error && <p class="trouble">Failed {each.Error}</p>}
+                    {schedule.Name} {schedule.IsEncrypted && <Badge text="encrypted" isPlain />}
+                    <small>{schedule.Destinations.join(", ")}</small>
+                    {schedule.Error && <p class="trouble">Failed {schedule.Error}</p>}
                   </>
                 ),
               },
@@ -213,8 +222,8 @@ function Overview() {
                   </>
                 ),
               },
-              { title: "Node", cell: (each) => each.ResponsibleNode },
-              { title: "Last success", cell: (each) => <Ago utc={each.LastSuccessAt} /> },
+              { title: "Node", cell: (schedule) => schedule.ResponsibleNode },
+              { title: "Last success", cell: (schedule) => <Ago utc={schedule.LastSuccessAt} /> },
               {
                 title: "Actions",
                 kind: "actions",
@@ -235,7 +244,11 @@ function Overview() {
               No snapshot is scheduled. A replica is not a backup: a deleted key disappears from every replica.
             </p>
           </List>
-          <Files folder={schedules.flatMap((schedule) => schedule.Destinations).find((each) => each.startsWith("/"))} />
+          <Files
+            folder={schedules
+              .flatMap((schedule) => schedule.Destinations)
+              .find((destination) => destination.startsWith("/"))}
+          />
         </>
       )}
     </Loaded>

@@ -7,6 +7,10 @@ interface Placed {
   ResponsibleNode?: string;
 }
 
+/**
+ * A node of a database group. A member is up to date, a promotable is new and still catching up, and a rehab is a
+ * former member that has failed or fallen behind.
+ */
 export type GroupNode = Placed & { role: "Member" | "Promotable" | "Rehab" };
 
 export interface GroupInfo {
@@ -21,7 +25,8 @@ export interface GroupInfo {
   };
 }
 
+/** Returns all nodes of a database in one list, each with its role. */
 export const nodesOf = ({ NodesTopology: topology }: GroupInfo): GroupNode[] =>
   (["Member", "Promotable", "Rehab"] as const).flatMap((role) =>
-    topology[`${role}s`].map((each) => ({ ...each, role })),
+    topology[`${role}s`].map((node) => ({ ...node, role })),
   );

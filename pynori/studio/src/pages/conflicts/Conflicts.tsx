@@ -15,6 +15,7 @@ const VIEWS = ["Open", "Resolved", "Rules"];
 const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
 
+/** Lists the documents that are in conflict. It fetches one more than a page to learn whether a next page exists. */
 function Open({ database }: { database: string }) {
   const path = databasePath(database, "replication/conflicts", { start: paging().start, pageSize: PAGE_SIZE + 1 });
   const answer = useAnswer<{ Results: { Id: string; ConflictsPerDocument: number; LastModified: string }[] }>(
@@ -30,8 +31,8 @@ function Open({ database }: { database: string }) {
         rows={rows.slice(0, PAGE_SIZE)}
         columns={[
           { title: "Document", cell: ({ Id }) => <a href={linkWithin("databases/conflicts", { id: Id })}>{Id}</a> },
-          { title: "Versions", kind: "number", cell: (each) => each.ConflictsPerDocument },
-          { title: "Last modified", cell: (each) => <Moment utc={each.LastModified} /> },
+          { title: "Versions", kind: "number", cell: (conflict) => conflict.ConflictsPerDocument },
+          { title: "Last modified", cell: (conflict) => <Moment utc={conflict.LastModified} /> },
         ]}
       >
         <Empty title="There are no conflicts">
@@ -48,6 +49,7 @@ function Open({ database }: { database: string }) {
   );
 }
 
+/** Polls the conflicting versions of one document, and shows the editor that merges them. */
 function Conflict({ database, id }: { database: string; id: string }) {
   const answer = useAnswer<string>(versionsCall(database, id), POLL_MS);
   const last = useRef<string>(); // a poll that fails must not close the editor

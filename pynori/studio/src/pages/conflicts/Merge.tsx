@@ -16,7 +16,7 @@ import { type Version, writerOf } from "./versions";
 
 const [CHOICES_MAX, CHOICES_TEXT_LENGTH_MAX, VALUE_LENGTH_MAX] = [40, 200_000, 80];
 
-/** For each field that differs, a button for the value of each version. */
+/** Shows, for each field that differs, a button per version that puts that version's value into the merged text. */
 function Choices({
   versions,
   text,
@@ -27,7 +27,7 @@ function Choices({
   onChange: (text: string) => void;
 }) {
   const kept = versions.filter((version) => version.text);
-  const rows = useMemo(() => differences(kept.map((each) => each.text)).slice(0, CHOICES_MAX), [versions]);
+  const rows = useMemo(() => differences(kept.map((version) => version.text)).slice(0, CHOICES_MAX), [versions]);
   if (!rows.length || text.length > CHOICES_TEXT_LENGTH_MAX) return null;
   const isValid = !jsonProblem(text);
   function choice({ path, values }: Difference, index: number) {
@@ -50,17 +50,18 @@ function Choices({
       label="Fields that differ"
       rows={rows}
       columns={[
-        { title: "Field", cell: (each) => each.path.join(".") },
+        { title: "Field", cell: (difference) => difference.path.join(".") },
         ...kept.map((version, index) => ({
           title: `Take from version ${versions.indexOf(version) + 1}`,
           kind: "wrap" as const,
-          cell: (each: Difference) => choice(each, index),
+          cell: (difference: Difference) => choice(difference, index),
         })),
       ]}
     />
   );
 }
 
+/** Compares the versions, and lets the user edit and save a proposed merge or delete the document. */
 export function Merge({ database, id, versions }: { database: string; id: string; versions: Version[] }) {
   const proposal = useMemo(
     () =>
@@ -71,6 +72,7 @@ export function Merge({ database, id, versions }: { database: string; id: string
       ),
     [versions],
   );
+  // `text` is set once the user edits the proposal. `from` holds the versions at that time, to notice later ones.
   const [draft, change] = useDraft<{ text?: string; from?: Version[] }>({});
   const text = draft.text ?? proposal.text;
   const setText = (changed: string) => change({ text: changed, from: draft.from ?? versions });

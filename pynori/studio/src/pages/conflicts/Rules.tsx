@@ -19,6 +19,7 @@ const FIRST_SCRIPT =
 const FIRST_VERSIONS = stringify([{ Name: "John" }, { Name: "Doe" }], "");
 const [OFFERED_CONFLICTS, POLL_MS] = [100, 3_000];
 
+/** The conflict rules of a database. `Failures` has the last error of each collection's script. */
 interface Solver {
   ResolveByCollection: Record<string, { Script: string }>;
   ResolveToLatest: boolean;
@@ -26,6 +27,7 @@ interface Solver {
   Failures?: Record<string, string>;
 }
 
+/** The result of a test run of a merge script. */
 interface Tried {
   Result: Json;
   IsTombstone: boolean;
@@ -38,14 +40,17 @@ interface Props {
   solver: Solver;
 }
 
+/** Builds the request that saves the rules with some of them changed. */
 const saving = ({ database, solver }: Props, changed: Partial<Solver>): Call => ({
   path: pathOf("admin/replication/conflicts/solver", { name: database }),
   body: { ...solver, Failures: undefined, ...changed },
 });
 
+/** Returns the merge scripts of all collections except one. */
 const without = ({ ResolveByCollection }: Solver, collection: string) =>
   Object.fromEntries(Object.entries(ResolveByCollection).filter(([name]) => name !== collection));
 
+/** Edits and tests the merge script of a collection. For a new script, `collection` is empty. */
 function ScriptEditor(props: Props & { collection: string }) {
   const { database, solver, collection } = props;
   const [{ script }, change] = useDraft({
@@ -59,15 +64,16 @@ function ScriptEditor(props: Props & { collection: string }) {
   useEffect(() => void ((value || error) && end.current!.scrollIntoView({ block: "nearest" })), [value, error]);
   const close = () => leave(linkWith({ script: "", new: "" }));
 
+  /** Loads the versions of a real conflict as the input of the test. An empty id keeps the present text. */
   async function take(id: string) {
     const all = versionsOf((id && (await ask<string>(versionsCall(database, id))).value) || "{}");
-    const kept = all.filter((each) => each.text).map((each) => each.whole);
+    const kept = all.filter((version) => version.text).map((version) => version.whole);
     setVersions({ id, text: id ? pretty(`[${kept}]`) : versions.text, hasTombstone: kept.length < all.length });
   }
 
   function save({ name }: Values) {
     const others = without(solver, collection);
-    const taken = Object.keys(others).find((each) => each.toLowerCase() === name.trim().toLowerCase());
+    const taken = Object.keys(others).find((otherName) => otherName.toLowerCase() === name.trim().toLowerCase());
     if (taken) throw new Error(`${taken} already has a merge script. Edit that one, or delete it first.`);
     return saving(props, { ResolveByCollection: { ...others, [name.trim()]: { Script: script } } });
   }
@@ -165,12 +171,15 @@ function ScriptEditor(props: Props & { collection: string }) {
   );
 }
 
+/** Shows the rules that apply where no script decides: the authoritative node, and whether the latest version wins. */
 function Fallback(props: Props) {
   const { AuthoritativeNode, ResolveToLatest } = props.solver;
   const group = useAnswer<Database>({ path: pathOf("databases", { name: props.database }) }).value?.NodesTopology;
   const tags = [
     ...new Set([
-      ...[group?.Members, group?.Rehabs, group?.Promotables].flatMap((each) => each ?? []).map((each) => each.NodeTag),
+      ...[group?.Members, group?.Rehabs, group?.Promotables]
+        .flatMap((nodes) => nodes ?? [])
+        .map((node) => node.NodeTag),
       AuthoritativeNode ?? "",
     ]),
   ];
@@ -209,6 +218,7 @@ function Fallback(props: Props) {
   );
 }
 
+/** Shows all rules or, if the URL names a script, the editor of that script. */
 export function Rules({ database }: { database: string }) {
   const answer = useAnswer<Solver>({ path: databasePath(database, "replication/conflicts/solver") }, POLL_MS);
   const solver = useKept(answer.value);
@@ -250,7 +260,7 @@ export function Rules({ database }: { database: string }) {
           {
             title: "Script",
             kind: "wrap",
-            cell: ([, each]) => <code>{each.Script.replace(/\s+/g, " ").replace(/(?<=^.{120}).+/, "…")}</code>,
+            cell: ([, rule]) => <code>{rule.Script.replace(/\s+/g, " ").replace(/(?<=^.{120}).+/, "…")}</code>,
           },
           {
             title: "Last error",

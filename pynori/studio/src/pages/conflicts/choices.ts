@@ -9,23 +9,24 @@ export interface Difference {
 
 const isObject = (text?: string) => text?.trimStart()[0] === "{";
 
+/** Compares JSON texts and returns the paths at which they differ. It descends into objects, but not into arrays. */
 export function differences(values: (string | undefined)[], path: string[] = []): Difference[] {
   if (new Set(values.map((value) => value && pretty(value))).size < 2) return [];
   if (!values.every(isObject)) return [{ path, values }];
   const all = values.map((value) => membersOf(value));
-  return [...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name) =>
+  return [...new Set(all.flatMap((members) => [...members.keys()]))].flatMap((name) =>
     differences(
-      all.map((each) => each.get(name)),
+      all.map((members) => members.get(name)),
       [...path, name],
     ),
   );
 }
 
-/** The text must be valid JSON. */
+/** Returns the text of the value at a path, or undefined if there is none. The text must be valid JSON. */
 export const valueAt = (text: string, path: string[]) =>
   path.reduce<string | undefined>((within, name) => (isObject(within) ? membersOf(within).get(name) : undefined), text);
 
-/** The text must be valid JSON. An undefined value removes the field. */
+/** Returns the text, which must be valid JSON, with a new value at a path. An undefined value removes the field. */
 export function withValue(text: string | undefined, [name, ...rest]: string[], value?: string): string {
   const members = membersOf(isObject(text) ? text : undefined);
   const inner = rest.length ? withValue(members.get(name), rest, value) : value;

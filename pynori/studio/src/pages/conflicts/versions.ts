@@ -4,9 +4,9 @@ import { type Call, databasePath } from "../../server";
 import { editable, resultsOf } from "../documents/stored";
 
 export interface Version {
-  /** Absent for a deletion. */
+  /** The document as the editor shows it. It is absent if this version is a deletion. */
   text?: string;
-  /** With all metadata, as a merge script gets it. */
+  /** The document with all its metadata, as a merge script gets it. */
   whole: string;
   vector: string;
   modified: string;
@@ -18,21 +18,22 @@ export const versionsCall = (database: string, docId: string): Call => ({
 });
 
 export const versionsOf = (response: string): Version[] =>
-  resultsOf(response).map((each) => {
-    const members = membersOf(each);
+  resultsOf(response).map((result) => {
+    const members = membersOf(result);
     const whole = members.get("Doc")!;
     const [vector, modified] = ["ChangeVector", "LastModified"].map((name) => JSON.parse(members.get(name)!));
     return { text: whole === "null" ? undefined : editable(whole), whole, vector, modified };
   });
 
+/** Splits a change vector into its entries, which have the form TAG:ETAG-DATABASE_ID. */
 const entriesOf = (vector: string) =>
   [...vector.matchAll(/([^\s,:]+):(\d+)-([^\s,]+)/g)].map(([, tag, etag, id]) => ({ tag, etag: BigInt(etag), id }));
 
 /** The tag of the node that wrote a version, if only one entry of its change vector is unknown to the other versions. */
 export function writerOf(version: Version, all: Version[]): string | undefined {
-  const known = all.filter((each) => each !== version).flatMap((each) => entriesOf(each.vector));
+  const known = all.filter((other) => other !== version).flatMap((other) => entriesOf(other.vector));
   const own = entriesOf(version.vector).filter(
-    ({ id, etag }) => !known.some((each) => each.id === id && each.etag >= etag),
+    ({ id, etag }) => !known.some((entry) => entry.id === id && entry.etag >= etag),
   );
   return own.length === 1 ? own[0].tag : undefined;
 }

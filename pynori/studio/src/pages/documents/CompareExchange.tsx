@@ -23,10 +23,12 @@ const NEW: Entry = { Key: "", Index: 0, Value: { Object: "" } };
 
 const storedValue = (entry: Entry): Json => entry.Value?.Object ?? null;
 
+/** Returns an error message if the server rejected a change because the value had changed in the meantime. */
 const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject | null }) =>
   !Successful &&
   `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${stringify(Value.Object)}` : "no value"}.`;
 
+/** Shows the dialog that edits a value and its expiration. An entry without a key is a new one. */
 function Change({ database, entry, onClose }: { database: string; entry: Entry; onClose: () => void }) {
   const [text, setText] = useState(stringify(storedValue(entry), ""));
   const expiry = {
@@ -40,6 +42,7 @@ function Change({ database, entry, onClose }: { database: string; entry: Entry; 
     const problem = jsonProblem(text);
     if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
     const { "@expires": before, ...kept } = (entry.Value?.["@metadata"] ?? {}) as JsonObject;
+    // An expiration that was not edited keeps its stored text, which is more precise than the input.
     if (expires) kept["@expires"] = expires === expiry.value ? before : new Date(expires).toISOString();
     const body = `{"Object": ${text}${Object.keys(kept).length ? `, "@metadata": ${stringify(kept)}` : ""}}`;
     return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index: entry.Index }), body };
@@ -104,15 +107,15 @@ export function CompareExchange({ database }: { database: string }) {
         <List
           label="Values"
           rows={entries.slice(0, PAGE_SIZE)}
-          keyOf={(each) => each.Key}
+          keyOf={(entry) => entry.Key}
           columns={[
-            { title: "Key", cell: (each) => each.Key },
+            { title: "Key", cell: (entry) => entry.Key },
             {
               title: "Value",
               kind: "wrap",
-              cell: (each) => <code>{stringify(storedValue(each)).slice(0, 1_000)}</code>,
+              cell: (entry) => <code>{stringify(storedValue(entry)).slice(0, 1_000)}</code>,
             },
-            { title: "Index", kind: "number", cell: (each) => each.Index },
+            { title: "Index", kind: "number", cell: (entry) => entry.Index },
             {
               title: "Expires",
               cell: ({ Value }) => metadata(Value, "@expires") && <Moment utc={metadata(Value, "@expires")} />,

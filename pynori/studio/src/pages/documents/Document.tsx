@@ -43,6 +43,7 @@ const TABS = {
   "Time series": lazy(async () => (await import("./TimeSeries")).TimeSeries),
 };
 
+/** Shows the metadata beside the editor, and links to the documents whose ids appear in the text. */
 function Facts({ stored }: { stored: Stored }) {
   const collection = metadata(stored.head, "@collection") || "@empty";
   const isId = useIsId();
@@ -89,6 +90,7 @@ function Facts({ stored }: { stored: Stored }) {
   );
 }
 
+/** The text in the editor, with the text and the change vector of the stored version on which it is based. */
 interface Draft {
   text: string;
   /** The stored text from which the editing began. */
@@ -96,8 +98,9 @@ interface Draft {
   vector: string;
 }
 
-/** Shown when the stored document is no longer the one from which the draft came. */
+/** Offers to merge, keep or discard a draft after someone else has changed or deleted the stored document. */
 function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDraft: (draft?: Draft) => void }) {
+  /** Makes `text` a draft of the version that is stored now, so that saving it replaces that version. */
   const rebased = (text: string) =>
     onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
   const canMerge = () => stored && draft.text.trimStart().startsWith("{") && !jsonProblem(draft.text);
@@ -129,11 +132,15 @@ function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDr
   );
 }
 
-/** The stored document, the changes that are not saved yet, and their saving. */
+/**
+ * Follows the stored document, holds the user's unsaved changes, and saves them. `isClash` tells that the stored text
+ * has changed since the draft began. Status 409 on reading means a replication conflict, which is no clash.
+ */
 function useDraft(database: string, id: string) {
   const { answer, stored } = useStored(database, id, true);
   const [draft, setDraft] = useState<Draft>();
-  /** Shown between a save and the response that has it. */
+  // After a save, `saved` is shown until the document has been read again.
+  // `over` is the stored document that the save replaced. While `stored` is still that one, `saved` is newer.
   const [saved, setSaved] = useState<Draft & { over?: Stored }>();
   const path = databasePath(database, "docs", { id });
   const now: Draft | undefined =
@@ -142,7 +149,7 @@ function useDraft(database: string, id: string) {
       : stored && { text: stored.text, base: stored.text, vector: metadata(stored.head, "@change-vector") };
   const shown = draft ?? now;
   const differs = Boolean(draft) && draft!.base !== (now?.base ?? "");
-  // Attachments and counters change the vector but not the text, and then the newer vector holds.
+  // Attachments and counters change the vector but not the text. In that case the save uses the newer vector.
   const vector = (differs ? draft : now)?.vector;
   const saving = useSaving(
     Boolean(draft),
@@ -181,8 +188,10 @@ function useDraft(database: string, id: string) {
   };
 }
 
+/** Shows the page of a document by its id, with the editor or the chosen tab. */
 function Existing({ database, id }: { database: string; id: string }) {
   const { answer, stored, draft, shown, path, saving, replace, change, isClash, vector } = useDraft(database, id);
+  // A deleted document has only the first of TABS, its revisions.
   const names = ["Document", ...(may("server") ? Object.keys(TABS).slice(0, stored ? undefined : 1) : [])];
   const Tab = TABS[chosenTab(names) as keyof typeof TABS];
   const countOf = (name: string) => (member(stored?.head["@metadata"], name) as unknown[] | undefined)?.length;
@@ -279,6 +288,7 @@ function Existing({ database, id }: { database: string; id: string }) {
   );
 }
 
+/** Shows the document that the URL names or, without an id, the editor of a new one. */
 export function Document({ database }: { database: string }) {
   const { id, clone, newId, collection } = route.value.given;
   Editor.preload();

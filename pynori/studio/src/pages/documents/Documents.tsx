@@ -25,7 +25,10 @@ interface Place {
   collection?: string;
 }
 
-/** The address has the chosen columns, one in each line; without them, the last choice in this browser holds. */
+/**
+ * Returns the chosen columns and a function that changes them. They come from the URL, one per line, or else from the
+ * last choice in this browser. Undefined means the default columns.
+ */
 function useColumns({ database, collection }: Place): [string[] | undefined, (columns?: string[]) => void] {
   const key = `columns/${database}/${collection ?? ""}`;
   const [, redraw] = useState({});
@@ -37,6 +40,7 @@ function useColumns({ database, collection }: Place): [string[] | undefined, (co
   return [route.value.given.columns?.split("\n") ?? recall(key, undefined), choose];
 }
 
+/** Shows the button and the dialog for choosing columns. `usual` are those that are shown without a choice. */
 function ColumnChoice({
   rows,
   usual,
@@ -52,8 +56,8 @@ function ColumnChoice({
   const shown = chosen ?? usual;
   const paths = () =>
     fieldsOf(rows)
-      .map((each) => each.path)
-      .filter((each) => !each.endsWith("[]"));
+      .map((field) => field.path)
+      .filter((path) => !path.endsWith("[]"));
   return (
     <>
       <button type="button" onClick={() => setOpen(true)}>
@@ -76,7 +80,7 @@ function ColumnChoice({
                 type="checkbox"
                 label={name}
                 value={shown.includes(name) ? "true" : ""}
-                onChange={(isOn) => choose(isOn ? [...shown, name] : shown.filter((each) => each !== name))}
+                onChange={(isOn) => choose(isOn ? [...shown, name] : shown.filter((column) => column !== name))}
               />
             ))}
           </div>
@@ -101,10 +105,12 @@ function useTopRow(): { start: number; onTop: (index: number) => void } {
   return { start: paging().start, onTop };
 }
 
+/** Shows the documents as a table, as JSON or as a schema. `rows` is the first page, and the table fetches the rest. */
 function Rows({ database, collection, rows, total }: Place & { rows: JsonObject[]; total: number }) {
   const [selected, setSelected] = useState(new Map<string, JsonObject>());
   const [chosen, choose] = useColumns({ database, collection });
   const { error, unusual, ...pages } = usePages(database, collection, rows, total);
+  // The columns are derived from the first page and from later documents that have additional fields.
   const models = useMemo(() => [...rows, ...unusual], [rows, unusual]);
   const isMixed = Object.keys(useContext(KnownCollections)?.Collections ?? {}).length > 1 && !collection;
   const source = { total, ...pages, ...useTopRow() };
@@ -149,6 +155,7 @@ function Rows({ database, collection, rows, total }: Place & { rows: JsonObject[
   );
 }
 
+/** Says that there are no documents. If the whole database is empty (`isBlank`), it offers sample data. */
 function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) {
   return (
     <Empty title="There are no documents here">
@@ -174,6 +181,7 @@ function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) 
   );
 }
 
+/** Shows the page of a collection, or of all documents. The first page is fetched again when their number changes. */
 function Collection({ database, collection }: Place) {
   const call = listing(database, collection, 0, PAGE_SIZE);
   const known = useContext(KnownCollections);
@@ -182,7 +190,8 @@ function Collection({ database, collection }: Place) {
     : Object.entries(known?.Collections ?? {}).find(([name]) => name.toLowerCase() === collection.toLowerCase())?.[1];
   const answer = useAnswer<{ Results: JsonObject[] }>(call, undefined, counts);
   const [deletion, setDeletion] = useState<Started>();
-  const rows = known || !paging().start ? answer.value?.Results : undefined; // a table that opens further down needs its length
+  // A table that opens scrolled down has to know its length, so it waits for the counts of the collections.
+  const rows = known || !paging().start ? answer.value?.Results : undefined;
   const total = rows && rows.length < PAGE_SIZE ? rows.length : Math.max(counts ?? 0, rows?.length ?? 0);
   const query = queryOf(collection);
   return (

@@ -11,19 +11,22 @@ import { type Saved, type Stored, useSaving, useStored, useUnsaved } from "./edi
 import { listing } from "./pagesOf";
 import { newIdLike, requireJsonObject } from "./stored";
 
-/** The shape of a value, without its content. */
+/** Returns a value of the same shape with its content emptied to 0, "" and false. An array keeps at most one object. */
 const blank = (value: Json): Json =>
   Array.isArray(value)
     ? value.slice(0, 1).filter(isObject).map(blank)
     : isObject(value)
-      ? Object.fromEntries(Object.entries(value).map(([name, each]) => [name, blank(each)]))
+      ? Object.fromEntries(Object.entries(value).map(([name, inner]) => [name, blank(inner)]))
       : isNumber(value)
         ? 0
         : typeof value === "string"
           ? ""
           : value && false;
 
-/** For the id of a clone, the commands that copy the attachments, counters and time series of the original. */
+/**
+ * Returns a function that builds, for the id of a clone, the commands that copy the original's attachments, counters
+ * and time series. It returns undefined if there is nothing to copy.
+ */
 function useCopying(database: string, Id?: string, original?: Stored): ((to: string) => object[]) | undefined {
   const listed = (name: string) => (member(original?.head["@metadata"], name) ?? []) as Json[];
   const call = listed("@counters").length ? { path: databasePath(database, "counters", { docId: Id }) } : undefined;
@@ -35,11 +38,11 @@ function useCopying(database: string, Id?: string, original?: Stored): ((to: str
   }));
   const commandsFor = (DestinationId: string) => [
     ...listed("@attachments")
-      .map((each) => member(each, "Name"))
+      .map((attachment) => member(attachment, "Name"))
       .map((Name) => ({ Type: "AttachmentCOPY", Id, Name, DestinationId, DestinationName: Name })),
-    // Rollups follow by themselves, and an incremental series takes no appends.
+    // Rollups (names with @) are computed again by the server, and incremental series (INC:) accept no appends.
     ...listed("@timeseries")
-      .filter((each) => !/@|^INC:/i.test(`${each}`))
+      .filter((seriesName) => !/@|^INC:/i.test(`${seriesName}`))
       .map((Name) => ({ Type: "TimeSeriesCopy", Id, Name, DestinationId, DestinationName: Name })),
     ...(Operations.length
       ? [{ Type: "Counters", Id: DestinationId, Counters: { DocumentId: DestinationId, Operations } }]
@@ -48,18 +51,19 @@ function useCopying(database: string, Id?: string, original?: Stored): ((to: str
   return commandsFor("").length ? commandsFor : undefined;
 }
 
-/** The collection that an id suggests: a known one by the name before its slash, or a new one. */
+/** Returns a function that guesses the collection from the prefix of an id, and prefers one that exists. */
 function useCollectionOf(): (id?: string) => string {
   const known = Object.keys(useContext(KnownCollections)?.Collections ?? {});
   return (id = "") => {
     const prefix = /^\s*([^/|]+)[/|]/.exec(id)?.[1] ?? "notes";
     return (
-      known.find((each) => each.toLowerCase() === prefix.toLowerCase()) ??
+      known.find((collection) => collection.toLowerCase() === prefix.toLowerCase()) ??
       prefix.replace(/^./, (letter) => letter.toUpperCase())
     );
   };
 }
 
+/** Shows the editor of the new document, which begins with the id and the text in `first`. */
 function Fresh({
   database,
   first,
@@ -75,14 +79,15 @@ function Fresh({
   const [failure, setFailure] = useState<{ id: string; error: string }>();
   useUnsaved(text !== first.text && !failure);
   const collectionOf = useCollectionOf();
-  /** Unless the page was opened for a collection, the one in the text follows the id. */
+  /** Changes the id. Unless the page was opened for a collection or a clone, the @collection in the text follows it. */
   function rename(to: string) {
-    const [before, after] = [id, to].map((each) => `"@collection": ${JSON.stringify(collectionOf(each))}`);
+    const [before, after] = [id, to].map((documentId) => `"@collection": ${JSON.stringify(collectionOf(documentId))}`);
     if (!route.value.given.collection && !route.value.given.clone) setText(text.replace(before, () => after));
     setId(to);
   }
   function callOf(): Call {
     if (!id.trim()) throw new Error("The document needs an id, such as notes/1.");
+    // An id that the user gave in full must not overwrite an existing document.
     const headers = /[/|]$/.test(id.trim()) ? undefined : { "If-None-Match": "*" };
     return {
       method: "PUT",
@@ -91,6 +96,7 @@ function Fresh({
       headers,
     };
   }
+  /** Copies the extensions of the original to a saved clone, if that was asked for, and opens the saved document. */
   async function open({ Id }: Saved) {
     const call = copies && copying && { path: databasePath(database, "bulk_docs"), body: { Commands: copying(Id) } };
     const error = call && (await perform("Copy to the clone", call, "The clone is saved.")).error;
@@ -144,6 +150,7 @@ function Fresh({
   );
 }
 
+/** Prepares the first text, from the cloned document or the newest one of the collection, and shows the editor. */
 export function NewDocument({ database }: { database: string }) {
   const { clone, newId } = route.value.given;
   const { answer, stored } = useStored(database, clone);
@@ -151,7 +158,8 @@ export function NewDocument({ database }: { database: string }) {
   const suggested = useCollectionOf()(newId);
   const { collection = suggested } = route.value.given;
   const newest = useAnswer<{ Results: JsonObject[] }>(clone ? undefined : listing(database, collection, 0, 1));
-  const first = useRef<{ id: string; text: string }>(); // it stays, whatever becomes of its model
+  // The first text is set once, and does not follow later changes of the document from which it was made.
+  const first = useRef<{ id: string; text: string }>();
   if (stored) first.current ??= { id: newIdLike(clone!), text: stored.text };
   if (newest.value) {
     const { "@metadata": _, ...fields } = newest.value.Results[0] ?? { Name: "" };

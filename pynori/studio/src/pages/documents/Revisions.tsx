@@ -19,16 +19,20 @@ const COMPARISONS = ["Its changes", "Compared with now", "Whole revision"];
 const vectorOf = (head: JsonObject) => metadata(head, "@change-vector");
 const isDeletion = (head: JsonObject) => metadata(head, "@flags").includes("DeleteRevision");
 
+/**
+ * Shows a revision compared with the one before it, compared with the present document, or whole. `head` and `earlier`
+ * hold only the metadata of the two revisions.
+ */
 function Comparison({ database, stored, head, earlier }: TabProps & { head: JsonObject; earlier?: JsonObject }) {
-  const heads = [head, earlier].filter((each) => each !== undefined);
+  const heads = [head, earlier].filter((revision) => revision !== undefined);
   const answer = useAnswer<string>({
     path: databasePath(database, "revisions", { changeVector: heads.map(vectorOf) }),
     as: "text",
   });
   const [text, before = ""] = useMemo(
     () =>
-      resultsOf(answer.value ?? "{}").map((each, index) =>
-        each === "null" || isDeletion(heads[index]) ? "" : editable(each),
+      resultsOf(answer.value ?? "{}").map((result, index) =>
+        result === "null" || isDeletion(heads[index]) ? "" : editable(result),
       ),
     [answer.value],
   );
@@ -49,6 +53,7 @@ function Comparison({ database, stored, head, earlier }: TabProps & { head: Json
   );
 }
 
+/** Lists the revisions of a document beside a comparison of the chosen one. */
 export function Revisions(props: TabProps) {
   const { database, id, stored } = props;
   const path = databasePath(database, "revisions", {
@@ -137,7 +142,7 @@ export function Revisions(props: TabProps) {
   );
 }
 
-/** The newest revisions of a kind, of all documents. */
+/** Lists the revisions of deleted documents ("bin") or of resolved conflicts ("resolved"), of the whole database. */
 export function RevisionList({ database, kind, empty }: { database: string; kind: "bin" | "resolved"; empty: string }) {
   const path = databasePath(database, `revisions/${kind}`, {
     start: paging().start,

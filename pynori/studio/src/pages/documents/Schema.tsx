@@ -11,6 +11,7 @@ import { isShortened, listing } from "./pagesOf";
 const SAMPLE_SIZE = 1_000;
 const EXAMPLES = 3;
 
+/** Describes the values of a field: the range of numbers or dates, or else the most common values. */
 function summary({ types, values }: FieldSummary): string {
   const numbers = values.filter(isNumber).sort((one, other) => Number(`${one}`) - Number(`${other}`));
   if (numbers.length && numbers.length === values.length) return `${numbers[0]} to ${numbers.at(-1)}`;
@@ -21,16 +22,18 @@ function summary({ types, values }: FieldSummary): string {
   const commonest = [...counts]
     .sort(([, one], [, other]) => other - one)
     .slice(0, EXAMPLES)
-    .map(([each]) => each.slice(0, 40));
+    .map(([text]) => text.slice(0, 40));
   return commonest.join(", ") + (counts.size > EXAMPLES ? `, … (${counted(counts.size, "different value")})` : "");
 }
 
-/** Where a field has several types, each with its share. */
+/** Names the types of a field's values. If there are several, each gets its percentage. */
 function types(field: FieldSummary): string {
   const all = [...field.types].sort(([, one], [, other]) => other - one);
-  const total = all.reduce((sum, [, each]) => sum + each, 0);
+  const total = all.reduce((sum, [, occurrences]) => sum + occurrences, 0);
   return all
-    .map(([type, each]) => (all.length > 1 ? `${type} ${Number(((100 * each) / total).toPrecision(3))} %` : type))
+    .map(([type, occurrences]) =>
+      all.length > 1 ? `${type} ${Number(((100 * occurrences) / total).toPrecision(3))} %` : type,
+    )
     .join(", ");
 }
 

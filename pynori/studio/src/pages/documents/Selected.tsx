@@ -19,7 +19,10 @@ const Named = ({ ids }: { ids: string[] }) => (
   </p>
 );
 
-/** The rows of a table may be shortened, so a clone is made of the stored text. `into` gets the commands. */
+/**
+ * Loads the selected documents and puts the commands that clone them into the ref `into`. The rows of the table cannot
+ * be used for that, because they may be shortened.
+ */
 function Originals({ database, ids, into }: { database: string; ids: string[]; into: { current?: string[] } }) {
   const answer = useAnswer<string>({ path: databasePath(database, "docs"), body: { Ids: ids }, as: "text" });
   const commandOf = (text: string) =>
@@ -28,7 +31,7 @@ function Originals({ database, ids, into }: { database: string; ids: string[]; i
     () =>
       answer.value
         ? resultsOf(answer.value)
-            .filter((each) => each !== "null")
+            .filter((result) => result !== "null")
             .map(commandOf)
         : undefined,
     [answer.value],

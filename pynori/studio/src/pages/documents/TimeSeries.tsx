@@ -26,7 +26,7 @@ interface Entry {
   Values: (number | string)[];
 }
 
-/** A local time as an input gives it, in UTC. */
+/** Converts the value of a datetime-local input to a timestamp in UTC, or to undefined if it is empty or invalid. */
 const utcOf = (local?: string) =>
   local && !Number.isNaN(Date.parse(local)) ? new Date(local).toISOString() : undefined;
 
@@ -40,6 +40,10 @@ function queryCall({ database, id, stored }: TabProps, series: Series, select: s
   };
 }
 
+/**
+ * Draws one series over the range in the URL, and lists the first entries. A range with more than POINTS_MAX entries is
+ * drawn from averages over intervals of `seconds`.
+ */
 function Plot({ series, ...props }: TabProps & { series: Series }) {
   const { database, id } = props;
   // This query of the first entry serves only to get the names of the values, which come in its metadata.
@@ -117,11 +121,11 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
         <List
           label="Entries"
           rows={entries.slice(0, ENTRIES_SHOWN)}
-          keyOf={(each) => each.Timestamp}
+          keyOf={(entry) => entry.Timestamp}
           columns={[
-            { title: "Timestamp", cell: (each) => <Moment utc={each.Timestamp} /> },
-            { title: names.join(", ") || "Values", cell: (each) => each.Values.join(", ") },
-            { title: "Tag", cell: (each) => each.Tag },
+            { title: "Timestamp", cell: (entry) => <Moment utc={entry.Timestamp} /> },
+            { title: names.join(", ") || "Values", cell: (entry) => entry.Values.join(", ") },
+            { title: "Tag", cell: (entry) => entry.Tag },
             { title: "Action", kind: "actions", cell: deletion },
           ]}
         />
@@ -137,7 +141,7 @@ export function TimeSeries(props: TabProps) {
   });
   const all = answer.value?.TimeSeries;
   if (!all) return <Pending answer={answer} />;
-  const chosen: Series | undefined = all.find((each) => each.Name === route.value.given.name) ?? all[0];
+  const chosen: Series | undefined = all.find((series) => series.Name === route.value.given.name) ?? all[0];
   const path = databasePath(database, "timeseries", { docId: id });
   function append({ name, time, values, tag }: Values) {
     const Values = values.trim().split(/\s+/).map(Number);
@@ -162,7 +166,7 @@ export function TimeSeries(props: TabProps) {
       <List
         label="Time series"
         rows={all}
-        keyOf={(each) => each.Name}
+        keyOf={(series) => series.Name}
         columns={[
           {
             title: "Name",
@@ -172,9 +176,9 @@ export function TimeSeries(props: TabProps) {
               </a>
             ),
           },
-          { title: "Entries", kind: "number", cell: (each) => count(each.NumberOfEntries) },
-          { title: "First", cell: (each) => <Moment utc={each.StartDate} /> },
-          { title: "Last", cell: (each) => <Moment utc={each.EndDate} /> },
+          { title: "Entries", kind: "number", cell: (series) => count(series.NumberOfEntries) },
+          { title: "First", cell: (series) => <Moment utc={series.StartDate} /> },
+          { title: "Last", cell: (series) => <Moment utc={series.EndDate} /> },
           { title: "Action", kind: "actions", cell: deletion },
         ]}
       >

@@ -19,7 +19,7 @@ export interface Stored {
   sizeBytes: number;
 }
 
-/** With `isFollowed`, a document that is not large is read again and again. */
+/** Loads a document. With `isFollowed` it is polled for changes, unless it is large. */
 export function useStored(database: string, id?: string, isFollowed?: boolean) {
   const last = useRef<Stored>();
   const isPolled = isFollowed && last.current && last.current.sizeBytes <= POLLED_SIZE_BYTES_MAX;
@@ -38,6 +38,7 @@ export function useStored(database: string, id?: string, isFollowed?: boolean) {
   return { answer, stored: last.current };
 }
 
+/** Makes leaving the page ask for confirmation while `hasChanges` is true. */
 export function useUnsaved(hasChanges: boolean) {
   useLayoutEffect(() => {
     unsaved.hasChanges = hasChanges;
@@ -52,9 +53,13 @@ export interface Saved {
   ChangeVector: string;
 }
 
-/** Sends the call that `callOf` makes, also on Ctrl+S if there is something to save, and keeps its error. */
+/**
+ * Returns the function that saves a document, its state, and the buttons "Copy as curl" and "Format". Saving sends the
+ * call that `callOf` builds, also on Ctrl+S, but only while `isDue` is true. `forget` clears the error.
+ */
 export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: Saved) => void) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; status?: number }>({});
+  /** Runs `work`, and shows an Error that it throws instead of passing it on. */
   function attempt<Value>(work: () => Value): Value | undefined {
     try {
       return work();

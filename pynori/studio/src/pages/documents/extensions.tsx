@@ -23,7 +23,10 @@ interface Attachment {
 
 const MEDIA = { img: /^image\/|\.(png|jpe?g|gif|webp|avif|bmp)$/i, audio: /^audio\//i, video: /^video\//i };
 
-/** Images and media run no script, not even that of an SVG file. Everything else is shown as plain text, or not at all. */
+/**
+ * Shows an attachment. Images, audio and video use elements that run no script, not even that of an SVG file.
+ * Everything else is shown as plain text, or not at all.
+ */
 function Preview({ path, attachment: { Name, ContentType, Size } }: { path: string; attachment: Attachment }) {
   const [isBroken, setBroken] = useState(false);
   const kind =
@@ -63,6 +66,7 @@ function Preview({ path, attachment: { Name, ContentType, Size } }: { path: stri
   );
 }
 
+/** Lists the attachments of a document, uploads new ones, and previews the chosen one. */
 export function Attachments({ database, id, stored }: TabProps) {
   const attachments = (member(stored?.head["@metadata"], "@attachments") ?? []) as unknown as Attachment[];
   const [state, setState] = useState<{ sending?: string; error?: string }>({});
@@ -108,7 +112,7 @@ export function Attachments({ database, id, stored }: TabProps) {
       <List
         label="Attachments"
         rows={attachments}
-        keyOf={(each) => each.Name}
+        keyOf={(attachment) => attachment.Name}
         columns={[
           {
             title: "Name",
@@ -118,8 +122,13 @@ export function Attachments({ database, id, stored }: TabProps) {
               </a>
             ),
           },
-          { title: "Type", cell: (each) => each.ContentType },
-          { title: "Size", kind: "number", cell: (each) => size(each.Size), sort: (each) => each.Size },
+          { title: "Type", cell: (attachment) => attachment.ContentType },
+          {
+            title: "Size",
+            kind: "number",
+            cell: (attachment) => size(attachment.Size),
+            sort: (attachment) => attachment.Size,
+          },
           { title: "Actions", kind: "actions", cell: buttons },
         ]}
       >
@@ -142,6 +151,7 @@ interface Counter {
   CounterValues: Record<string, Json> | null;
 }
 
+/** Lists the counters of a document, and lets the user create, increment and delete them. */
 export function Counters({ database, id, stored }: TabProps) {
   const answer = useAnswer<{ Counters: Counter[] }>(
     { path: databasePath(database, "counters", { docId: id, full: true }) },
@@ -175,6 +185,7 @@ export function Counters({ database, id, stored }: TabProps) {
       />
     </>
   );
+  /** Lists how much each node has contributed to a counter. */
   const shares = ({ CounterValues }: Counter) =>
     Object.entries(CounterValues ?? {})
       .map(([node, value]) => `${node.split(/[-:]/)[0]}: ${value}`)
@@ -185,10 +196,10 @@ export function Counters({ database, id, stored }: TabProps) {
       <List
         label="Counters"
         rows={answer.value.Counters.filter(Boolean)}
-        keyOf={(each) => each.CounterName}
+        keyOf={(counter) => counter.CounterName}
         columns={[
-          { title: "Name", cell: (each) => each.CounterName },
-          { title: "Value", kind: "number", cell: (each) => `${each.TotalValue}` },
+          { title: "Name", cell: (counter) => counter.CounterName },
+          { title: "Value", kind: "number", cell: (counter) => `${counter.TotalValue}` },
           { title: "By node", cell: shares },
           { title: "Actions", kind: "actions", cell: buttons },
         ]}

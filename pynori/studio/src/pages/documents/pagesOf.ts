@@ -7,7 +7,9 @@ export const PAGE_SIZE = 100;
 const SCROLL_PAUSE_MS = 60;
 const UNUSUAL_MAX = 40;
 
-/** Large documents come shortened, with `@shortened` in their metadata. */
+/**
+ * Builds the request for a page of a collection. Large documents come shortened, with `@shortened` in their metadata.
+ */
 export const listing = (database: string, name: string | undefined, start: number, pageSize: number): Call => ({
   path: databasePath(database, "collections/preview", { name, start, pageSize }),
   as: "exact",
@@ -15,19 +17,27 @@ export const listing = (database: string, name: string | undefined, start: numbe
 
 export const isShortened = (row: JsonObject) => Boolean(member(row["@metadata"], "@shortened"));
 
-/** `kept`, and those of `rows` that have a field which no other has. */
+/**
+ * Adds to `kept` those of `rows` that have a field which no document in `kept` or `usual` has, so that the table gets a
+ * column for it. It stops adding once UNUSUAL_MAX documents are kept.
+ */
 function withUnusual(kept: JsonObject[], usual: JsonObject[], rows: JsonObject[]): JsonObject[] {
   const names = new Set([...usual, ...kept].flatMap(Object.keys));
+  // The filter adds each row's field names to `names`, and keeps the row if the set has grown.
   const added = rows.filter((row) => names.size < Object.keys(row).reduce((all, name) => all.add(name), names).size);
   return added.length && kept.length < UNUSUAL_MAX ? [...kept, ...added] : kept;
 }
 
-/** The pages are fetched again when `total` changes, since that moves the rows. */
+/**
+ * Fetches the pages that the table reports through `onSight`, and the one after them. `at` returns a row if it is
+ * loaded. The pages are fetched again after a refresh, and when `total` changes, since that moves the rows.
+ */
 export function usePages(database: string, collection: string | undefined, firstPage: JsonObject[], total: number) {
   const [[from, to], setSight] = useState([0, 0]);
   const [pages, setPages] = useState(new Map<number, { round: string; rows: JsonObject[] }>());
   const [unusual, setUnusual] = useState<JsonObject[]>([]);
   const [error, setError] = useState<string>();
+  // A page that was fetched under another value of `round` is out of date.
   const round = `${refreshes()} ${total}`;
   useEffect(() => {
     const controller = new AbortController();
@@ -42,8 +52,12 @@ export function usePages(database: string, collection: string | undefined, first
         setError(answer.error);
         const rows = answer.value?.Results;
         if (!rows) return;
+        // Pages that are more than three away from the visible ones are dropped.
         setPages((last) =>
-          new Map([...last].filter(([each]) => each >= from - 3 && each <= to + 3)).set(page, { round, rows }),
+          new Map([...last].filter(([loadedPage]) => loadedPage >= from - 3 && loadedPage <= to + 3)).set(page, {
+            round,
+            rows,
+          }),
         );
         setUnusual((last) => withUnusual(last, firstPage, rows));
       }

@@ -16,7 +16,7 @@ const SET_BY_SERVER = [
 /** The texts of the `Results` of a response. */
 export const resultsOf = (response: string) => itemsOf(membersOf(response).get("Results") ?? "[]");
 
-/** A document in lines, without the metadata that the server sets. */
+/** Indents a document for the editor, and removes the metadata that the server sets. */
 export function editable(text: string): string {
   const members = membersOf(text);
   const kept = [...membersOf(members.get("@metadata"))].filter(([name]) => !SET_BY_SERVER.includes(name));
@@ -24,7 +24,7 @@ export function editable(text: string): string {
   return pretty(objectOf(members.set("@metadata", objectOf(kept))));
 }
 
-/** The server completes an id that ends with a slash. */
+/** Returns the prefix of an id with a final slash, which the server completes to a new id. */
 export const newIdLike = (id: string) => `${id.includes("/") ? id.slice(0, id.lastIndexOf("/")) : id}/`;
 
 /** Throws an Error that says where the text is not a JSON object. */
@@ -48,18 +48,19 @@ export interface Merge {
  */
 export function mergeVersions(versions: string[], base?: string): Merge {
   const clashes: string[] = [];
+  /** Merges the texts of one value. `before` is its text in the base, and undefined stands for a missing member. */
   function join(texts: (string | undefined)[], before: string | undefined, path: string): string | undefined {
     const changed = [...new Set(texts.filter((text) => text !== before))];
     if (changed.length < 2) return changed.length ? changed[0] : before;
-    if (changed.every((each) => each?.[0] === "{")) {
+    if (changed.every((version) => version?.[0] === "{")) {
       const [all, earlier] = [
-        changed.map((each) => membersOf(each)),
+        changed.map((version) => membersOf(version)),
         membersOf(before?.[0] === "{" ? before : undefined),
       ];
       return objectOf(
-        [...new Set(all.flatMap((each) => [...each.keys()]))].flatMap((name): [string, string][] => {
+        [...new Set(all.flatMap((members) => [...members.keys()]))].flatMap((name): [string, string][] => {
           const text = join(
-            all.map((each) => each.get(name)),
+            all.map((members) => members.get(name)),
             earlier.get(name),
             path ? `${path}.${name}` : name,
           );
@@ -68,7 +69,8 @@ export function mergeVersions(versions: string[], base?: string): Merge {
       );
     }
     clashes.push(path);
-    if (base !== undefined || !changed.every((each) => each?.[0] === "[")) return changed[0];
+    if (base !== undefined || !changed.every((version) => version?.[0] === "[")) return changed[0];
+    // Arrays are united: the items of the first one, and then those of the others that it lacks.
     const first = itemsOf(changed[0]!);
     const known = new Set(first);
     return `[${[
@@ -76,8 +78,8 @@ export function mergeVersions(versions: string[], base?: string): Merge {
       ...new Set(
         changed
           .slice(1)
-          .flatMap((each) => itemsOf(each!))
-          .filter((each) => !known.has(each)),
+          .flatMap((version) => itemsOf(version!))
+          .filter((item) => !known.has(item)),
       ),
     ]}]`;
   }

@@ -22,6 +22,7 @@ interface Props {
   index: IndexStats;
 }
 
+/** Requests a route of the database with the index's name as an argument. */
 const useOf = <Value,>({ database, index }: Props, path: string, given = {}, everyMs?: number) =>
   useAnswer<Value>({ path: databasePath(database, path, { name: index.Name, ...given }) }, everyMs);
 
@@ -63,13 +64,13 @@ function Errors(props: Props) {
             label="Errors"
             rows={rows.toReversed()}
             columns={[
-              { title: "Time", cell: (each) => <Moment utc={each.Timestamp} /> },
+              { title: "Time", cell: (failure) => <Moment utc={failure.Timestamp} /> },
               {
                 title: "Document",
-                cell: (each) => each.Document && <a href={documentLink(each.Document)}>{each.Document}</a>,
+                cell: (failure) => failure.Document && <a href={documentLink(failure.Document)}>{failure.Document}</a>,
               },
-              { title: "Step", cell: (each) => each.Action },
-              { title: "Error", kind: "wrap", cell: (each) => each.Error },
+              { title: "Step", cell: (failure) => failure.Action },
+              { title: "Error", kind: "wrap", cell: (failure) => failure.Error },
             ]}
           >
             <Empty title="No document has caused an error" />
@@ -90,6 +91,7 @@ function Errors(props: Props) {
   );
 }
 
+/** Writes a term of the index as an RQL literal. The server has special terms for null and the empty string. */
 const literalOf = (term: string) =>
   term === "NULL_VALUE"
     ? "null"
@@ -99,6 +101,7 @@ const literalOf = (term: string) =>
         ? term
         : quoted(term);
 
+/** Lists a page of the terms of one field, each as a link to the query that finds it. */
 function TermsOf({ field, ...props }: Props & { field: string }) {
   const { after } = route.value.given;
   const finder = (term: string) =>
@@ -142,6 +145,7 @@ function TermsOf({ field, ...props }: Props & { field: string }) {
   );
 }
 
+/** Lets the user choose a field of the index, and lists its terms. */
 function Terms(props: Props) {
   return (
     <Loaded answer={useOf<{ Fields: string[] }>(props, "indexes/fields", {}, 2 * POLL_MS)}>
@@ -164,6 +168,7 @@ function Terms(props: Props) {
   );
 }
 
+/** Shows the recent indexing batches, with a chart of their durations. */
 function Batches(props: Props) {
   type Batch = { Started: string; InputCount: number; DurationInMs: number };
   return (
@@ -182,18 +187,18 @@ function Batches(props: Props) {
             label="Batches"
             rows={rows.toReversed()}
             columns={[
-              { title: "Started", cell: (each) => <Moment utc={each.Started} /> },
+              { title: "Started", cell: (batch) => <Moment utc={batch.Started} /> },
               {
                 title: "Documents",
                 kind: "number",
-                sort: (each) => each.InputCount,
-                cell: (each) => count(each.InputCount),
+                sort: (batch) => batch.InputCount,
+                cell: (batch) => count(batch.InputCount),
               },
               {
                 title: "Duration",
                 kind: "number",
-                sort: (each) => each.DurationInMs,
-                cell: (each) => duration(each.DurationInMs),
+                sort: (batch) => batch.DurationInMs,
+                cell: (batch) => duration(batch.DurationInMs),
               },
             ]}
           >
@@ -205,6 +210,7 @@ function Batches(props: Props) {
   );
 }
 
+/** Shows the groups of a map-reduce index, with the rows that each document contributes. */
 function Tree(props: Props) {
   const { id, documents = TREE_DOCUMENTS } = route.value.given;
   const answer = useOf<Trial>(props, "indexes/reduce-tree", { id, documents });
@@ -238,20 +244,20 @@ const Definition = (props: Props) => (
   </Loaded>
 );
 
-/** Each deployed definition beside the one before it. */
+/** Compares each deployed definition with the one before it. The server lists the newest first. */
 function History(props: Props) {
   type Deployed = { Definition: Json; CreatedAt: string };
-  const textOf = (each?: Deployed) => (each ? stringify(each.Definition, "") : "");
+  const textOf = (deployed?: Deployed) => (deployed ? stringify(deployed.Definition, "") : "");
   return (
     <Loaded answer={useOf<{ History: Deployed[] }>(props, "indexes/history")}>
       {({ History: all }) =>
         all.length > 1 ? (
-          all.slice(0, -1).map((each, place) => (
+          all.slice(0, -1).map((deployed, place) => (
             <div class="stack">
               <h2>
-                Changed <Moment utc={each.CreatedAt} />
+                Changed <Moment utc={deployed.CreatedAt} />
               </h2>
-              <Diff before={textOf(all[place + 1])} after={textOf(each)} />
+              <Diff before={textOf(all[place + 1])} after={textOf(deployed)} />
             </div>
           ))
         ) : (
@@ -348,6 +354,7 @@ function Buttons({ database, index }: Props) {
   );
 }
 
+/** Shows the page of one index. It opens on the errors if there are any, and otherwise on the terms. */
 export function IndexDetails({ lagSeconds, ...props }: Props & { lagSeconds?: number }) {
   const { index } = props;
   const hasTree = index.Type.endsWith("Reduce");

@@ -50,7 +50,10 @@ const mapOf = ({ collection, field }: Example, more = "") =>
 const reduceOf = ({ field }: Example) =>
   `groupBy(row => row.${field}).aggregate(group => ({\n  ${field}: group.key,\n  Count: group.values.reduce((sum, row) => sum + row.Count, 0),\n}))`;
 
-/** The first collection, and a string field of its newest document. It stays as it was found. */
+/**
+ * Picks the first collection and a string field of its newest document for the examples. The choice is made once, so
+ * that the examples do not change during editing.
+ */
 function useExample(database: string): Example | undefined {
   const collection = useFirstCollection();
   const { value, error } = useAnswer<{ Results: JsonObject[] }>(
@@ -58,13 +61,14 @@ function useExample(database: string): Example | undefined {
   );
   const field =
     Object.entries(value?.Results[0] ?? {}).find(
-      ([name, each]) => /^[a-z]\w*$/i.test(name) && typeof each === "string",
+      ([name, content]) => /^[a-z]\w*$/i.test(name) && typeof content === "string",
     )?.[0] ?? "Name";
   const example = useRef<Example>();
   if (value || error) example.current ??= { collection, field };
   return example.current;
 }
 
+/** Tells from the text of a map whether it reads counters, time series or documents. */
 const sourceOf = (map: string) =>
   /^\s*(from \w+ in )?counters\b/.test(map)
     ? "Counters"
@@ -72,6 +76,7 @@ const sourceOf = (map: string) =>
       ? "TimeSeries"
       : "Documents";
 
+/** Shows a row of inputs for each field that has options of its own. */
 function FieldOptions({ rows, onChange }: { rows: FieldRow[]; onChange: (rows: FieldRow[]) => void }) {
   return rows.map((row, index) => {
     const set = (changed?: Partial<FieldRow>) => onChange(withItem(rows, index, changed));
@@ -110,11 +115,12 @@ function FieldOptions({ rows, onChange }: { rows: FieldRow[]; onChange: (rows: F
   });
 }
 
+/** Shows the form of a definition beside the result of its test. `stored` is absent for a new index. */
 function DefinitionForm({ database, stored, example }: { database: string; stored?: Definition; example: Example }) {
   const first: Definition = stored ?? { Name: "", Maps: [mapOf(example)], Fields: {} };
   const [draft, change] = useDraft({
     ...first,
-    Fields: Object.entries(first.Fields).map(([name, each]): FieldRow => ({ ...each, name })),
+    Fields: Object.entries(first.Fields).map(([name, content]): FieldRow => ({ ...content, name })),
   });
   const [id, setId] = useState("");
   const taken = useAnswer<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) }).value
@@ -126,7 +132,7 @@ function DefinitionForm({ database, stored, example }: { database: string; store
     ...draft,
     Name,
     Reduce: reduce?.trim() || null,
-    Fields: Object.fromEntries(draft.Fields.map(({ name, ...each }) => [name.trim(), each])),
+    Fields: Object.fromEntries(draft.Fields.map(({ name, ...options }) => [name.trim(), options])),
     State: draft.State === "Disabled" ? "Disabled" : "Normal", // the server reports the state of the running index
   };
   const test = useTest<Trial>("Test", () =>
@@ -135,13 +141,14 @@ function DefinitionForm({ database, stored, example }: { database: string; store
       Name: Name || "Test",
     }),
   );
+  /** Adds the example reduce. A map that is still the unedited example gets the Count which that reduce sums. */
   const addReduce = () =>
     change({
       Reduce: reduceOf(example),
       Maps: maps.map((map) => (map === mapOf(example) ? mapOf(example, ", Count: 1") : map)),
     });
   function save() {
-    if (isNew && taken?.some((each) => each.toLowerCase() === Name.toLowerCase()))
+    if (isNew && taken?.some((takenName) => takenName.toLowerCase() === Name.toLowerCase()))
       throw new Error(`The index ${Name} already exists. Choose another name, or edit that index.`);
     return {
       method: "PUT",

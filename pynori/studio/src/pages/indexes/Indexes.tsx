@@ -19,16 +19,17 @@ export function Indexes({ database }: { database: string }) {
   const lagOf = (index: IndexStats) => lags?.find((lag) => lag.Name === index.Name)?.LagSeconds;
   const { name } = route.value.given;
   const all = answer.value?.Results ?? [];
-  const chosen = all.find((each) => each.Name.toLowerCase() === name?.toLowerCase());
+  const chosen = all.find((index) => index.Name.toLowerCase() === name?.toLowerCase());
   if (chosen) return <IndexDetails key={chosen.Name} database={database} index={chosen} lagSeconds={lagOf(chosen)} />;
-  const isPaused = all.some((each) => each.Status === "Paused");
+  const isPaused = all.some((index) => index.Status === "Paused");
   const detail = (index: IndexStats, view?: string) => linkWithin("databases/indexes", { name: index.Name, view });
   return (
     <>
       <Heading
         title="Indexes"
         note={
-          answer.value && `${count(all.length)} on this node, ${count(all.filter((each) => each.IsStale).length)} stale`
+          answer.value &&
+          `${count(all.length)} on this node, ${count(all.filter((index) => index.IsStale).length)} stale`
         }
       >
         {all.length > 0 && (
@@ -59,42 +60,42 @@ export function Indexes({ database }: { database: string }) {
           all.length ? (
             <List
               label="Indexes"
-              rows={filtered(all, (each) => each.Name)}
-              keyOf={(each) => each.Name}
+              rows={filtered(all, (index) => index.Name)}
+              keyOf={(index) => index.Name}
               columns={[
                 {
                   title: "Name",
                   kind: "wrap",
-                  sort: (each) => each.Name,
-                  cell: (each) => (
+                  sort: (index) => index.Name,
+                  cell: (index) => (
                     <>
-                      <a href={detail(each)}>{each.Name}</a>
+                      <a href={detail(index)}>{index.Name}</a>
                       <small>
-                        {kindOf(each)} of {Object.keys(each.Collections).join(", ") || "all documents"}
+                        {kindOf(index)} of {Object.keys(index.Collections).join(", ") || "all documents"}
                       </small>
                     </>
                   ),
                 },
-                { title: "State", cell: (each) => <State index={each} /> },
+                { title: "State", cell: (index) => <State index={index} /> },
                 {
                   title: "Lag",
-                  sort: (each) => lagOf(each) ?? 0,
-                  cell: (each) => <Lag index={each} lagSeconds={lagOf(each)} />,
+                  sort: (index) => lagOf(index) ?? 0,
+                  cell: (index) => <Lag index={index} lagSeconds={lagOf(index)} />,
                 },
                 {
                   title: "Entries",
                   kind: "number",
-                  sort: (each) => each.EntriesCount,
-                  cell: (each) => count(each.EntriesCount),
+                  sort: (index) => index.EntriesCount,
+                  cell: (index) => count(index.EntriesCount),
                 },
                 {
                   title: "Errors",
                   kind: "number",
-                  sort: (each) => each.ErrorsCount,
-                  cell: (each) =>
-                    each.ErrorsCount ? (
-                      <a class="badge warning" href={detail(each, "Errors")}>
-                        {count(each.ErrorsCount)}
+                  sort: (index) => index.ErrorsCount,
+                  cell: (index) =>
+                    index.ErrorsCount ? (
+                      <a class="badge warning" href={detail(index, "Errors")}>
+                        {count(index.ErrorsCount)}
                       </a>
                     ) : (
                       0
@@ -103,24 +104,24 @@ export function Indexes({ database }: { database: string }) {
                 {
                   title: "Size",
                   kind: "number",
-                  sort: (each) => each.Memory.DiskSize.SizeInBytes,
-                  cell: (each) => size(each.Memory.DiskSize.SizeInBytes),
+                  sort: (index) => index.Memory.DiskSize.SizeInBytes,
+                  cell: (index) => size(index.Memory.DiskSize.SizeInBytes),
                 },
                 {
                   title: "Actions",
                   kind: "actions",
-                  cell: (each) => (
+                  cell: (index) => (
                     <>
                       <a
                         class="button"
-                        href={linkWithin("databases/query", { query: `from index ${quoted(each.Name)}` })}
+                        href={linkWithin("databases/query", { query: `from index ${quoted(index.Name)}` })}
                       >
                         Query
                       </a>
-                      <a class="button" href={detail(each, "Terms")}>
+                      <a class="button" href={detail(index, "Terms")}>
                         Terms
                       </a>
-                      <PauseButton database={database} index={each} />
+                      <PauseButton database={database} index={index} />
                     </>
                   ),
                 },

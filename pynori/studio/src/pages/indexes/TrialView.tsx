@@ -4,7 +4,8 @@ import { type Json, stringify } from "../../json";
 import { documentLink, Empty } from "../../parts/basics";
 import { List } from "../../parts/List";
 
-const SHOWN_MAX = 100; // the server's
+// The server returns at most this many entries or groups.
+const SHOWN_MAX = 100;
 
 interface Output {
   Document: string;
@@ -38,8 +39,8 @@ export function TrialView({ trial, source = "Documents" }: { trial: Trial; sourc
           rows={errors}
           columns={[
             { title: "Document", cell: linked },
-            { title: "Step", cell: (each) => each.Action },
-            { title: "Error", kind: "wrap", cell: (each) => <span class="trouble">{each.Error}</span> },
+            { title: "Step", cell: (failure) => failure.Action },
+            { title: "Error", kind: "wrap", cell: (failure) => <span class="trouble">{failure.Error}</span> },
           ]}
         />
       )}
@@ -74,7 +75,7 @@ export function TrialView({ trial, source = "Documents" }: { trial: Trial; sourc
           rows={entries}
           columns={[
             { title: "Document", cell: linked },
-            { title: "Entry", kind: "wrap", cell: (each) => <code>{stringify(each.Fields)}</code> },
+            { title: "Entry", kind: "wrap", cell: (entry) => <code>{stringify(entry.Fields)}</code> },
           ]}
         />
       )}

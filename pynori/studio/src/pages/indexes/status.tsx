@@ -25,6 +25,7 @@ export interface IndexStats {
 
 export const isAutomatic = (index: IndexStats) => index.Type.startsWith("Auto");
 
+/** Tells whether this is the new version of a changed index, which is built while the old one serves queries. */
 export const isReplacement = (index: IndexStats) => index.Name.startsWith("ReplacementOf/");
 
 export const hasFailed = (index: IndexStats) =>
@@ -46,6 +47,7 @@ export function State({ index }: { index: IndexStats }) {
   );
 }
 
+/** Shows how far a stale index is behind, with a progress bar and the rate of indexing. */
 export function Lag({ index, lagSeconds }: { index: IndexStats; lagSeconds?: number }) {
   if (!index.IsStale) return <span class="quiet">up to date</span>;
   // All collections share one sequence of etags, so the one that is furthest behind stands for the index.
@@ -64,6 +66,7 @@ export function Lag({ index, lagSeconds }: { index: IndexStats; lagSeconds?: num
   );
 }
 
+/** Shows the button that pauses a running index, resumes a paused one, or enables a disabled one. */
 export function PauseButton({ database, index }: { database: string; index: IndexStats }) {
   const [label, path] =
     index.Status === "Disabled"

@@ -16,6 +16,7 @@ interface Report {
   Trees: { Name: string; NumberOfEntries: number; AllocatedSpaceInBytes: number }[];
 }
 
+/** Shows the sizes of the database's files, trees and indexes, and offers to compact it. */
 function Storage({ database }: { database: string }) {
   const [started, setStarted] = useState<Started>();
   const answer = useAnswer<{ BasePath: string; Results: { Report: Report }[] }>({
@@ -29,7 +30,7 @@ function Storage({ database }: { database: string }) {
     NumberOfEntries: result.EntriesCount,
     AllocatedSpaceInBytes: result.Memory.DiskSize.SizeInBytes,
   }));
-  const total = (parts: Report["Trees"]) => parts.reduce((sum, each) => sum + each.AllocatedSpaceInBytes, 0);
+  const total = (parts: Report["Trees"]) => parts.reduce((sum, part) => sum + part.AllocatedSpaceInBytes, 0);
   return (
     <>
       {started && <Operation id={started.OperationId} label="The compaction" />}
@@ -43,7 +44,7 @@ function Storage({ database }: { database: string }) {
           ],
         }) => {
           const parts = [...trees, ...indexes]
-            .filter((each) => each.AllocatedSpaceInBytes)
+            .filter((part) => part.AllocatedSpaceInBytes)
             .toSorted((one, other) => other.AllocatedSpaceInBytes - one.AllocatedSpaceInBytes);
           const whole = total(parts);
           return (
@@ -76,21 +77,21 @@ function Storage({ database }: { database: string }) {
                 label="Parts by size"
                 rows={parts}
                 columns={[
-                  { title: "Part", kind: "wrap", cell: (each) => each.Name },
+                  { title: "Part", kind: "wrap", cell: (part) => part.Name },
                   {
                     title: "Entries",
                     kind: "number",
-                    sort: (each) => each.NumberOfEntries,
-                    cell: (each) => count(each.NumberOfEntries),
+                    sort: (part) => part.NumberOfEntries,
+                    cell: (part) => count(part.NumberOfEntries),
                   },
                   {
                     title: "Size",
                     kind: "number",
-                    sort: (each) => each.AllocatedSpaceInBytes,
-                    cell: (each) => (
+                    sort: (part) => part.AllocatedSpaceInBytes,
+                    cell: (part) => (
                       <>
-                        {size(each.AllocatedSpaceInBytes)}{" "}
-                        <progress aria-label={`Share of ${each.Name}`} max={whole} value={each.AllocatedSpaceInBytes} />
+                        {size(part.AllocatedSpaceInBytes)}{" "}
+                        <progress aria-label={`Share of ${part.Name}`} max={whole} value={part.AllocatedSpaceInBytes} />
                       </>
                     ),
                   },

@@ -30,11 +30,13 @@ interface Certificate {
   Disabled: boolean;
 }
 
+/** Returns the form fields for a certificate's name, its clearance and the databases that it may access. */
 function rightsFields(stored?: Certificate): FieldSpec[] {
+  // Only a cluster administrator may grant that clearance. The clearance of a cluster node is never offered.
   const offered = Object.entries(CLEARANCES).slice(0, may("clusterAdmin") ? 3 : 2);
   const held = (access: string) =>
     Object.entries(stored?.Permissions ?? {})
-      .filter(([, each]) => each === access)
+      .filter(([, granted]) => granted === access)
       .map(([name]) => name)
       .join(", ");
   return [
@@ -50,6 +52,7 @@ function rightsFields(stored?: Certificate): FieldSpec[] {
   ];
 }
 
+/** Converts the values of `rightsFields` to the fields of a request. */
 const rightsOf = (values: Values) => ({
   Name: values.Name.trim(),
   SecurityClearance: values.SecurityClearance,
@@ -58,6 +61,7 @@ const rightsOf = (values: Values) => ({
   ),
 });
 
+/** Builds the request that generates a certificate. The response is a ZIP file. */
 function generate(values: Values) {
   const days = parseCount("The number of days", values.days);
   if (days && days > 36_500) throw new Error("A certificate can be valid for at most 36,500 days.");
@@ -155,36 +159,36 @@ export function Certificates() {
             <List
               label="Certificates"
               rows={certificates}
-              keyOf={(each) => each.Thumbprint}
+              keyOf={(certificate) => certificate.Thumbprint}
               columns={[
                 {
                   title: "Name",
                   kind: "wrap",
-                  sort: (each) => each.Name,
-                  cell: (each) => (
+                  sort: (row) => row.Name,
+                  cell: (row) => (
                     <>
-                      {each.Name} {each.Thumbprint === caller.value?.Thumbprint && <Badge text="yours" />}{" "}
-                      {each.Disabled && <Badge text="disabled" isBad />}
-                      <small>{each.Thumbprint}</small>
+                      {row.Name} {row.Thumbprint === caller.value?.Thumbprint && <Badge text="yours" />}{" "}
+                      {row.Disabled && <Badge text="disabled" isBad />}
+                      <small>{row.Thumbprint}</small>
                     </>
                   ),
                 },
                 {
                   title: "Rights",
                   kind: "wrap",
-                  cell: (each) => (
+                  cell: (certificate) => (
                     <>
-                      {CLEARANCES[each.SecurityClearance]}
+                      {CLEARANCES[certificate.SecurityClearance]}
                       <small>
-                        {Object.entries(each.Permissions)
+                        {Object.entries(certificate.Permissions)
                           .map((pair) => pair.join(": "))
                           .join(", ")}
                       </small>
                     </>
                   ),
                 },
-                { title: "Expires", sort: (each) => each.NotAfter, cell: expiry },
-                { title: "Actions", kind: "actions", cell: (each) => <Buttons certificate={each} /> },
+                { title: "Expires", sort: (certificate) => certificate.NotAfter, cell: expiry },
+                { title: "Actions", kind: "actions", cell: (certificate) => <Buttons certificate={certificate} /> },
               ]}
             >
               <Empty title="No client certificate is registered">

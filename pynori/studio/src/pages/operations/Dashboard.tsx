@@ -30,12 +30,13 @@ interface NodeHistory {
   }[];
 }
 
-/** `samples` are by tag and then by time, rounded so that all nodes share one axis. */
+/** The nodes with their samples, by tag and then by time. Times are rounded so that all nodes share one axis. */
 type History = { nodes: NodeHistory[]; samples: Map<string, Map<number, Sample>> };
 
 const rate = (value: number) => value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 });
 const percent = (value: number) => `${rate(value)} %`;
 
+/** For each chart: its title, the field of a sample that it draws, and the format of its values. */
 const CHARTS: [string, string, (value: number) => string][] = [
   ["Requests per second", "RequestsPerSecond", rate],
   ["Writes per second", "WritesPerSecond", rate],
@@ -51,11 +52,12 @@ const CHARTS: [string, string, (value: number) => string][] = [
   ["Free disk space", "DiskFreeBytes", size],
 ];
 
+/** Adds newly fetched samples to the earlier ones, and drops those more than an hour older than a node's newest. */
 function merged(earlier: History | undefined, nodes: NodeHistory[]): History {
   const samples = new Map(
     nodes.map(({ Tag: tag, Samples: fresh = [] }) => {
       const timed = fresh.map(
-        (each) => [Math.round(dateOf(each.Time).getTime() / SAMPLE_MS) * SAMPLE_MS, each] as const,
+        (sample) => [Math.round(dateOf(sample.Time).getTime() / SAMPLE_MS) * SAMPLE_MS, sample] as const,
       );
       const all = [...(earlier?.samples.get(tag) ?? []), ...timed];
       const newest = Math.max(...all.map(([time]) => time));
@@ -65,6 +67,7 @@ function merged(earlier: History | undefined, nodes: NodeHistory[]): History {
   return { nodes, samples };
 }
 
+/** Polls the samples of all nodes while the page is visible and not paused. */
 function useHistory(isPaused: boolean): Answer<History> {
   const [answer, setAnswer] = useState<Answer<History>>({});
   useEffect(() => {
@@ -74,6 +77,7 @@ function useHistory(isPaused: boolean): Answer<History> {
     async function poll() {
       if (!document.hidden || askedAt < 0) {
         const began = performance.now();
+        // Ask for the seconds since the last successful request, with two samples of overlap. At first that is an hour.
         const wanted = Math.ceil(Math.min(HOUR_MS, began - askedAt + 2 * SAMPLE_MS) / 1_000);
         const { value, error } = await ask<{ Nodes: NodeHistory[] }>(
           { path: pathOf("admin/monitoring/history", { seconds: wanted }) },
@@ -98,7 +102,7 @@ function Charts({ history }: { history: History }) {
   const charts = useMemo(() => {
     const nodes = [...history.samples].toSorted(([one], [other]) => one.localeCompare(other));
     const x = [...new Set(nodes.flatMap(([, samples]) => [...samples.keys()]))].toSorted((one, other) => one - other);
-    // Rounding leaves out a time now and then, which is not a gap.
+    // Rounding sometimes leaves a time without a sample. The previous sample fills it, so the line has no false gap.
     const at = (samples: Map<number, Sample>, time: number) => samples.get(time) ?? samples.get(time - SAMPLE_MS);
     return x.length < 2
       ? []
@@ -131,8 +135,9 @@ export function Dashboard() {
   const alerts = useAnswer<{ Alerts: unknown[] }>({ path: "alerts" }, 2 * SAMPLE_MS).value?.Alerts.length;
   const nodes = answer.value?.nodes.toSorted((one, other) => one.Tag.localeCompare(other.Tag)) ?? [];
   const databases = nodes
-    .flatMap(({ Tag, Databases: own = [] }) => own.map((each) => ({ Tag, ...each })))
+    .flatMap(({ Tag, Databases: own = [] }) => own.map((database) => ({ Tag, ...database })))
     .toSorted((one, other) => one.Name.localeCompare(other.Name));
+  /** Defines a column that shows one figure of each node's latest sample. */
   const latest = (title: string, name: string, format: (value: number) => string) => ({
     title,
     kind: "number" as const,
@@ -157,18 +162,18 @@ export function Dashboard() {
             label="Nodes"
             rows={nodes}
             columns={[
-              { title: "Node", cell: (each) => <strong>{each.Tag}</strong> },
+              { title: "Node", cell: (node) => <strong>{node.Tag}</strong> },
               {
                 title: "State",
                 kind: "wrap",
-                cell: (each) =>
-                  each.Error ? (
+                cell: (node) =>
+                  node.Error ? (
                     <>
                       <Badge text="unreachable" isBad />
-                      <small>{each.Error}</small>
+                      <small>{node.Error}</small>
                     </>
                   ) : (
-                    `${each.Role}, up for ${seconds(each.UptimeSeconds!)}, version ${each.Version}`
+                    `${node.Role}, up for ${seconds(node.UptimeSeconds!)}, version ${node.Version}`
                   ),
               },
               latest("Requests/s", "RequestsPerSecond", rate),
@@ -186,10 +191,12 @@ export function Dashboard() {
               columns={[
                 {
                   title: "Database",
-                  sort: (each) => each.Name,
-                  cell: (each) => <a href={link("databases/group", { database: each.Name })}>{each.Name}</a>,
+                  sort: (database) => database.Name,
+                  cell: (database) => (
+                    <a href={link("databases/group", { database: database.Name })}>{database.Name}</a>
+                  ),
                 },
-                { title: "Node", sort: (each) => each.Tag, cell: (each) => each.Tag },
+                { title: "Node", sort: (database) => database.Tag, cell: (database) => database.Tag },
                 ...(
                   [
                     ["Documents", "Documents", count],
@@ -201,8 +208,8 @@ export function Dashboard() {
                 ).map(([title, name, format]) => ({
                   title,
                   kind: "number" as const,
-                  sort: (each: (typeof databases)[0]) => each[name],
-                  cell: (each: (typeof databases)[0]) => format(each[name] ?? 0),
+                  sort: (database: (typeof databases)[0]) => database[name],
+                  cell: (database: (typeof databases)[0]) => format(database[name] ?? 0),
                 })),
               ]}
             />

@@ -9,6 +9,7 @@ import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
 import { Badge, checkbox, Facts, formatTimespan, Loaded, parseCount, parseTimespan, post } from "./shared";
 
+/** How the revisions of a collection are kept. */
 interface Rule {
   Disabled?: boolean;
   MinimumRevisionsToKeep?: number | null;
@@ -16,6 +17,7 @@ interface Rule {
   PurgeOnDelete?: boolean;
 }
 
+/** The configuration of expiration, refresh or archival. */
 type Timed = Record<string, number | boolean | null> | undefined;
 
 interface Props {
@@ -56,6 +58,7 @@ const ruleOf = ({ isOn, count, age, purges }: Values, earlier?: Rule): Rule => (
   PurgeOnDelete: Boolean(purges),
 });
 
+/** Lists and edits the rules for keeping revisions: one for each collection, and a default. */
 function Revisions({ database, record }: Props) {
   const { Default: general, Collections: own } = record.Revisions ?? {};
   // The name "" stands for the default rule.
@@ -64,14 +67,16 @@ function Revisions({ database, record }: Props) {
     rule,
   }));
   const titleOf = (name: string) => name || "All other collections";
+  // These are the names that have no rule yet.
   const free = ["", ...Object.keys(useContext(KnownCollections)?.Collections ?? {})].filter(
     (name) => !name.startsWith("@") && !rules.some((rule) => rule.name === name),
   );
+  /** Builds the request that stores all rules with the rule for `name` replaced or, without `rule`, removed. */
   function save(name: string, rule?: Rule) {
     const all = [...rules.filter((rule) => rule.name !== name), ...(rule ? [{ name, rule }] : [])];
-    const Collections = Object.fromEntries(all.filter((each) => each.name).map((each) => [each.name, each.rule]));
+    const Collections = Object.fromEntries(all.filter((row) => row.name).map((row) => [row.name, row.rule]));
     return post(databasePath(database, "admin/revisions/config"), {
-      Default: all.find((each) => !each.name)?.rule ?? null,
+      Default: all.find((row) => !row.name)?.rule ?? null,
       Collections,
     });
   }
@@ -80,13 +85,13 @@ function Revisions({ database, record }: Props) {
       <List
         label="Rules for revisions"
         rows={rules}
-        keyOf={(each) => each.name}
+        keyOf={(row) => row.name}
         columns={[
           {
             title: "Collection",
-            cell: (each) => (
+            cell: (row) => (
               <>
-                {titleOf(each.name)} {each.rule.Disabled && <Badge text="off" isPlain />}
+                {titleOf(row.name)} {row.rule.Disabled && <Badge text="off" isPlain />}
               </>
             ),
           },
@@ -94,7 +99,7 @@ function Revisions({ database, record }: Props) {
             title: "Kept at least",
             cell: ({ rule }) =>
               [rule.MinimumRevisionsToKeep ?? "", formatTimespan(rule.MinimumRevisionAgeToKeep ?? "")]
-                .filter((each) => each !== "")
+                .filter((minimum) => minimum !== "")
                 .join(", ") || "all",
           },
           { title: "After a deletion", cell: ({ rule }) => (rule.PurgeOnDelete ? "deleted" : "kept") },
@@ -138,7 +143,9 @@ function Revisions({ database, record }: Props) {
               {
                 name: "name",
                 label: "Collection",
-                options: free.map((each) => [each, each || "All without a rule of their own"] as const),
+                options: free.map(
+                  (collection) => [collection, collection || "All without a rule of their own"] as const,
+                ),
               },
               ...ruleFields(),
             ]}
@@ -149,6 +156,10 @@ function Revisions({ database, record }: Props) {
   );
 }
 
+/**
+ * For expiration, refresh and archival: the title, the field of the database record, the part of the route, the field
+ * with the interval, and the label of the checkbox.
+ */
 const TIME_RULES = [
   ["Expiration", "Expiration", "expiration", "DeleteFrequencyInSec", "Delete documents after their @expires"],
   ["Refresh", "Refresh", "refresh", "RefreshFrequencyInSec", "Update documents at their @refresh"],
@@ -193,6 +204,7 @@ const LIMITS = {
   "Limits.MaxScriptMemoryInMb": "Memory of scripts, in MB",
 };
 
+/** Shows the limits of the database. Saving sends its other settings too, because the request replaces them all. */
 function Limits({ database, record }: Props) {
   const stored = Object.entries(record.Settings ?? {});
   const isSame = (one: string, other: string) => one.trim().toLowerCase() === other.toLowerCase();
@@ -200,7 +212,7 @@ function Limits({ database, record }: Props) {
     name,
     label,
     placeholder: "as on the server",
-    value: String(stored.find(([each]) => isSame(each, name))?.[1] ?? ""),
+    value: String(stored.find(([settingName]) => isSame(settingName, name))?.[1] ?? ""),
   }));
   function call(values: Values) {
     const others = stored.filter(([name]) => !fields.some((field) => isSame(name, field.name)));
@@ -234,7 +246,9 @@ const READS = [
   ["FastestNode", "from the fastest member"],
 ] as const;
 
+/** Edits the settings that the server hands to RavenDB's clients. */
 function Clients({ database, record: { Client: client } }: Props) {
+  // The record has the behaviour either by name or by its number, which is its position in READS.
   const reads = READS.find(
     ([name], number) => client?.ReadBalanceBehavior === name || client?.ReadBalanceBehavior === number,
   )?.[0];

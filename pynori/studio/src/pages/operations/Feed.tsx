@@ -12,6 +12,10 @@ import { Argument, filtered, NodeChoice, useNodeTags } from "./shared";
 
 const [POLL_MS, KEPT_MAX, SHOWN_MAX] = [1_000, 2_000, 200];
 
+/**
+ * The response to one poll. `Cursor` says where the next poll continues, and `Missed` counts the entries that the node
+ * dropped before they were fetched.
+ */
 export interface Page<Entry> {
   Cursor: number;
   Missed: number;
@@ -20,7 +24,10 @@ export interface Page<Entry> {
   Level?: string;
 }
 
-/** By tag, the last page with the entries of all pages, the newest first. The tag "" stands for this node. */
+/**
+ * Polls each node and returns, by tag, its last response with the entries of all its responses, newest first. The tag
+ * "" stands for this node.
+ */
 function usePages<Entry>(path: string, tags: string[], isPaused: boolean) {
   const [answers, setAnswers] = useState<Record<string, Answer<Page<Entry>>>>({});
   const cursors = useRef(new Map<string, number>());
@@ -61,12 +68,15 @@ interface Props<Entry> {
   path: string;
   columns: ListColumn<Entry>[];
   timeOf: (entry: Entry) => string;
-  /** Entries that are left out. */
+  /** Tells whether an entry is left out. */
   hides?: (entry: Entry) => boolean;
+  /** Draws further controls for the toolbar. */
   controls?: (page: Page<Entry>, rows: Entry[]) => ComponentChildren;
+  /** Returns the text that is shown while there are no entries. */
   empty: (page: Page<Entry>) => string;
 }
 
+/** Merges the entries of the nodes by time, and shows them with a filter and buttons to pause and download. */
 function Entries<Entry>({
   label,
   path,
@@ -81,6 +91,7 @@ function Entries<Entry>({
   const answers = usePages<Entry>(path, tags, isPaused);
   const pages = Object.entries(answers).flatMap(([tag, { value }]) => (value ? [{ tag, ...value }] : []));
   const page = pages.find((page) => page.tag === nodeTag.value) ?? pages[0];
+  // This maps each entry that is not hidden to the tag of its node.
   const nodes = new Map(
     pages.flatMap(({ tag, Entries: entries }) =>
       entries.filter((entry) => !hides?.(entry)).map((entry) => [entry, tag] as const),
@@ -89,8 +100,8 @@ function Entries<Entry>({
   const kept = [...nodes.keys()].toSorted(
     (one, other) => Number(timeOf(one) < timeOf(other)) - Number(timeOf(one) > timeOf(other)),
   );
-  const rows = route.value.given.filter ? filtered(kept, (each) => Object.values(each as object).join(" ")) : kept;
-  const missed = pages.reduce((sum, each) => sum + each.Missed, 0);
+  const rows = route.value.given.filter ? filtered(kept, (entry) => Object.values(entry as object).join(" ")) : kept;
+  const missed = pages.reduce((sum, nodePage) => sum + nodePage.Missed, 0);
   const lineOf = (entry: Entry) =>
     `${stringify({ ...(tags.length > 1 && { Node: nodes.get(entry) }), ...entry } as Json)}\n`;
   return (
@@ -111,14 +122,14 @@ function Entries<Entry>({
           Download
         </button>
       </div>
-      {Object.values(answers).map((each) => each.error && each.status && <Pending answer={each} />)}
+      {Object.values(answers).map((answer) => answer.error && answer.status && <Pending answer={answer} />)}
       {!Object.keys(answers).length && <Pending answer={{}} />}
       {page && (
         <List
           label={label}
           rows={rows.slice(0, SHOWN_MAX)}
           columns={
-            tags.length > 1 ? columns.toSpliced(1, 0, { title: "Node", cell: (each) => nodes.get(each) }) : columns
+            tags.length > 1 ? columns.toSpliced(1, 0, { title: "Node", cell: (entry) => nodes.get(entry) }) : columns
           }
         >
           <Empty title={kept.length ? "Nothing matches the filter" : `No ${label.toLowerCase()} yet`}>
@@ -138,6 +149,7 @@ function Entries<Entry>({
   );
 }
 
+/** Shows the events of the node in the URL, or of all nodes. Another choice of nodes starts the list again. */
 export function Feed<Entry>(props: Props<Entry>) {
   const all = useNodeTags();
   const { node } = route.value.given;

@@ -24,6 +24,7 @@ interface Alert {
   Since: string;
 }
 
+/** Lists the alerts of all nodes, and lets the user dismiss them. */
 function Alerts() {
   const { all } = route.value.given;
   const answer = useAnswer<{ Alerts: Alert[]; Nodes: { Tag: string; Error?: string }[] }>(
@@ -47,14 +48,14 @@ function Alerts() {
           <List
             label="Alerts"
             rows={alerts}
-            keyOf={(each) => each.Id}
+            keyOf={(alert) => alert.Id}
             columns={[
               {
                 title: "Severity",
-                cell: (each) => (
+                cell: (alert) => (
                   <Badge
-                    text={each.State === "active" ? each.Severity : each.State}
-                    isBad={each.State === "active" && each.Severity !== "hint"}
+                    text={alert.State === "active" ? alert.Severity : alert.State}
+                    isBad={alert.State === "active" && alert.Severity !== "hint"}
                     isPlain
                   />
                 ),
@@ -62,25 +63,25 @@ function Alerts() {
               {
                 title: "Alert",
                 kind: "wrap",
-                cell: (each) => (
+                cell: (alert) => (
                   <>
-                    {each.Text}
-                    <small>{each.Advice}</small>
+                    {alert.Text}
+                    <small>{alert.Advice}</small>
                   </>
                 ),
               },
               {
                 title: "Where",
-                cell: (each) => alertLink(each) && <a href={alertLink(each)}>{each.Database ?? "Show"}</a>,
+                cell: (alert) => alertLink(alert) && <a href={alertLink(alert)}>{alert.Database ?? "Show"}</a>,
               },
-              { title: "Nodes", cell: (each) => each.Nodes.join(", ") },
-              { title: "Since", cell: (each) => <Ago utc={each.Since} /> },
+              { title: "Nodes", cell: (alert) => alert.Nodes.join(", ") },
+              { title: "Since", cell: (alert) => <Ago utc={alert.Since} /> },
               {
                 title: "Actions",
                 kind: "actions",
-                cell: (each) =>
-                  mayDismiss(each) && (
-                    <Action label="Dismiss" call={post(pathOf("admin/alerts/dismiss", { id: each.Id }))} />
+                cell: (alert) =>
+                  mayDismiss(alert) && (
+                    <Action label="Dismiss" call={post(pathOf("admin/alerts/dismiss", { id: alert.Id }))} />
                   ),
               },
             ]}
@@ -100,6 +101,7 @@ function Alerts() {
   );
 }
 
+/** Lists the settings of one node, with the origin of each value. */
 function Settings() {
   type Setting = Record<"Name" | "Origin" | "Description", string> &
     Partial<Record<"Value" | "Default" | "Unit", string>>;
@@ -116,38 +118,38 @@ function Settings() {
         {({ Settings: settings }) => (
           <List
             label="Settings"
-            rows={filtered(settings, (each) => `${each.Name} ${each.Description}`).toSorted(
+            rows={filtered(settings, (setting) => `${setting.Name} ${setting.Description}`).toSorted(
               (one, other) => isDefault(one) - isDefault(other),
             )}
             columns={[
               {
                 title: "Setting",
                 kind: "wrap",
-                sort: (each) => each.Name,
-                cell: (each) => (
+                sort: (setting) => setting.Name,
+                cell: (setting) => (
                   <>
-                    <code>{each.Name}</code>
-                    <small>{each.Description}</small>
+                    <code>{setting.Name}</code>
+                    <small>{setting.Description}</small>
                   </>
                 ),
               },
               {
                 title: "Value",
                 kind: "wrap",
-                cell: (each) => (
+                cell: (setting) => (
                   <>
-                    {each.Value ? (
+                    {setting.Value ? (
                       <>
-                        <code>{each.Value}</code> {each.Unit}
+                        <code>{setting.Value}</code> {setting.Unit}
                       </>
                     ) : (
                       "–"
                     )}
-                    {each.Value !== each.Default && <small>default: {each.Default || "none"}</small>}
+                    {setting.Value !== setting.Default && <small>default: {setting.Default || "none"}</small>}
                   </>
                 ),
               },
-              { title: "Origin", cell: (each) => each.Origin },
+              { title: "Origin", cell: (setting) => setting.Origin },
             ]}
           >
             <Empty title="No setting matches the filter" />

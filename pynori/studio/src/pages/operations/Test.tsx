@@ -3,12 +3,16 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { perform } from "../../parts/actions";
 import type { Answer, Call } from "../../server";
 
-/** `call` may throw an Error, whose message becomes that of the result. */
+/**
+ * Returns a button that sends `call`, and the response to its last run. If `call` throws an Error, its message becomes
+ * the error of that response.
+ */
 export function useTest<Value>(label: string, call: () => Call) {
   const [answer, setAnswer] = useState<Answer<Value>>();
   const isBusy = answer !== undefined && !answer.value && !answer.error;
   const button = useRef<HTMLButtonElement>(null);
-  useEffect(() => void (answer && !isBusy && button.current?.scrollIntoView({ block: "center" })), [answer]); // the result is below it
+  // The result appears below the button, so the button is scrolled to the middle when a run ends.
+  useEffect(() => void (answer && !isBusy && button.current?.scrollIntoView({ block: "center" })), [answer]);
   async function run() {
     setAnswer({});
     try {

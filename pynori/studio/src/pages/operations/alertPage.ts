@@ -1,6 +1,7 @@
 // Links an alert to the page on which its cause can be seen and fixed.
 import { type Arguments, link } from "../../route";
 
+/** For the alerts of a database: a pattern for the alert's kind, the page, and the page's arguments. */
 const OF_DATABASE: [RegExp, string, Arguments?][] = [
   [/^index/, "indexes"],
   [/^(backup|etl|task|cdc|subscription)/, "tasks"],
@@ -11,6 +12,7 @@ const OF_DATABASE: [RegExp, string, Arguments?][] = [
   [/^(quota|limit)/, "settings", { view: "Limits" }],
 ];
 
+/** The same for the alerts that belong to no database. */
 const OF_SERVER: [RegExp, string, Arguments?][] = [
   [/^(node|majority|drained)/, "cluster"],
   [/^snapshots/, "key-value", { view: "Snapshots" }],

@@ -3,6 +3,7 @@ import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { KnownCollections } from "../../parts/basics";
 import { go, unsaved } from "../../route";
 
+/** Returns a draft and a function that changes some of its fields. Any change marks the page as unsaved. */
 export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
   const [draft, setDraft] = useState(first);
   useEffect(
@@ -20,12 +21,13 @@ export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: 
   ];
 }
 
+/** Goes to another address without asking about unsaved changes. */
 export function leave(address: string): void {
   unsaved.hasChanges = false;
   go(address);
 }
 
-/** A list with one item changed, or without it. */
+/** Returns a copy of a list with one item changed or, if `changed` is absent, removed. */
 export const withItem = <Item>(list: Item[], index: number, changed?: Partial<Item>) =>
   changed ? list.with(index, { ...list[index], ...changed }) : list.toSpliced(index, 1);
 
@@ -38,4 +40,4 @@ export function useKept<Value>(value: Value | undefined, key?: string): Value | 
 
 /** The collection that the example in a new definition reads. */
 export const useFirstCollection = () =>
-  Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";
+  Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((name) => !name.startsWith("@")) ?? "Orders";

@@ -10,7 +10,7 @@ import { Feed, type Page } from "./Feed";
 import { Argument, Badge, Clock, checkbox, post } from "./shared";
 
 const LEVELS = ["trace", "debug", "info", "warn", "error"];
-/** What an open Studio asks for again and again. */
+/** Matches the URLs that an open Studio polls. The list of requests hides them by default. */
 const POLLS = /^\/(health|alerts|studio|admin\/monitoring|databases\/[^/]+\/(admin\/requests|collections\/stats))\b/;
 
 const pathOfFeed = (name: string, database?: string) =>
@@ -28,54 +28,55 @@ export function SlowQueries({ database }: { database?: string }) {
     Results: number;
   };
   const path = pathOfFeed("slow-queries", database);
-  const stages = (each: Slow) =>
-    Object.entries(each.Stages)
+  const stages = (slow: Slow) =>
+    Object.entries(slow.Stages)
       .map(([name, ms]) => `${name.toLowerCase()} ${duration(ms)}`)
       .join(", ");
-  const parameters = (each: Slow) => (each.Parameters && each.Parameters !== "{}" ? each.Parameters : undefined);
+  const parameters = (slow: Slow) => (slow.Parameters && slow.Parameters !== "{}" ? slow.Parameters : undefined);
   return (
     <Feed<Slow>
       label="Slow queries"
       path={path}
-      timeOf={(each) => each.Time}
+      timeOf={(query) => query.Time}
       empty={(page) => `A query appears here when it takes ${duration(page.ThresholdMs!)} or more.`}
       columns={[
-        { title: "Time", cell: (each) => <Moment utc={each.Time} /> },
+        { title: "Time", cell: (query) => <Moment utc={query.Time} /> },
         {
           title: "Query",
           kind: "wrap",
-          cell: (each) => (
+          cell: (query) => (
             <>
               <a
                 href={link("databases/query", {
-                  database: each.Database,
-                  query: each.Query,
-                  parameters: parameters(each),
+                  database: query.Database,
+                  query: query.Query,
+                  parameters: parameters(query),
                 })}
               >
-                <code>{each.Query}</code>
+                <code>{query.Query}</code>
               </a>
-              <small>{[each.Database, each.Index, parameters(each)].filter(Boolean).join(" · ")}</small>
+              <small>{[query.Database, query.Index, parameters(query)].filter(Boolean).join(" · ")}</small>
             </>
           ),
         },
         {
           title: "Duration",
           kind: "number",
-          sort: (each) => each.DurationMs,
-          cell: (each) => (
+          sort: (query) => query.DurationMs,
+          cell: (query) => (
             <>
-              {duration(each.DurationMs)}
-              <small>{stages(each)}</small>
+              {duration(query.DurationMs)}
+              <small>{stages(query)}</small>
             </>
           ),
         },
-        { title: "Results", kind: "number", sort: (each) => each.Results, cell: (each) => count(each.Results) },
+        { title: "Results", kind: "number", sort: (query) => query.Results, cell: (query) => count(query.Results) },
       ]}
     />
   );
 }
 
+/** Lists requests as they arrive. The polls of this list itself are always hidden. */
 export function Requests({ database }: { database?: string }) {
   type Request = {
     Time: string;
@@ -99,7 +100,7 @@ export function Requests({ database }: { database?: string }) {
         />
         {times.length > 0 && (
           <span class="quiet">
-            mean {duration(times.reduce((sum, each) => sum + each) / times.length)}, longest{" "}
+            mean {duration(times.reduce((sum, elapsed) => sum + elapsed) / times.length)}, longest{" "}
             {duration(Math.max(...times))}
           </span>
         )}
@@ -110,41 +111,42 @@ export function Requests({ database }: { database?: string }) {
     <Feed<Request>
       label="Requests"
       path={path}
-      timeOf={(each) => each.Time}
+      timeOf={(request) => request.Time}
       controls={controls}
       empty={() => "Requests are recorded while this page is open."}
-      hides={(each) => (polls ? /\/admin\/(monitoring\/)?requests\b/ : POLLS).test(each.Url)}
+      hides={(request) => (polls ? /\/admin\/(monitoring\/)?requests\b/ : POLLS).test(request.Url)}
       columns={[
-        { title: "Time", cell: (each) => <Clock utc={each.Time} /> },
+        { title: "Time", cell: (request) => <Clock utc={request.Time} /> },
         {
           title: "Request",
           kind: "wrap",
-          cell: (each) => (
+          cell: (request) => (
             <>
               <code>
-                {each.Method} {each.Url}
+                {request.Method} {request.Url}
               </code>
-              {each.Query && <small>{each.Query}</small>}
+              {request.Query && <small>{request.Query}</small>}
             </>
           ),
         },
         {
           title: "Status",
-          sort: (each) => each.Status,
-          cell: (each) => <Badge text={String(each.Status)} isBad={each.Status >= 400} isPlain />,
+          sort: (request) => request.Status,
+          cell: (request) => <Badge text={String(request.Status)} isBad={request.Status >= 400} isPlain />,
         },
         {
           title: "Duration",
           kind: "number",
-          sort: (each) => each.DurationMs,
-          cell: (each) => duration(each.DurationMs),
+          sort: (request) => request.DurationMs,
+          cell: (request) => duration(request.DurationMs),
         },
-        { title: "Caller", cell: (each) => each.Caller },
+        { title: "Caller", cell: (request) => request.Caller },
       ]}
     />
   );
 }
 
+/** Lists log lines as they are written, and lets the user change the log level of this node. */
 export function Logs() {
   type Line = Record<string, Json> & { ts: string; level: string; src: string; msg: string };
   const { node, level } = route.value.given;
@@ -190,16 +192,16 @@ export function Logs() {
     <Feed<Line>
       label="Log lines"
       path={path}
-      timeOf={(each) => each.ts}
+      timeOf={(line) => line.ts}
       controls={controls}
       empty={(page) => `The node writes lines from the level ${page.Level}.`}
       columns={[
-        { title: "Time", cell: (each) => <Clock utc={each.ts} /> },
+        { title: "Time", cell: (line) => <Clock utc={line.ts} /> },
         {
           title: "Level",
-          cell: (each) => <Badge text={each.level} isBad={!LEVELS.slice(0, 3).includes(each.level)} isPlain />,
+          cell: (line) => <Badge text={line.level} isBad={!LEVELS.slice(0, 3).includes(line.level)} isPlain />,
         },
-        { title: "Source", cell: (each) => each.src },
+        { title: "Source", cell: (line) => line.src },
         { title: "Message", kind: "wrap", cell: message },
       ]}
     />

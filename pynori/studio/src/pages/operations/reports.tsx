@@ -7,9 +7,11 @@ import { link, route } from "../../route";
 import { databasePath, pathOf, useAnswer } from "../../server";
 import { Badge, Loaded, NodeChoice, numberColumn, POLL_MS, post, seconds } from "./shared";
 
+/** Requests a monitoring report of the node that the URL names, or of this node. */
 export const useReport = <Value,>(name: string, everyMs?: number) =>
   useAnswer<Value>({ path: pathOf(`admin/monitoring/${name}`, { node: route.value.given.node }) }, everyMs);
 
+/** Lists the queries that are running on all nodes, the longest first, and lets the user cancel them. */
 export function RunningQueries({ database }: { database?: string }) {
   type Query = { Database: string; Id: number; Index: string; DurationMs: number; IsStreaming: boolean; Query: string };
   const answer = useAnswer<{ Nodes: { Tag: string; Error?: string; Queries?: Query[] }[] }>(
@@ -27,34 +29,34 @@ export function RunningQueries({ database }: { database?: string }) {
           {nodes.map((node) => node.Error && <p class="error">{node.Error}</p>)}
           <List
             label="Running queries"
-            keyOf={(each) => `${each.node} ${each.Database} ${each.Id}`}
+            keyOf={(query) => `${query.node} ${query.Database} ${query.Id}`}
             rows={nodes
-              .flatMap(({ Tag: node, Queries: own = [] }) => own.map((each) => ({ node, ...each })))
+              .flatMap(({ Tag: node, Queries: own = [] }) => own.map((query) => ({ node, ...query })))
               .toSorted((one, other) => other.DurationMs - one.DurationMs)}
             columns={[
               {
                 title: "Query",
                 kind: "wrap",
-                cell: (each) => (
+                cell: (query) => (
                   <>
-                    <code>{each.Query}</code>
+                    <code>{query.Query}</code>
                     <small>
-                      {each.Database} · {each.Index}
-                      {each.IsStreaming && " · streaming"}
+                      {query.Database} · {query.Index}
+                      {query.IsStreaming && " · streaming"}
                     </small>
                   </>
                 ),
               },
-              { title: "Node", cell: (each) => each.node },
+              { title: "Node", cell: (query) => query.node },
               numberColumn("Running for", "DurationMs", duration),
               {
                 title: "Actions",
                 kind: "actions",
-                cell: (each) => (
+                cell: (query) => (
                   <Action<{ WasRunning: boolean }>
                     label="Cancel"
                     kind="danger"
-                    call={cancel(each)}
+                    call={cancel(query)}
                     done="The query was cancelled."
                     check={(told) => !told.WasRunning && "The query had already ended."}
                   />
@@ -72,6 +74,7 @@ export function RunningQueries({ database }: { database?: string }) {
   );
 }
 
+/** Shows what the recent batches of each index have cost on one node. */
 export function Indexing() {
   type Index = Record<"Database" | "Name", string> &
     Record<"Errors" | "Documents" | "DurationMs" | "MsPerDocument" | "LongestBatchMs" | "LagSeconds", number> & {
@@ -92,18 +95,18 @@ export function Indexing() {
               {
                 title: "Index",
                 kind: "wrap",
-                cell: (each) => (
+                cell: (index) => (
                   <>
-                    <a href={link("databases/indexes", { database: each.Database, name: each.Name })}>{each.Name}</a>
-                    <small>{each.Database}</small>
+                    <a href={link("databases/indexes", { database: index.Database, name: index.Name })}>{index.Name}</a>
+                    <small>{index.Database}</small>
                   </>
                 ),
               },
               {
                 title: "State",
-                cell: (each) =>
-                  each.IsStale ? (
-                    <Badge text={`${seconds(each.LagSeconds)} behind`} isBad />
+                cell: (index) =>
+                  index.IsStale ? (
+                    <Badge text={`${seconds(index.LagSeconds)} behind`} isBad />
                   ) : (
                     <Badge text="up to date" />
                   ),
@@ -125,6 +128,7 @@ export function Indexing() {
   );
 }
 
+/** Lists the threads of one node with their CPU time and stacks. */
 export function Threads() {
   type Thread = { Id: number; Name: string; State: string; CpuSeconds: number; Stack: string[] };
   return (
@@ -138,19 +142,19 @@ export function Threads() {
           <List
             label="Threads"
             rows={threads}
-            keyOf={(each) => each.Id}
+            keyOf={(thread) => thread.Id}
             columns={[
               {
                 title: "Thread",
-                sort: (each) => each.Name,
-                cell: (each) => (
+                sort: (thread) => thread.Name,
+                cell: (thread) => (
                   <>
-                    {each.Name}
-                    <small>{each.Id}</small>
+                    {thread.Name}
+                    <small>{thread.Id}</small>
                   </>
                 ),
               },
-              { title: "State", cell: (each) => each.State },
+              { title: "State", cell: (thread) => thread.State },
               numberColumn("CPU time", "CpuSeconds", seconds),
               {
                 title: "Stack",
@@ -171,6 +175,7 @@ export function Threads() {
   );
 }
 
+/** Shows the latency of one node's disk operations, and the storage statistics of its loaded databases. */
 export function Storage() {
   type Times = Record<"Count" | "MeanMs" | "P50Ms" | "P99Ms", number>;
   type Usage = { Name: string } & Record<
@@ -189,9 +194,9 @@ export function Storage() {
           <>
             <List
               label="Disk operations"
-              rows={Object.entries(times).map(([name, each]) => ({ name, ...each }))}
+              rows={Object.entries(times).map(([name, latency]) => ({ name, ...latency }))}
               columns={[
-                { title: "Disk operation", cell: (each) => titles[each.name] ?? each.name },
+                { title: "Disk operation", cell: (operation) => titles[operation.name] ?? operation.name },
                 numberColumn("Count", "Count", count),
                 numberColumn("Mean", "MeanMs", duration),
                 numberColumn("Median", "P50Ms", duration),
@@ -204,9 +209,9 @@ export function Storage() {
               columns={[
                 {
                   title: "Database",
-                  sort: (each) => each.Name,
-                  cell: (each) => (
-                    <a href={link("databases/activity", { database: each.Name, view: "Storage" })}>{each.Name}</a>
+                  sort: (usage) => usage.Name,
+                  cell: (usage) => (
+                    <a href={link("databases/activity", { database: usage.Name, view: "Storage" })}>{usage.Name}</a>
                   ),
                 },
                 numberColumn("Size", "SizeBytes", size),

@@ -67,17 +67,17 @@ export const seconds = (value: number) => duration(value * 1_000);
 export const splitList = (text: string) =>
   text
     .split(/[\n,]/)
-    .map((each) => each.trim())
+    .map((item) => item.trim())
     .filter(Boolean);
 
-/** People also paste the address of a node's Studio, or leave out the scheme. */
+/** Turns typed text into a node's URL. Users also paste the address of its Studio, or leave out the scheme. */
 export const addressOf = (typed: string) =>
   typed
     .trim()
     .replace(/^(?!\w+:\/\/)/, `${location.protocol}//`)
     .replace(/\/studio(\/.*)?$/, "");
 
-/** The number in a field, or null if it is empty. */
+/** Parses a whole number from a form field, and returns null if it is empty. An error names the field by `label`. */
 export function parseCount(label: string, text: string): number | null {
   if (!text.trim()) return null;
   if (!/^\d{1,15}$/.test(text.trim())) throw new Error(`${label} must be a whole number, got '${text}'.`);
@@ -99,7 +99,10 @@ const UNIT_SECONDS: Record<string, number> = {
   week: 604_800,
 };
 
-/** "14d", "90 min" or the server's own form "14.00:00:00", as the server reads it; null if the field is empty. */
+/**
+ * Converts a duration such as "14d" or "90 min" to the server's form, as in "14.00:00:00", which it also accepts. It
+ * returns null if the field is empty.
+ */
 export function parseTimespan(label: string, given: string): string | null {
   const text = given.trim();
   if (!text || /^(\d+\.)?\d\d:\d\d:\d\d(\.\d+)?$/.test(text)) return text || null;
@@ -114,11 +117,12 @@ export function parseTimespan(label: string, given: string): string | null {
 export function formatTimespan(given?: string | null): string {
   const [, days = "0", ...rest] = /^(?:(\d+)\.)?(\d\d):(\d\d):(\d\d)(?:\.0+)?$/.exec(given ?? "") ?? [];
   if (!rest.length) return given ?? "";
-  const total = Number(days) * 86_400 + rest.reduce((sum, each) => sum * 60 + Number(each), 0);
-  const unit = ["d", "h", "m", "s"].find((each) => total % UNIT_SECONDS[each] === 0)!;
+  const total = Number(days) * 86_400 + rest.reduce((sum, part) => sum * 60 + Number(part), 0);
+  const unit = ["d", "h", "m", "s"].find((candidate) => total % UNIT_SECONDS[candidate] === 0)!;
   return total ? `${total / UNIT_SECONDS[unit]}${unit}` : "";
 }
 
+/** Draws `children` with the value of a response. Until there is one, it shows "Loading" or the error. */
 export function Loaded<Value>({
   answer,
   children,
@@ -146,6 +150,7 @@ export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
   );
 }
 
+/** Shows a timestamp relative to now, as in "5 min ago" or "in 2 h". */
 export function Ago({ utc }: { utc?: string | null }) {
   if (!utc) return <span class="quiet">never</span>;
   const ms = Date.now() - dateOf(utc).getTime();
@@ -163,7 +168,7 @@ export const Clock = ({ utc }: { utc: string }) => (
   </time>
 );
 
-/** A field whose value is an argument of the address. */
+/** Shows a field whose value is kept in the URL under `name`. `otherwise` is its default. */
 export function Argument({
   name,
   otherwise = "",
@@ -184,12 +189,13 @@ export function Argument({
   );
 }
 
-/** Undefined until they are known. */
+/** Returns the sorted tags of the cluster's nodes, or undefined until they are loaded. */
 export function useNodeTags(): string[] | undefined {
   const nodes = useTopology().value?.Topology.AllNodes;
   return nodes && Object.keys(nodes).toSorted();
 }
 
+/** Lets the user choose a node, which is kept in the URL. It is hidden in a cluster of one node. */
 export function NodeChoice({ offersAll }: { offersAll?: boolean }) {
   const tags = useNodeTags() ?? [];
   return tags.length > 1 ? (
@@ -210,16 +216,19 @@ export const numberColumn = <Name extends string>(title: string, name: Name, for
   cell: (row: Record<Name, number>) => (row[name] == null ? "–" : format(row[name])),
 });
 
-/** The value of a checkbox among fields. */
+/** Returns the properties that make a field a checkbox with this state. */
 export const checkbox = (isOn?: unknown) => ({ type: "checkbox", value: isOn ? "true" : "" });
 
-/** The rows that contain the address's `filter`. */
+/** Returns the rows whose text contains the URL's `filter` argument, case-insensitively. */
 export function filtered<Row>(rows: readonly Row[], textOf: (row: Row) => string): Row[] {
   const wanted = route.value.given.filter?.toLowerCase() ?? "";
   return rows.filter((row) => textOf(row).toLowerCase().includes(wanted));
 }
 
-/** Opens the Studio of a node in a new tab. Its address comes from the cluster, so only HTTP is linked. This node may be behind a proxy. */
+/**
+ * Opens the Studio of a node in a new tab. The URL comes from the cluster, so only HTTP and HTTPS are linked. The link
+ * to this node is relative, because the browser may reach it through a proxy.
+ */
 export function NodeLink({
   tag,
   url,

@@ -15,16 +15,18 @@ interface PastQuery {
   isKept?: boolean;
 }
 
+/** Returns the remembered queries of a database, those with a star first. */
 export const historyOf = (database: string) =>
   recall<PastQuery[]>(`queries/${database}`, []).toSorted((one, other) => Number(!one.isKept) - Number(!other.isKept));
 
+/** Remembers a query as the newest one. Of the queries without a star, only the last HISTORY_MAX are kept. */
 export function addToHistory(database: string, query: string, parameters: string): void {
   const all = historyOf(database);
-  const same = all.find((each) => each.query === query && each.parameters === parameters);
-  const next = [{ ...same, query, parameters, time: new Date().toISOString() }, ...all.filter((each) => each !== same)];
+  const same = all.find((past) => past.query === query && past.parameters === parameters);
+  const next = [{ ...same, query, parameters, time: new Date().toISOString() }, ...all.filter((past) => past !== same)];
   remember(`queries/${database}`, [
-    ...next.filter((each) => each.isKept),
-    ...next.filter((each) => !each.isKept).slice(0, HISTORY_MAX),
+    ...next.filter((past) => past.isKept),
+    ...next.filter((past) => !past.isKept).slice(0, HISTORY_MAX),
   ]);
 }
 
@@ -63,7 +65,7 @@ export function History({ database }: { database: string }) {
             rows={rows}
             columns={[
               { title: "Query", kind: "wrap", cell: (past) => <PastQueryLink past={past} onClick={close} /> },
-              { title: "Last run", cell: (each) => <Moment utc={each.time} /> },
+              { title: "Last run", cell: (past) => <Moment utc={past.time} /> },
               { title: "Keep", kind: "actions", cell: star },
             ]}
           >

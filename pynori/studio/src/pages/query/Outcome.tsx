@@ -16,17 +16,20 @@ import { Bars, flattened, ResultChart } from "./pictures";
 import { isNarrowed, isReshaped, patchOf, sourceOf, withoutIncludes, withTimings, withUpdate } from "./rql";
 
 const EXTRAS = ["Includes", "Highlightings", "Explanations"] as const;
+/** How long a patch or deletion waits for a stale index. */
 const STALE_WAIT = "00:00:15";
 
 const ResultMap = lazy(async () => (await import("./map")).ResultMap);
 
+/** A query as the user has submitted it. */
 export interface Asked {
   database: string;
   query: string;
-  /** As they were typed, so that their numbers keep all digits. */
+  /** The parameters as the JSON text that was typed, so that their numbers keep all digits. */
   parameters: string;
 }
 
+/** The server's response to a query. */
 export interface Found extends Record<(typeof EXTRAS)[number], Json> {
   Results: JsonObject[];
   TotalResults: number;
@@ -40,21 +43,27 @@ interface Span {
   Timings: Record<string, Span> | null;
 }
 
+/** Writes the JSON body of a query request. `rest` has further members, each after a comma. */
 const bodyOf = ({ query, parameters }: Asked, rest = "") =>
   `{"Query": ${JSON.stringify(query)}, "QueryParameters": ${parameters}${rest}}`;
 
-/** The results that the server skips. Start would not count from a query's own `limit`; then a page asks for all up to its end. */
+/**
+ * Returns how many results the server is asked to skip. `Start` would not count from a query's own `limit`, so such a
+ * query skips none: it fetches everything up to the end of the page, and the browser drops the rest.
+ */
 const skippedOf = (query: string) => (isNarrowed(query) ? 0 : paging().start);
 
-/** The call that reads. For a patch, it finds the documents that would be patched. */
+/** Builds the request for the current page of results. For a patch, it only finds the documents to be patched. */
 export function callOf(asked: Asked): Call {
   const { start, size } = paging();
   const skipped = skippedOf(asked.query);
-  const page = `${skipped ? `, "Start": ${skipped}` : ""}, "PageSize": ${start - skipped + size + 1}`; // one more tells of a next page
+  // One result more than the page holds tells whether there is a next page.
+  const page = `${skipped ? `, "Start": ${skipped}` : ""}, "PageSize": ${start - skipped + size + 1}`;
   const body = bodyOf({ ...asked, query: patchOf(asked.query)?.finder ?? asked.query }, page);
   return { path: databasePath(asked.database, "queries"), body, as: "exact" };
 }
 
+/** Shows which index the query uses and why, and runs the query again to show the time of each stage. */
 function Plan({ asked }: { asked: Asked }) {
   const path = databasePath(asked.database, "queries", { debug: "explain" });
   const plan = useAnswer<{ Results: { Index: string; Reason: string }[] }>(
@@ -66,8 +75,8 @@ function Plan({ asked }: { asked: Asked }) {
   });
   const bars = (name: string, span: Span, prefix = ""): Parameters<typeof Bars>[0]["bars"] => [
     { name, value: span.DurationInMs, text: `${span.DurationInMs.toFixed(2)} ms` },
-    ...Object.entries(span.Timings ?? {}).flatMap(([inner, each]) =>
-      bars(prefix + inner, each, `${prefix}${inner} › `),
+    ...Object.entries(span.Timings ?? {}).flatMap(([inner, stage]) =>
+      bars(prefix + inner, stage, `${prefix}${inner} › `),
     ),
   ];
   return (
@@ -99,6 +108,7 @@ function Entries({ asked }: { asked: Asked }) {
   );
 }
 
+/** Says that nothing matches, with the likely reason. */
 function NoMatch({ query }: { query: string }) {
   const { name = "", isIndex } = sourceOf(query);
   const known = useContext(KnownCollections);
@@ -106,7 +116,7 @@ function NoMatch({ query }: { query: string }) {
     known &&
     !isIndex &&
     name !== "@all_docs" &&
-    !Object.keys(known.Collections).some((each) => each.toLowerCase() === name.toLowerCase());
+    !Object.keys(known.Collections).some((collection) => collection.toLowerCase() === name.toLowerCase());
   return (
     <Empty title="Nothing matches">
       <p>{isMissing ? `There is no collection ${name}.` : "Check the field names: they are case-sensitive."}</p>
@@ -128,16 +138,16 @@ function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: stri
   const text = (document?: Json) => (document ? editable(stringify(document)) : "");
   const lines = [
     ...(Debug?.Info ?? []),
-    ...(Debug?.Actions.PutDocument.map((each) => `It would store ${each.Id}.`) ?? []),
-    ...(Debug?.Actions.DeleteDocument.map((each) => `It would delete ${each}.`) ?? []),
+    ...(Debug?.Actions.PutDocument.map((stored) => `It would store ${stored.Id}.`) ?? []),
+    ...(Debug?.Actions.DeleteDocument.map((deletedId) => `It would delete ${deletedId}.`) ?? []),
   ];
   return (
     <>
       <label class="bar">
         Tried on{" "}
         <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>
-          {ids.map((each) => (
-            <option value={each}>{each}</option>
+          {ids.map((optionId) => (
+            <option value={optionId}>{optionId}</option>
           ))}
         </select>
       </label>
@@ -181,6 +191,10 @@ function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   );
 }
 
+/**
+ * Shows the button that runs a patch, or deletes what a query finds. `hit` says how many documents that affects, as in
+ * "at most 5 documents".
+ */
 function Changes({
   asked,
   hit,
@@ -214,15 +228,18 @@ function Changes({
   );
 }
 
+/** Shows a page of results in the chosen view, with a summary and the buttons to export, patch or delete them. */
 export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
   const [started, setStarted] = useState<Started & { label: string }>();
   const { database, query, parameters } = asked;
   const { start, size } = paging();
   const patch = patchOf(query);
+  // This is the position in the response at which the page begins.
   const first = start - skippedOf(query);
   const rows = useMemo(() => found.Results.slice(first, first + size), [found, first, size]);
   const flat = useMemo(() => flattened(rows), [rows]);
   const hasMore = found.Results.length > first + size;
+  // If the response has all results from the first one on, they are counted. Otherwise the server's total is used.
   const total = hasMore || first < start ? Math.max(found.TotalResults, start + rows.length) : found.Results.length;
   // An index that is catching up has not seen all documents, and a patch waits for it.
   const hit = `${hasMore && isNarrowed(query) ? "at most " : found.IsStale ? "so far " : ""}${counted(total, "document")}`;

@@ -16,6 +16,7 @@ const EXAMPLES_MAX = 3;
 const PAST_SHOWN = 5;
 const TYPING_PAUSE_MS = 500;
 
+/** Returns an error message unless the parameters are a JSON object. */
 function problemWith(parameters: string): string | undefined {
   try {
     if (!isObject(JSON.parse(parameters))) return 'The parameters must be an object, such as {"least": 10}.';
@@ -24,6 +25,7 @@ function problemWith(parameters: string): string | undefined {
   }
 }
 
+/** Suggests queries while there is none: earlier ones, and one for each of the largest collections. */
 function Examples({ database }: { database: string }) {
   const largest = Object.entries(useContext(KnownCollections)?.Collections ?? {}).sort(
     ([, one], [, other]) => other - one,
@@ -32,13 +34,13 @@ function Examples({ database }: { database: string }) {
   const queries = [...largest.slice(0, EXAMPLES_MAX).map(([name]) => queryOf(name)), `${queryOf()} limit 10`];
   return (
     <Empty title="Write a query, or start with one of these">
-      {past.map((each) => (
+      {past.map((pastQuery) => (
         <p>
-          <PastQueryLink past={each} />
+          <PastQueryLink past={pastQuery} />
         </p>
       ))}
       {queries
-        .filter((query) => !past.some((each) => each.query === query))
+        .filter((query) => !past.some((pastQuery) => pastQuery.query === query))
         .map((query) => (
           <p>
             <a href={linkWith({ query })}>
@@ -54,7 +56,10 @@ function Examples({ database }: { database: string }) {
   );
 }
 
-/** The syntax error of a text, once typing pauses. A text that merely is not finished has none. */
+/**
+ * Asks the server for the syntax error of a query once typing pauses. An error at the very end is ignored, because the
+ * query is merely unfinished.
+ */
 function useSyntaxMark(database: string, text: string): Mark | undefined {
   const [found, setFound] = useState<{ text: string; mark?: Mark }>();
   useEffect(() => {
@@ -80,13 +85,14 @@ interface FormProps {
   database: string;
   query: string;
   parameters: string;
-  /** Of the last run. */
+  /** The error of the last run. */
   error?: string;
   isRunning: boolean;
   onRun: () => void;
   onCancel: () => void;
 }
 
+/** Shows the editor of the query and its parameters. Running it puts both into the URL. */
 function QueryForm({ database, query, parameters, error, isRunning, onRun, onCancel }: FormProps) {
   const [draft, setDraft] = useState({ query, parameters });
   useLayoutEffect(() => setDraft({ query, parameters }), [query, parameters]);
@@ -142,6 +148,7 @@ function QueryForm({ database, query, parameters, error, isRunning, onRun, onCan
   );
 }
 
+/** Runs the query in the URL and shows its results. */
 export function Query({ database }: { database: string }) {
   const { query = "", parameters = "" } = route.value.given;
   const asked = { database, query, parameters: parameters.trim() || "{}" };
@@ -149,6 +156,7 @@ export function Query({ database }: { database: string }) {
   const call = query.trim() && !error ? callOf(asked) : undefined;
   /** `over` is the response that was shown when this run began. */
   const [run, setRun] = useState<{ over?: Answer<Found>; cancelled?: unknown }>({});
+  // `cancelled` is the body of the request that the user cancelled. Withdrawing the call aborts that request.
   const isCancelled = call && run.cancelled === call.body;
   const answer = useAnswer<Found>(isCancelled ? undefined : call, undefined, run);
   const isRunning = Boolean(call) && !isCancelled && (answer === run.over || !(answer.value || answer.error));

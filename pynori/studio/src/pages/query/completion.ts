@@ -26,6 +26,7 @@ const WORDS: Completion[] = [
   ...FUNCTIONS.map((label) => ({ label, apply: `${label}(`, detail: "function", boost: -1 })),
 ];
 
+/** Returns the source of completions for the RQL editor. It fetches the fields of each collection or index once. */
 export function completion(database: string, collections: string[]): CompletionSource {
   const known = new Map<string, Promise<Completion[]>>();
   const indexes = async () =>
@@ -33,7 +34,7 @@ export function completion(database: string, collections: string[]): CompletionS
       ?.Results ?? [];
 
   async function fields(name: string, isIndex?: boolean): Promise<Completion[]> {
-    if (isIndex && !(await indexes()).some((each) => each.toLowerCase() === name.toLowerCase())) return [];
+    if (isIndex && !(await indexes()).some((indexName) => indexName.toLowerCase() === name.toLowerCase())) return [];
     const call = isIndex
       ? {
           path: databasePath(database, "queries", { debug: "entries" }),
@@ -55,6 +56,7 @@ export function completion(database: string, collections: string[]): CompletionS
   return async (context) => {
     const word = context.matchBefore(/[\p{L}\w.@/[\]]*/u)!;
     const before = context.state.sliceDoc(0, word.from);
+    // Directly after `from` or `from index`, offer the names of collections or indexes.
     const [, index, quote] = /\bfrom\s+(index\s+)?(['"]?)$/i.exec(before) ?? [];
     if (quote !== undefined) {
       const names = !index ? [...collections, "@all_docs"] : await indexes();
@@ -65,13 +67,15 @@ export function completion(database: string, collections: string[]): CompletionS
       const options = names.map((label) => ({ label, apply: asTyped(label) }));
       return { from: word.from, options: index || quote ? options : [...options, { label: "index", boost: -1 }] };
     }
+    // Offer nothing within a string, a parameter or a number. An odd number of quotes means an open string.
     const isInString = (before.replace(/\\./g, "").match(/'/g)?.length ?? 0) % 2;
     if (isInString || before.endsWith("$") || /^\d/.test(word.text) || (!word.text && !context.explicit)) return null;
     const { name, isIndex, alias } = sourceOf(context.state.doc.toString());
     const key = `${isIndex} ${name}`;
     if (name && !known.has(key)) known.set(key, fields(name, isIndex));
     const options = (await known.get(key)) ?? [];
-    const owner = [alias, "this"].find((each) => each && word.text.startsWith(`${each}.`));
+    // After "alias." or "this.", offer only fields.
+    const owner = [alias, "this"].find((prefix) => prefix && word.text.startsWith(`${prefix}.`));
     return owner
       ? { from: word.from + owner.length + 1, options }
       : { from: word.from, options: [...options, ...WORDS] };

@@ -18,7 +18,7 @@ type Location = [longitude: number, latitude: number];
 function locationOf(value: Json): Location | undefined {
   let pair: (Json | undefined)[] = typeof value === "string" ? (POINT.exec(value)?.slice(1) ?? []) : [];
   if (isObject(value)) {
-    const named = (name: RegExp) => Object.entries(value).find(([each]) => name.test(each))?.[1];
+    const named = (name: RegExp) => Object.entries(value).find(([key]) => name.test(key))?.[1];
     pair =
       value.type === "Point" && Array.isArray(value.coordinates)
         ? value.coordinates
@@ -47,7 +47,7 @@ function land(): string {
     });
   });
   const rings = world.objects.countries.geometries.flatMap(
-    (each) => (each.type === "Polygon" ? each.arcs : each.arcs.flat()) as number[][],
+    (country) => (country.type === "Polygon" ? country.arcs : country.arcs.flat()) as number[][],
   );
   return rings
     .map((ring) => {
@@ -70,6 +70,7 @@ interface View {
   scale: number;
 }
 
+/** Draws the points over the countries and a grid. The view fits all points until the user pans or zooms. */
 function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
   const svg = useRef<SVGSVGElement>(null);
   const [[width, height], setSize] = useState([0, 0]);
@@ -87,7 +88,8 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
   // The length of a degree of longitude relative to one of latitude, at the middle latitude of the points.
   const narrowing = Math.max(0.3, Math.cos(((south + north) * Math.PI) / 360));
   const bounded = (scale: number) => Math.min(SCALE_MAX, Math.max(SCALE_MIN, scale));
-  const extent = (degrees: number) => (north > south || east > west ? degrees : 10); // one place is shown with its surroundings
+  // If all points are at one location, the map shows 10 degrees around it.
+  const extent = (degrees: number) => (north > south || east > west ? degrees : 10);
   const fit = Math.min(
     (height - 2 * MARGIN) / extent(north - south),
     (width - 2 * MARGIN) / narrowing / extent(east - west),
@@ -120,12 +122,13 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
       pan(step[0], step[1]);
     }
   }
+  // Use the finest grid whose lines are more than 70 pixels apart.
   const step = GRID_STEPS.find((step) => step * across > 70) ?? 90;
   // The degrees of the grid lines: the one nearest to `middle` and 15 on each side, as far as they are within `limit`.
   const lines = (middle: number, limit: number) =>
     Array.from({ length: 31 }, (_, index) =>
       Number(((Math.round(middle / step) + index - 15) * step).toFixed(4)),
-    ).filter((each) => Math.abs(each) <= limit);
+    ).filter((degrees) => Math.abs(degrees) <= limit);
   return (
     <section class="map" tabIndex={0} aria-label={`Map of ${counted(points.length, "location")}`} onKeyDown={onKeyDown}>
       {/* biome-ignore lint/a11y/noSvgWithoutTitle: the section has the label, and a title would show as a tooltip everywhere */}
@@ -141,19 +144,19 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
             transform={`translate(${xOf(0)} ${yOf(0)}) scale(${across} ${-view.scale})`}
           />
         )}
-        {lines(view.y, 90).map((each) => (
+        {lines(view.y, 90).map((latitude) => (
           <>
-            <path d={`M0 ${yOf(each)}H${width}`} />
-            <text x={4} y={yOf(each) - 4}>
-              {Math.abs(each)}° {each < 0 ? "S" : "N"}
+            <path d={`M0 ${yOf(latitude)}H${width}`} />
+            <text x={4} y={yOf(latitude) - 4}>
+              {Math.abs(latitude)}° {latitude < 0 ? "S" : "N"}
             </text>
           </>
         ))}
-        {lines(view.x, 180).map((each) => (
+        {lines(view.x, 180).map((longitude) => (
           <>
-            <path d={`M${xOf(each)} 0V${height}`} />
-            <text x={xOf(each) + 4} y={height - 5}>
-              {Math.abs(each)}° {each < 0 ? "W" : "E"}
+            <path d={`M${xOf(longitude)} 0V${height}`} />
+            <text x={xOf(longitude) + 4} y={height - 5}>
+              {Math.abs(longitude)}° {longitude < 0 ? "W" : "E"}
             </text>
           </>
         ))}
@@ -188,6 +191,7 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
   );
 }
 
+/** Shows a map of those results that have a location. */
 export function ResultMap({ results }: { results: JsonObject[] }) {
   const points = results.flatMap((row) => [locationOf(row)].flatMap((at) => (at ? [{ at, row }] : [])));
   return points.length ? (

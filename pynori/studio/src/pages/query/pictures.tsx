@@ -11,6 +11,7 @@ const BARS_MAX = 200;
 
 const numberOf = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);
 
+/** Draws a horizontal bar for each value, scaled to the largest one. */
 export function Bars({ label, bars }: { label: string; bars: { name: string; value: number; text?: string }[] }) {
   const most = Math.max(Number.MIN_VALUE, ...bars.map((bar) => Math.abs(bar.value)));
   return (
@@ -28,11 +29,14 @@ export function Bars({ label, bars }: { label: string; bars: { name: string; val
   );
 }
 
-/** The rows of a facet or of a time series are within its result. */
+/**
+ * Unpacks the results of a facet or time series query, which hold their rows in an inner list, into one list of rows.
+ * Other results are returned as they are.
+ */
 export function flattened(rows: JsonObject[]): JsonObject[] {
   const innerOf = (row: JsonObject) => {
     const [list, keys] = "Name" in row ? [row.Values, ["Range"]] : [row.Results, ["From", "Timestamp"]];
-    const isInner = (each: Json) => isObject(each) && keys.some((key) => key in each);
+    const isInner = (item: Json) => isObject(item) && keys.some((key) => key in item);
     const isBare = Object.keys(row).every((name) =>
       [
         "Name",
@@ -61,19 +65,20 @@ export function flattened(rows: JsonObject[]): JsonObject[] {
   );
 }
 
-/** A time series with several values has a list in the place of each figure. */
+/** Splits each short list of numbers into numbered fields, since a time series with several values has such lists. */
 const spread = (row: JsonObject): JsonObject =>
   Object.fromEntries(
     Object.entries(row).flatMap(([name, value]) =>
       Array.isArray(value) && value.length < 10 && value.every(isNumber)
-        ? value.map((each, index) => [`${name} ${index + 1}`, each])
+        ? value.map((figure, index) => [`${name} ${index + 1}`, figure])
         : [[name, value]],
     ),
   );
 
+/** Charts a numeric field (y) by another field (x): as a line if x is a timestamp, and otherwise as bars. */
 export function ResultChart({ results }: { results: JsonObject[] }) {
   const rows = flattened(results).map(spread);
-  const fields = fieldsOf(rows).filter((each) => !each.path.includes("[]"));
+  const fields = fieldsOf(rows).filter((field) => !field.path.includes("[]"));
   const having = (type: string) => fields.filter((field) => field.types.has(type)).map((field) => field.path);
   const [numbers, times] = [having("number"), having("timestamp")];
   if (!numbers.length) {
@@ -85,6 +90,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
       </Empty>
     );
   }
+  // These are the choices for x. The first is the default, unless it is the only number, which y needs.
   const labels = [...times, ...having("string"), ...numbers, "@id"];
   const { given } = route.value;
   const x =
@@ -94,7 +100,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
   const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
   const timed = points
     .map(({ name, value }) => ({ time: +dateOf(name), value }))
-    .filter((each) => !Number.isNaN(each.time))
+    .filter((point) => !Number.isNaN(point.time))
     .sort((one, other) => one.time - other.time);
   return (
     <>
@@ -107,8 +113,8 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
         <div class="box">
           <Chart
             label={`${y} by ${x}`}
-            x={timed.map((each) => each.time)}
-            series={[{ label: y, values: timed.map((each) => each.value) }]}
+            x={timed.map((point) => point.time)}
+            series={[{ label: y, values: timed.map((point) => point.value) }]}
             height={260}
           />
         </div>

@@ -4,6 +4,7 @@ import type { Mark } from "../../jsonText";
 
 const STRING_OR_COMMENT = /'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|`(?:[^`\\]|\\.)*`?|\/\/[^\n]*|\/\*.*?\*\//gs;
 const QUOTED_NAME = /'(?:[^'\\]|\\.|'')*'|"(?:[^"\\]|\\.|"")*"/s.source;
+/** Matches the `from` clause. Its groups are the word "index", a quoted name, a bare name, and the next word. */
 const SOURCE = new RegExp(
   String.raw`^from\s+(index\s+)?(?:(${QUOTED_NAME})|([^\s(]+))(?:\s+(?:as\s+)?([\p{L}\w]+))?`,
   "isu",
@@ -54,6 +55,7 @@ export function patchOf(query: string): { finder: string; script: string } | und
   if (!update) return undefined;
   const end = update.index + update[0].length;
   const { alias } = sourceOf(query);
+  // A patch of one document has no clauses, so the alias, `load` and declared functions become part of the script.
   const load = /\bload\s.*/is.exec(shape.slice(0, update.index));
   const loads = [...(load?.[0] ?? "").matchAll(/([\w.[\]]+)\s+as\s+(\w+)/gi)].map(
     ([, path, name]) => `var ${name} = load(${path.replace(/\[\]$/, "")}); `,
@@ -65,13 +67,13 @@ export function patchOf(query: string): { finder: string; script: string } | und
   };
 }
 
-/** Whether its results are not simply the documents that it finds. */
+/** Tells whether a query projects or groups, so that its results are not simply the documents that it finds. */
 export const isReshaped = (query: string) => /\b(select|group\s+by)\b/i.test(outline(query));
 
-/** Whether it may return fewer documents than the server counts as found. */
+/** Tells whether a query has a limit, offset or filter, so that it may return fewer results than the server counts. */
 export const isNarrowed = (query: string) => /\b(limit|offset|filter)\b/i.test(outline(query));
 
-/** An export has only results, and refuses a query with includes. */
+/** Removes the `include` clause. An export has only results, and refuses a query with includes. */
 export function withoutIncludes(query: string): string {
   const shape = outline(query);
   const start = positionOf(INCLUDE, shape);
@@ -79,13 +81,14 @@ export function withoutIncludes(query: string): string {
   return query.slice(0, start) + query.slice(end);
 }
 
-/** The query as a patch that does nothing yet. */
+/** Turns a query into a patch with an empty `update` clause for the user to fill in. */
 export function withUpdate(given: string): string {
   const query = withoutIncludes(given);
   const end = positionOf(PAGING, outline(query));
   return `${query.slice(0, end).trimEnd()}\nupdate {\n  // For example: ${sourceOf(query).alias ?? "this"}.Seen = true\n}\n${query.slice(end)}`.trimEnd();
 }
 
+/** Adds `include timings()` to a query, unless it is there already. */
 export function withTimings(query: string): string {
   const shape = outline(query);
   const include = INCLUDE.exec(shape);
@@ -95,14 +98,16 @@ export function withTimings(query: string): string {
     : `${query}\ninclude timings()`;
 }
 
-/** The place that an error of the server names: by its line and column, or else by a name that it quotes. */
+/** Finds the part of the text that a server's error refers to: by its line and column, or else by a name it quotes. */
 export function locateError(query: string, error?: string): Mark | undefined {
   const [, line, column] = /line (\d+), column (\d+)/.exec(error ?? "") ?? [];
   const message = error?.split("\n")[0] ?? "";
   if (line) {
     const lines = query.split("\n");
     const before = [...(lines[Number(line) - 1] ?? "")].slice(0, Number(column) - 1).join(""); // the server counts code points
-    const from = lines.slice(0, Number(line) - 1).reduce((sum, each) => sum + each.length + 1, before.length);
+    const from = lines
+      .slice(0, Number(line) - 1)
+      .reduce((sum, earlierLine) => sum + earlierLine.length + 1, before.length);
     return { from, to: from + (/^[\p{L}\w]+/u.exec(query.slice(from))?.[0].length ?? 1), message };
   }
   for (const [, name] of message.matchAll(/'([^'\n]+)'/g)) {

@@ -33,7 +33,7 @@ function AlertRow({ alert }: { alert: Alert }) {
         {Text}
         <br />
         <span class="quiet">
-          {Advice.split("`").map((each, index) => (index % 2 ? <code>{each}</code> : each))} Since{" "}
+          {Advice.split("`").map((part, index) => (index % 2 ? <code>{part}</code> : part))} Since{" "}
           <Moment utc={Since} />.
         </span>
       </p>
@@ -49,6 +49,7 @@ function AlertRow({ alert }: { alert: Alert }) {
   );
 }
 
+/** Shows the first few alerts, and folds the others away. */
 function Attention({ alerts }: { alerts: Alert[] }) {
   if (!alerts.length) return null;
   const row = (alert: Alert) => <AlertRow key={alert.Id} alert={alert} />;
@@ -103,6 +104,7 @@ function Buttons({ database: { Name, Disabled, DocumentsCount, LockMode = "Unloc
   );
 }
 
+/** Shows one database with its state, size, last backup, nodes and actions. */
 function Card({ database, alerts }: { database: Database; alerts: number }) {
   const {
     Name,
@@ -171,8 +173,8 @@ function Cards({ databases, alerts }: { databases: Database[]; alerts: Alert[] }
       )}
       {shown.length ? (
         <ul class="cards databases">
-          {shown.map((each) => (
-            <Card key={each.Name} database={each} alerts={alertsOf(each)} />
+          {shown.map((database) => (
+            <Card key={database.Name} database={database} alerts={alertsOf(database)} />
           ))}
         </ul>
       ) : (

@@ -36,10 +36,14 @@ interface Imported {
   LeftOut: string[];
 }
 
+/**
+ * Shows what the dump contains. `isCut` means that only the beginning of the file was sent. An error is then not shown,
+ * since the cut itself may have caused it.
+ */
 function Previewed({ preview, isCut }: { preview: Preview; isCut: boolean }) {
   const collections = Object.entries(preview.Collections).sort(([, one], [, other]) => other.Count - one.Count);
   const [name, setName] = useState(collections[0]?.[0]);
-  const rows = collections.find(([each]) => each === name)?.[1].Documents ?? [];
+  const rows = collections.find(([collection]) => collection === name)?.[1].Documents ?? [];
   const parts = Object.entries(NOUNS).flatMap(([kind, noun]) =>
     preview.Counts[kind] ? [counted(preview.Counts[kind], noun)] : [],
   );
@@ -66,7 +70,7 @@ function Previewed({ preview, isCut }: { preview: Preview; isCut: boolean }) {
               label="Collection"
               value={name}
               onChange={setName}
-              options={collections.map(([each, { Count }]) => [each, `${each} (${count(Count)})`])}
+              options={collections.map(([collection, { Count }]) => [collection, `${collection} (${count(Count)})`])}
             />
           </div>
           <div class="fields" role="group" aria-label="Columns and types">
@@ -98,8 +102,8 @@ function Result({ imported: { Documents: documents, LeftOut: leftOut } }: { impo
         <section class="box" aria-label="Left out">
           <h2>Left out</h2>
           <ul>
-            {leftOut.map((each) => (
-              <li>{each}</li>
+            {leftOut.map((omission) => (
+              <li>{omission}</li>
             ))}
           </ul>
         </section>
@@ -108,6 +112,7 @@ function Result({ imported: { Documents: documents, LeftOut: leftOut } }: { impo
   );
 }
 
+/** Previews a dump, and imports it when the user asks. */
 export function DumpImport({ database, file }: { database: string; file: File }) {
   const [answer, setAnswer] = useState<Answer<Preview>>({});
   const [imported, setImported] = useState<Imported>();

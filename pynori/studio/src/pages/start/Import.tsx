@@ -9,7 +9,10 @@ import { TableImport } from "./TableImport";
 
 const DUMP_NAME = /\.ravendb(dump|-(full|incremental)-backup)$/i;
 
-/** A dump under another name is found out by its preview as a table. */
+/**
+ * Shows the import of a dump or of a table. A dump with an unusual name is first previewed as a table, and the server's
+ * error then reveals that it is a dump.
+ */
 function FileImport({ database, file }: { database: string; file: File }) {
   const [isDump, setDump] = useState(DUMP_NAME.test(file.name));
   return isDump ? (
@@ -20,6 +23,7 @@ function FileImport({ database, file }: { database: string; file: File }) {
 }
 
 export function Import({ database }: { database: string }) {
+  // `round` counts the choices of files, so that each new choice resets the preview.
   const [{ files, index, round }, setChosen] = useState({ files: droppedFiles.peek(), index: 0, round: 0 });
   useEffect(() => {
     droppedFiles.value = [];

@@ -46,6 +46,7 @@ interface Imported {
   RejectedRows: Rejection[];
 }
 
+/** Shows the server's notes and the rejected rows of a preview or of a finished import. */
 function Remarks({ of: { Notes, RejectedRows: rows }, onAdvice }: { of: Preview | Imported; onAdvice: OnAdvice }) {
   return (
     <>
@@ -84,6 +85,7 @@ function Remarks({ of: { Notes, RejectedRows: rows }, onAdvice }: { of: Preview 
   );
 }
 
+/** Shows the first rows and the type of each column. In a file with a header line, the user can change the types. */
 function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Values; onAdvice: OnAdvice }) {
   const { Kind, Encoding, Separator, Sheet, HeadingLine, Columns = {} } = preview.File;
   const facts = [Kind, Encoding, Separator && `separator: ${Separator}`, Sheet && `sheet ${Sheet}`];
@@ -126,12 +128,16 @@ function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Valu
   );
 }
 
-/** The preview for these options. `onExport` is called if the rows name their collections themselves. */
+/**
+ * Fetches the preview for the options in `path`, once typing pauses. If the beginning of the file mentions @collection,
+ * its rows name their own collections. The first run then calls `onExport`, which clears the options.
+ */
 function usePreview(path: string, file: File, onExport: () => void): Answer<Preview> {
   const [answer, setAnswer] = useState<Answer<Preview>>({});
   const isFirst = useRef(true);
   useEffect(() => {
     const controller = new AbortController();
+    // A large file is previewed from its beginning, except a ZIP archive or a workbook, which is only readable whole.
     const isCut = file.size > PREVIEW_SIZE_BYTES && !/\.(xlsx|xlsm|zip)$/i.test(file.name);
     const timer = setTimeout(
       async () => {
@@ -154,19 +160,20 @@ function usePreview(path: string, file: File, onExport: () => void): Answer<Prev
   return answer;
 }
 
+/** Shows the options and the preview of a file, and imports it. It calls `onDump` if the file is a RavenDB dump. */
 export function TableImport({ database, file, onDump }: { database: string; file: File; onDump: () => void }) {
   const [options, setOptions] = useState<Values>({ collection: nameForFile(file) });
   const [types, setTypes] = useState<Values>({});
   const [imported, setImported] = useState<Imported>();
   const form = useRef<HTMLDivElement>(null);
   const valuesOf = (name: string, text: string) =>
-    (LISTS.includes(name) ? text.split(";").map((each) => each.trim()) : [text]).filter(Boolean);
+    (LISTS.includes(name) ? text.split(";").map((item) => item.trim()) : [text]).filter(Boolean);
   const given = {
     name: file.name,
     ...Object.fromEntries(Object.entries(options).map(([name, text]) => [name, valuesOf(name, text)])),
     type: Object.entries(types)
       .filter(([, type]) => type)
-      .map((each) => each.join("=")),
+      .map((pair) => pair.join("=")),
   };
   const path = databasePath(database, "import", { ...given, "dry-run": true });
   const answer = usePreview(path, file, () => setOptions({}));
@@ -174,6 +181,7 @@ export function TableImport({ database, file, onDump }: { database: string; file
   useEffect(() => void (answer.error?.startsWith("this is a RavenDB dump") && onDump()), [answer]);
   useEffect(() => setImported(undefined), [path]);
 
+  /** Applies an option that the server has advised. Without a value, it moves the focus to the option's field. */
   const onAdvice: OnAdvice = (name, value) => {
     if (value === undefined) {
       form.current!.querySelector("details")!.open = true;

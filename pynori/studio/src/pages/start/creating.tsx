@@ -17,7 +17,7 @@ export const sampleCall = (database: string): Call => ({
   path: databasePath(database, "studio/sample-data", { own: true }),
 });
 
-/** The name of a file without its endings, as a name of a database or a collection. RavenDB's is "Dump of NAME DATE". */
+/** Derives a name for a database or collection from a file's name. RavenDB names dumps "Dump of NAME DATE". */
 export function nameForFile(file: File): string {
   const words = file.name
     .normalize()
@@ -27,18 +27,20 @@ export function nameForFile(file: File): string {
   return words.map((word) => word[0].toUpperCase() + word.slice(1)).join("");
 }
 
+/** Returns the name, with a number appended if it is taken. */
 function unused(name: string, taken: string[]): string {
-  const names = new Set(taken.map((each) => each.toLowerCase()));
+  const names = new Set(taken.map((takenName) => takenName.toLowerCase()));
   for (let number = 1; ; number++) {
     const candidate = number > 1 ? `${name}${number}` : name;
     if (!names.has(candidate.toLowerCase())) return candidate;
   }
 }
 
+/** Builds the request that creates a database. Ticked checkboxes named "node TAG" choose its nodes. */
 function creation({ name, copies = "1", ...rest }: Values): Call {
   const Members = Object.keys(rest)
-    .filter((each) => each.startsWith("node ") && rest[each])
-    .map((each) => each.slice(5));
+    .filter((field) => field.startsWith("node ") && rest[field])
+    .map((field) => field.slice(5));
   return {
     method: "PUT",
     path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
@@ -46,7 +48,10 @@ function creation({ name, copies = "1", ...rest }: Values): Call {
   };
 }
 
-/** The page goes on to fill this database, so it must be on this node. A node outside a cluster has no tag yet. */
+/**
+ * Builds the request that creates a database on this node, where the page goes on to fill it. A node outside a cluster
+ * has no tag yet, and then none is named.
+ */
 const creationHere = ({ name }: Values) =>
   creation({ name, [`node ${nodeTag.value}`]: /^\w+$/.test(nodeTag.value ?? "") ? "true" : "" });
 
@@ -79,6 +84,7 @@ export function CreateDatabase() {
   );
 }
 
+/** Shows the button that creates a database with the sample data and opens it. */
 export function LoadSample({ taken }: { taken: string[] }) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
   async function load() {
@@ -100,6 +106,7 @@ export function LoadSample({ taken }: { taken: string[] }) {
   );
 }
 
+/** Takes dropped files, asks for a new or existing database, and opens its import page with them. */
 export function DatabaseForFile({ taken }: { taken: string[] }) {
   const [files, setFiles] = useState<File[]>([]);
   function open(database: string) {

@@ -31,20 +31,22 @@ const NAMED: FieldSpec[] = [
   { name: "type", label: "Type" },
 ];
 const QUOTED = String.raw`'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"`;
-// What stands in quotes by itself comes from the file, and is passed over.
+// FLAG matches a flag such as --decimal and its value. It also matches quoted text that follows no flag, without
+// capturing it: such text comes from the file, and a flag within it must not become a button.
 const FLAG = new RegExp(
   String.raw`(?<!\S)(?:${QUOTED}|--([a-z-]+)(?:[ =](${QUOTED}|(?:point|comma|none|\d+)\b|\.(?= )|(?<==)\S+))?)`,
   "g",
 );
 
-/** Gets an option with the value that was advised, or without one if the reader has to choose it. */
+/** Receives an option and the advised value. The value is absent if the user has to choose it. */
 export type OnAdvice = (name: string, value?: string) => void;
 
+/** Shows a message of the server, with each known flag replaced by a button that applies it. */
 export function Advice({ text, onAdvice }: { text: string; onAdvice: OnAdvice }) {
   const parts = [];
   let end = 0;
   for (const { 0: whole, 1: name, 2: given, index } of text.matchAll(FLAG)) {
-    const option = NAMED.find((each) => each.name === name);
+    const option = NAMED.find((field) => field.name === name);
     if (!option) continue;
     const value = given?.replace(/^(['"])(.*)\1$/s, "$2").replace(/\\(['"\\])/g, "$1");
     const shown = option.options?.find((option) => option[0] === value && typeof option !== "string")?.[1] ?? value;

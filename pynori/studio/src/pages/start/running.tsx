@@ -6,7 +6,9 @@ import { Operation } from "../../parts/Operation";
 import { asCurl, ask, type Call, databasePath } from "../../server";
 
 export const PREVIEW_SIZE_BYTES = 16 * 2 ** 20; // only so much of a file is sent for a preview, if its beginning can be read alone
-const QUIET_MS = 500; // the server knows the operation once the upload has begun, and a small file is done by then
+// Progress is first requested after this delay, because the server knows the operation only once the upload has begun.
+// A small file is done by then.
+const QUIET_MS = 500;
 
 interface Props<Result> {
   database: string;

@@ -5,11 +5,12 @@ import { link, route } from "../../route";
 import type { Database } from "../../server";
 import { isTenant } from "../../session";
 
-/** A program that shows its own database gives no state. */
+/** Tells whether this node serves a database. An embedded database reports no state, and is always served. */
 export const isServed = ({ State = "online" }: Database) => ["online", "idle"].includes(State.toLowerCase());
 
 export const isRemote = (database: Database) => database.State.includes("not on this node");
 
+/** Returns the reason why the server did not enable or disable a database, if it gave one. */
 export const refusalOf = ({ Status }: { Status: { Reason?: string }[] }) => Status[0].Reason;
 
 export const Enable = ({ name }: { name: string }) => (
@@ -22,7 +23,7 @@ export const Enable = ({ name }: { name: string }) => (
   />
 );
 
-/** The nodes that have it. If this one is not among them, each is a link to `page` there. */
+/** Shows a badge for each node of a database. If this node is not among them, members link to `page` on their node. */
 export function Holders({ database, page }: { database: Database; page: string }) {
   const { Members = [], Promotables = [], Rehabs = [], Status = {} } = database.NodesTopology ?? {};
   const isSilent = (tag: string) => Status[tag]?.LastStatus === "NotResponding";
@@ -51,7 +52,7 @@ export function Holders({ database, page }: { database: Database; page: string }
   );
 }
 
-/** Stands in the place of a page that needs the database on this node. */
+/** Replaces a page whose database is missing, disabled, on other nodes or failed to open, and says which it is. */
 export function NotServed({ name, database }: { name: string; database?: Database }) {
   const { page, given } = route.value;
   return (

@@ -38,13 +38,17 @@ export const newBackup = (): Backup => ({
   RetentionPolicy: { MinimumBackupAgeToKeep: "14.00:00:00" },
 });
 
-/** What all schedules of backups and snapshots have. `made` gives the definition, or throws an Error. */
+/**
+ * Holds the draft of a backup or snapshot schedule, and returns the form `fields` that all of them share. `made`
+ * returns the definition to save, or throws an Error if the input is invalid.
+ */
 export function useBackup<Definition extends Backup>(
   first: Definition,
   options: { testPath: string; isEncrypted?: boolean; isOnlyFull?: boolean },
 ) {
   const policy = first.RetentionPolicy?.Disabled ? undefined : first.RetentionPolicy;
   const [draft, change] = useDraft<Backup>(first);
+  // The retention is held as typed text, and parsed only when the definition is saved.
   const [kept, keep] = useDraft({
     age: formatTimespan(policy?.MinimumBackupAgeToKeep),
     count: String(policy?.MinimumBackupCountToKeep || ""),
@@ -108,6 +112,7 @@ export function useBackup<Definition extends Backup>(
   return { draft, change, made, fields };
 }
 
+/** Returns the options of `DestinationFields` for a database. */
 function useTarget(database: string) {
   return {
     testPath: databasePath(database, "admin/backup/test"),
@@ -135,7 +140,7 @@ export function BackupEditor({ stored, ...props }: EditorProps<Backup>) {
   );
 }
 
-/** It needs no majority of the cluster. */
+/** Shows the dialog for a single backup on this node. Unlike saving a task, this needs no majority of the cluster. */
 export function BackupOnce({ database, onClose }: { database: string; onClose: () => void }) {
   const [draft, setDraft] = useState<Destinations & { BackupType: string }>({
     BackupType: "Backup",

@@ -24,8 +24,10 @@ interface SourceTable extends Named {
   Columns: { Name: string; SuggestedType: string }[];
 }
 
+/** Converts a name such as order_lines to OrderLines. */
 const pascal = (name: string) => name.replace(/(?:^|_)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 
+/** Proposes how a source table and its columns map to a collection and its fields. */
 const mappingOf = ({ SourceTableSchema, SourceTableName, PrimaryKeyColumns, Columns }: SourceTable) => ({
   CollectionName: pascal(SourceTableName),
   SourceTableSchema,
@@ -38,6 +40,7 @@ const mappingOf = ({ SourceTableSchema, SourceTableName, PrimaryKeyColumns, Colu
   })),
 });
 
+/** Parses the edited list of tables, or throws an Error that says what is wrong with it. */
 function tablesOf(text: string): Named[] {
   try {
     const found: unknown = JSON.parse(text);
@@ -110,17 +113,17 @@ export function CaptureEditor({ stored, ...props }: EditorProps<Common & { Table
                 label="Tables of the source"
                 rows={tables}
                 columns={[
-                  { title: "Table", cell: (each) => each.SourceTableName },
+                  { title: "Table", cell: (table) => table.SourceTableName },
                   {
                     title: "Columns",
                     kind: "wrap",
-                    cell: (each) => each.UnsupportedReason ?? each.Columns.map((column) => column.Name).join(", "),
+                    cell: (table) => table.UnsupportedReason ?? table.Columns.map((column) => column.Name).join(", "),
                   },
                   {
                     title: "Actions",
                     kind: "actions",
-                    cell: (each) => (
-                      <button type="button" disabled={Boolean(each.UnsupportedReason)} onClick={() => add(each)}>
+                    cell: (table) => (
+                      <button type="button" disabled={Boolean(table.UnsupportedReason)} onClick={() => add(table)}>
                         Add
                       </button>
                     ),

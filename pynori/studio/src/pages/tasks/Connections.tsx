@@ -24,14 +24,18 @@ export interface Connection {
   RabbitMqConnectionSettings?: { ConnectionString: string };
 }
 
+/** One kind of system that a connection string can point to, with its form. */
 interface Target {
   title: string;
   type: StringType;
+  /** Tells apart targets of the same type. The first target that matches, or has no such test, is taken. */
   matches?: (stored: Connection) => boolean;
   fields: (stored?: Connection) => FieldSpec[];
+  /** Converts the values of the form to the fields of the connection string. */
   made: (values: Values, stored?: Connection) => Partial<Connection>;
 }
 
+/** Returns the required field "address", which is the main field of most targets. */
 const one = (label: string, value: string | undefined, placeholder: string): FieldSpec => ({
   name: "address",
   label,
@@ -40,12 +44,15 @@ const one = (label: string, value: string | undefined, placeholder: string): Fie
   required: true,
 });
 
-/** A value that was not edited stays as it is stored, since it may have several lines. */
+/**
+ * Parses Kafka options from lines of name=value. A value that was not edited stays as it is stored, because it may have
+ * line breaks, which the form shows as \n.
+ */
 const optionsOf = (text: string, stored?: Connection) =>
   Object.fromEntries(
     text
       .split("\n")
-      .filter((each) => each.trim())
+      .filter((line) => line.trim())
       .map((line, index) => {
         const [, name, value] = /^\s*([^=\s]+)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
         if (!name) throw new Error(`Option ${index + 1} must have the form name=value.`);
@@ -139,16 +146,20 @@ const TARGETS: Target[] = [
 const targetOf = (stored: Connection) =>
   TARGETS.find((target) => target.type === stored.Type && (target.matches?.(stored) ?? true));
 
-/** Reading them is audited, so they are not polled. */
+/** Loads all connection strings of a database as one list. Reading them is audited, so they are not polled. */
 export function useConnections(database: string) {
   const answer = useAnswer<Record<string, Record<string, Connection>>>({
     path: databasePath(database, "admin/connection-strings"),
   });
   const listed = ([list, named]: [string, Record<string, Connection>]) =>
-    Object.values(named ?? {}).map((each) => ({ ...each, Type: list.replace("ConnectionStrings", "") as StringType }));
+    Object.values(named ?? {}).map((connection) => ({
+      ...connection,
+      Type: list.replace("ConnectionStrings", "") as StringType,
+    }));
   return { ...answer, value: answer.value && Object.entries(answer.value).flatMap(listed) };
 }
 
+/** Returns a button that tests a connection string from this node, and the element that shows the result. */
 export function useConnectionTest(database: string, connection: () => Partial<Connection> | undefined) {
   const { answer, button } = useTest<{ Success: boolean; Error?: string; Address?: string }>("Test connection", () => {
     if (!connection()) throw new Error("Choose a connection string first.");
@@ -183,6 +194,7 @@ function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Pro
   const targets = stored ? [targetOf(stored)!] : TARGETS.filter((target) => !type || target.type === type);
   const [title, setTitle] = useState(targets[0].title);
   const target = targets.find((target) => target.title === title)!;
+  // The form owns its values. They are copied here whenever it is drawn, for the test button.
   const typed = useRef<Values>({});
   const made = (values: Values) => ({
     ...stored,
@@ -193,7 +205,7 @@ function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Pro
   const test = useConnectionTest(database, () => made(typed.current));
   function save(values: Values) {
     const body = made(values);
-    if (!stored && all.some((each) => each.Type === body.Type && each.Name === body.Name))
+    if (!stored && all.some((connection) => connection.Type === body.Type && connection.Name === body.Name))
       throw new Error(`The connection string ${body.Name} already exists.`);
     return { method: "PUT", path: databasePath(database, "admin/connection-strings"), body };
   }
@@ -237,12 +249,13 @@ export function ConnectionButton(props: Props) {
 }
 
 export function Connections({ database }: { database: string }) {
-  const place = (each: Connection) =>
-    each.Database
-      ? `database ${each.Database} at ${each.TopologyDiscoveryUrls?.map((url) => url.replace(/\/\/.*@/, "//")).join(", ")}`
-      : (each.LocalSettings?.FolderPath ??
-        each.S3Settings?.BucketName ??
-        each.KafkaConnectionSettings?.BootstrapServers);
+  /** Describes where a connection string points to, without the credentials that a URL may contain. */
+  const place = (connection: Connection) =>
+    connection.Database
+      ? `database ${connection.Database} at ${connection.TopologyDiscoveryUrls?.map((url) => url.replace(/\/\/.*@/, "//")).join(", ")}`
+      : (connection.LocalSettings?.FolderPath ??
+        connection.S3Settings?.BucketName ??
+        connection.KafkaConnectionSettings?.BootstrapServers);
   return (
     <Loaded answer={useConnections(database)}>
       {(all) => (
@@ -250,29 +263,30 @@ export function Connections({ database }: { database: string }) {
           <List
             label="Connection strings"
             rows={all}
-            keyOf={(each) => `${each.Type} ${each.Name}`}
+            keyOf={(connection) => `${connection.Type} ${connection.Name}`}
             columns={[
-              { title: "Name", cell: (each) => each.Name },
+              { title: "Name", cell: (connection) => connection.Name },
               {
                 title: "Target",
                 kind: "wrap",
-                cell: (each) => [targetOf(each)?.title ?? each.Type, place(each)].filter(Boolean).join(", "),
+                cell: (connection) =>
+                  [targetOf(connection)?.title ?? connection.Type, place(connection)].filter(Boolean).join(", "),
               },
               {
                 title: "Actions",
                 kind: "actions",
-                cell: (each) => (
+                cell: (connection) => (
                   <>
-                    <ConnectionButton database={database} stored={each} all={all} />
+                    <ConnectionButton database={database} stored={connection} all={all} />
                     <Action
                       label="Delete"
                       kind="danger"
-                      title={`Delete the connection string ${each.Name}?`}
+                      title={`Delete the connection string ${connection.Name}?`}
                       call={{
                         method: "DELETE",
                         path: databasePath(database, "admin/connection-strings", {
-                          connectionString: each.Name,
-                          type: each.Type,
+                          connectionString: connection.Name,
+                          type: connection.Type,
                         }),
                       }}
                     />

@@ -28,11 +28,15 @@ interface Etl extends Common {
   RunFrequency?: string | null;
 }
 
-/** While it is edited, its collections are as they were typed. */
+/**
+ * A script in the editor. `typed` is its list of collections as text, and `isReset` asks to run it on all documents
+ * again.
+ */
 type Script = Transform & { typed: string; isReset?: boolean };
 
 type Tested = Record<string, Json> & { TransformationErrors: { Error: string }[] };
 
+/** Converts an edited script to the server's form. A script without collections applies to all documents. */
 const transformOf = ({ typed, isReset: _, ...script }: Script): Transform => ({
   ...script,
   Collections: splitList(typed),
@@ -53,11 +57,13 @@ interface ScriptProps {
   database: string;
   script: Script;
   isStored: boolean;
-  /** The path of the test, and the task with this script alone. */
+  /** Returns the route of the test, and the task with this script alone. */
   tested: (transform: Transform) => [string, object];
+  /** Changes the script or, without an argument, removes it. */
   set: (changed?: Partial<Script>) => void;
 }
 
+/** Edits one script and tests it on a document, by default one from its first collection. */
 function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) {
   const [id, setId] = useState("");
   const [name] = splitList(script.typed);
@@ -137,7 +143,7 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
   const { Transforms: scripts, SqlTables: tables } = draft;
   const EtlType = KINDS[type].stringType!;
   const BrokerType = useConnections(database).value?.find(
-    (each) => each.Type === "Queue" && each.Name === draft.ConnectionStringName,
+    (connection) => connection.Type === "Queue" && connection.Name === draft.ConnectionStringName,
   )?.BrokerType;
   const task = (Transforms: Transform[]) => ({
     ...draft,

@@ -12,6 +12,7 @@ import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "./destin
 
 const SHOWN_STEP = 100;
 
+/** A backup file, which stands for a state of the database that can be restored. */
 interface Point {
   DateTime: string;
   FileName: string;
@@ -85,6 +86,7 @@ function RestoreButton({
   );
 }
 
+/** Lists the backups in one folder or bucket, and shows the progress of a restore. */
 function Points({ place }: { place: Destinations }) {
   const [started, setStarted] = useState<{ id: number; name: string }>();
   const [shown, setShown] = useState(SHOWN_STEP);
@@ -107,35 +109,39 @@ function Points({ place }: { place: Destinations }) {
             <List
               label="Backups"
               rows={points.slice(0, shown)}
-              keyOf={(each) => each.FileName}
+              keyOf={(point) => point.FileName}
               columns={[
-                { title: "State of", cell: (each) => <Moment utc={each.DateTime} /> },
+                { title: "State of", cell: (point) => <Moment utc={point.DateTime} /> },
                 {
                   title: "Database",
                   kind: "wrap",
-                  cell: (each) => (
+                  cell: (point) => (
                     <>
-                      {each.DatabaseName}
-                      {(each.Error ?? each.Doubt) && <p class="trouble">{each.Error ?? each.Doubt}</p>}
+                      {point.DatabaseName}
+                      {(point.Error ?? point.Doubt) && <p class="trouble">{point.Error ?? point.Doubt}</p>}
                     </>
                   ),
                 },
-                { title: "Node", cell: (each) => each.NodeTag },
+                { title: "Node", cell: (point) => point.NodeTag },
                 {
                   title: "Type",
-                  cell: (each) => (
+                  cell: (point) => (
                     <>
-                      {each.IsIncremental ? "incremental" : each.IsSnapshotRestore ? "snapshot" : "full"}{" "}
-                      {each.IsEncrypted && <Badge text="encrypted" isPlain />}
+                      {point.IsIncremental ? "incremental" : point.IsSnapshotRestore ? "snapshot" : "full"}{" "}
+                      {point.IsEncrypted && <Badge text="encrypted" isPlain />}
                     </>
                   ),
                 },
-                { title: "Documents", kind: "number", cell: (each) => each.Documents != null && count(each.Documents) },
+                {
+                  title: "Documents",
+                  kind: "number",
+                  cell: (point) => point.Documents != null && count(point.Documents),
+                },
                 {
                   title: "Actions",
                   kind: "actions",
-                  cell: (each) => (
-                    <RestoreButton point={each} place={place} onStarted={(id, name) => setStarted({ id, name })} />
+                  cell: (point) => (
+                    <RestoreButton point={point} place={place} onStarted={(id, name) => setStarted({ id, name })} />
                   ),
                 },
               ]}
@@ -158,7 +164,10 @@ function Points({ place }: { place: Destinations }) {
   );
 }
 
-/** A folder is kept in the address. A bucket is not, since it comes with keys. */
+/**
+ * Lets the user choose a folder or bucket, by default the `scheduled` one, and lists its backups. A folder is kept in
+ * the URL. A bucket is not, because its settings include secret keys.
+ */
 function Choice({ scheduled }: { scheduled?: Destinations }) {
   const { folder } = route.value.given;
   const [bucket, setBucket] = useState<Destinations>();
@@ -185,6 +194,7 @@ function Choice({ scheduled }: { scheduled?: Destinations }) {
   );
 }
 
+/** Begins with the destination of the first backup task of the database or, without a database, of the server. */
 export function Restore({ database }: { database?: string }) {
   const answer = useAnswer<Record<string, Destinations[]>>({
     path: database ? databasePath(database, "admin/record") : "admin/configuration/server-wide/tasks",

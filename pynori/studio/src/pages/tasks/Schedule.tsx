@@ -4,7 +4,7 @@ import { Field } from "../../parts/actions";
 const DAYS = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 const USUAL = ["* * * * *", "*/10 * * * *", "0 * * * *", "0 */6 * * *", "0 2 * * *", "0 2 * * 0"];
 
-/** The common expressions in words. */
+/** Describes a common cron expression in words, and returns undefined for any other. */
 export function inWords(cron: string): string | undefined {
   const text = cron.trim().replace(/\s+/g, " ");
   const [isMinutes, minutes] = /^\*(?:\/(\d+))? \* \* \* \*$/.exec(text) ?? [];
@@ -17,6 +17,7 @@ export function inWords(cron: string): string | undefined {
   return `Every ${DAYS[Number(day)] ?? "day"} at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")}`;
 }
 
+/** Shows a list of common schedules beside the cron expression. `none` is the label for having no schedule. */
 export function Schedule(props: {
   label: string;
   value?: string | null;
@@ -27,7 +28,7 @@ export function Schedule(props: {
   const value = props.value ?? "";
   const options = [...new Set([...USUAL, value])]
     .filter(Boolean)
-    .map((each) => [each, inWords(each) ?? "As the expression says"] as const);
+    .map((cron) => [cron, inWords(cron) ?? "As the expression says"] as const);
   return (
     <div class="columns">
       <Field

@@ -11,6 +11,7 @@ import { inWords } from "./Schedule";
 
 const ROOT = "admin/configuration/server-wide";
 
+/** A backup task that applies to all databases. */
 type Shared = Backup & { Disabled?: boolean; ExcludedDatabases?: string[] | null };
 
 function Editor({ stored }: { stored?: Shared }) {
@@ -56,22 +57,22 @@ function Tasks({ tasks }: { tasks: Shared[] }) {
       <List
         label="Backups of all databases"
         rows={tasks}
-        keyOf={(each) => each.TaskId!}
+        keyOf={(task) => task.TaskId!}
         columns={[
           {
             title: "Task",
             kind: "wrap",
-            cell: (each) => (
+            cell: (task) => (
               <>
-                <a href={linkWith({ task: String(each.TaskId) })}>{each.Name}</a>{" "}
-                {each.Disabled && <Badge text="disabled" isBad />}
-                <small>{places(each)}</small>
+                <a href={linkWith({ task: String(task.TaskId) })}>{task.Name}</a>{" "}
+                {task.Disabled && <Badge text="disabled" isBad />}
+                <small>{places(task)}</small>
               </>
             ),
           },
-          { title: "Full", cell: (each) => when(each.FullBackupFrequency) },
-          { title: "Incremental", cell: (each) => when(each.IncrementalBackupFrequency) },
-          { title: "Except", kind: "wrap", cell: (each) => each.ExcludedDatabases?.join(", ") },
+          { title: "Full", cell: (task) => when(task.FullBackupFrequency) },
+          { title: "Incremental", cell: (task) => when(task.IncrementalBackupFrequency) },
+          { title: "Except", kind: "wrap", cell: (task) => task.ExcludedDatabases?.join(", ") },
           {
             title: "Actions",
             kind: "actions",
@@ -113,7 +114,7 @@ export function ServerBackups() {
   return (
     <Loaded answer={useAnswer<{ Results: Shared[] }>({ path: `${ROOT}/tasks` })}>
       {({ Results: tasks }) => {
-        const stored = tasks.find((each) => String(each.TaskId) === task);
+        const stored = tasks.find((candidate) => String(candidate.TaskId) === task);
         return stored || task === "new" ? <Editor key={task} stored={stored} /> : <Tasks tasks={tasks} />;
       }}
     </Loaded>

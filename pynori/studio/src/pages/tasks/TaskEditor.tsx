@@ -11,6 +11,7 @@ import { EtlEditor } from "./EtlEditor";
 import { type Common, type EditorProps, KINDS, permissionFor, type Task } from "./kinds";
 import { ReplicationEditor, SubscriptionEditor } from "./simpleEditors";
 
+/** The editor for each type of task. All other types are ETL tasks, which use EtlEditor. */
 const EDITORS = {
   Backup: BackupEditor,
   Replication: ReplicationEditor,
@@ -25,7 +26,7 @@ export function TaskEditor({ database }: { database: string }) {
     kind && id ? { path: databasePath(database, kind.list ? "admin/record" : "tasks") } : undefined,
   );
   const found = answer.value?.[kind?.list ?? "OngoingTasks"].find(
-    (each) => String(each.TaskId) === id && (each.TaskType ?? type) === type,
+    (task) => String(task.TaskId) === id && (task.TaskType ?? type) === type,
   );
   const stored = useKept(found && { ...found, Name: found.TaskName ?? found.Name }, `${type} ${id}`);
   if (!kind) {

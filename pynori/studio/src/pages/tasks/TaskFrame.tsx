@@ -9,11 +9,14 @@ import { checkbox } from "../operations/shared";
 import { ConnectionButton, useConnections, useConnectionTest } from "./Connections";
 import { type FrameProps, KINDS } from "./kinds";
 
+/** Lets the user choose, create and test a connection string of the type that the task needs. */
 function ConnectionChoice({ database, type, draft, change }: FrameProps) {
   const stringType = KINDS[type].stringType!;
   const all = useConnections(database).value ?? [];
-  const own = all.filter((each) => each.Type === stringType);
-  const test = useConnectionTest(database, () => own.find((each) => each.Name === draft.ConnectionStringName));
+  const own = all.filter((connection) => connection.Type === stringType);
+  const test = useConnectionTest(database, () =>
+    own.find((connection) => connection.Name === draft.ConnectionStringName),
+  );
   const choose = (ConnectionStringName: string) => change({ ConnectionStringName });
   return (
     <>
@@ -33,7 +36,7 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
                     ? "None yet: create one"
                     : "None yet: an operator creates them",
               ],
-              ...own.map((each) => each.Name),
+              ...own.map((connection) => connection.Name),
             ]}
           />
         </div>
@@ -48,6 +51,7 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
 export const useGroup = (database: string) =>
   useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value;
 
+/** Shows the shared fields around `children`, which are the fields of one type of task, and saves with `call`. */
 export function TaskFrame(props: FrameProps) {
   const { database, type, draft, change, call, buttons, children } = props;
   const group = useGroup(database);

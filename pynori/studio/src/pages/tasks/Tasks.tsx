@@ -24,7 +24,7 @@ import { Restore } from "./Restore";
 
 const BackupOnce = lazy(async () => (await import("./BackupEditor")).BackupOnce);
 
-/** `statuses` come from the responsible node: one for each script of an ETL task, none for a backup. */
+/** A task with the statuses from its responsible node: one for each script of an ETL task, and none for a backup. */
 type Row = Task & { statuses: TaskStatus[]; nodeError?: string };
 
 const mayChange = (task: Task) => may(task.IsServerWide ? "operator" : permissionFor(task.TaskType));
@@ -32,10 +32,11 @@ const mayChange = (task: Task) => may(task.IsServerWide ? "operator" : permissio
 const errorOf = (row: Row) => row.statuses.find((status) => status.Failure)?.Failure ?? row.Error ?? row.nodeError;
 
 const folderOf = (task: Task) =>
-  Object.values(task.DestinationStatus ?? {}).find((each) => each.BackupDirectory)?.BackupDirectory;
+  Object.values(task.DestinationStatus ?? {}).find((destination) => destination.BackupDirectory)?.BackupDirectory;
 
+/** Returns the latest time at which a task succeeded, or at which a backup was found to be up to date. */
 function lastSuccess(row: Row): string | undefined {
-  const checked = Object.values(row.DestinationStatus ?? {}).map((each) => each.CurrentAt);
+  const checked = Object.values(row.DestinationStatus ?? {}).map((destination) => destination.CurrentAt);
   return [
     row.LastFullBackup,
     row.LastIncrementalBackup,
@@ -47,6 +48,7 @@ function lastSuccess(row: Row): string | undefined {
     .at(-1);
 }
 
+/** Shows the state of a task and its node. A problem takes precedence over the usual state. */
 function State({ row }: { row: Row }) {
   const has = (state: string) => row.statuses.some((status) => status.State === state);
   const {
@@ -78,6 +80,7 @@ function State({ row }: { row: Row }) {
   );
 }
 
+/** Shows how far a task is behind. For a backup, it shows the progress or the time of the next run. */
 function Lag({ row }: { row: Row }) {
   const { OnGoingBackup: running, NextBackup: next, statuses } = row;
   if (running)
@@ -94,7 +97,7 @@ function Lag({ row }: { row: Row }) {
       </>
     );
   if (statuses.every((status) => status.Lag == null && status.LagSeconds == null)) return <>–</>;
-  const lag = statuses.reduce((sum, each) => sum + (each.Lag ?? 0), 0);
+  const lag = statuses.reduce((sum, status) => sum + (status.Lag ?? 0), 0);
   const age = Math.max(...statuses.map((status) => status.LagSeconds ?? 0));
   return (
     <>
@@ -110,7 +113,7 @@ function Buttons({ database, row }: { database: string; row: Row }) {
   const isDisabled = row.TaskState === "Disabled";
   const backUp = (isFullBackup: boolean) =>
     post(databasePath(database, "admin/backup/database", { taskId: id, isFullBackup }));
-  const failed = row.statuses.reduce((sum, each) => sum + (each.Failed ?? 0), 0);
+  const failed = row.statuses.reduce((sum, status) => sum + (status.Failed ?? 0), 0);
   const running =
     type === "Backup" &&
     !isDisabled &&
@@ -181,7 +184,7 @@ function TaskList({ database }: { database: string }) {
   const answer = useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(database, "tasks") }, POLL_MS);
   const instances = useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value
     ?.Nodes;
-  // Who comes for the backups of a database that has none wants to schedule one.
+  // A user who opens the backups of a database that has no backup task is taken to the editor of a new one.
   const wantsBackup =
     route.value.page === "databases/backups" &&
     may("admin") &&
@@ -192,9 +195,10 @@ function TaskList({ database }: { database: string }) {
     return {
       ...task,
       nodeError: instance?.Error ?? undefined,
-      statuses: instance?.Tasks?.filter((each) => each.TaskId === task.TaskId) ?? [],
+      statuses: instance?.Tasks?.filter((status) => status.TaskId === task.TaskId) ?? [],
     };
   }
+  /** Shows the name of a task, linked to its editor if the user may change it, with its type and its target. */
   function named(task: Task) {
     const target =
       task.Address ??
@@ -222,28 +226,28 @@ function TaskList({ database }: { database: string }) {
             <List
               label="Tasks"
               rows={tasks.map(rowOf)}
-              keyOf={(each) => `${each.TaskType} ${each.TaskId}`}
+              keyOf={(task) => `${task.TaskType} ${task.TaskId}`}
               columns={[
                 {
                   title: "Task",
                   kind: "wrap",
-                  sort: (each) => each.TaskName,
-                  cell: (each) => (
+                  sort: (task) => task.TaskName,
+                  cell: (task) => (
                     <>
-                      {named(each)}
-                      {errorOf(each) && <p class="trouble">{errorOf(each)}</p>}
+                      {named(task)}
+                      {errorOf(task) && <p class="trouble">{errorOf(task)}</p>}
                     </>
                   ),
                 },
-                { title: "State", cell: (each) => <State row={each} /> },
-                { title: "Lag", cell: (each) => <Lag row={each} /> },
-                { title: "Last success", cell: (each) => (lastSuccess(each) ? <Ago utc={lastSuccess(each)} /> : "–") },
+                { title: "State", cell: (task) => <State row={task} /> },
+                { title: "Lag", cell: (task) => <Lag row={task} /> },
+                { title: "Last success", cell: (task) => (lastSuccess(task) ? <Ago utc={lastSuccess(task)} /> : "–") },
                 ...(may("write")
                   ? [
                       {
                         title: "Actions",
                         kind: "actions" as const,
-                        cell: (each: Row) => <Buttons database={database} row={each} />,
+                        cell: (task: Row) => <Buttons database={database} row={task} />,
                       },
                     ]
                   : []),

@@ -40,12 +40,13 @@ export const bucketOf = (values: Values, earlier?: Bucket | null): Bucket => ({
   ...Object.fromEntries(BUCKET_FIELDS.map((field) => [field.name, settingOf(field, values[field.name])])),
 });
 
-/** The fields of a form that names one place. */
+/** Returns the form fields for a folder (type "Local") or a bucket, filled in from `known`. */
 export const placeFields = (type: string, known?: Destinations, folder?: Partial<FieldSpec>): FieldSpec[] =>
   type === "Local"
     ? [{ name: "folder", label: "Folder", value: known?.LocalSettings?.FolderPath, ...folder }]
     : bucketFields(known?.S3Settings);
 
+/** Converts the values of `placeFields` to a destination, which is empty if no folder was given. */
 export const placeOf = (type: string, values: Values): Destinations =>
   type !== "Local"
     ? { S3Settings: bucketOf(values) }
@@ -53,6 +54,7 @@ export const placeOf = (type: string, values: Values): Destinations =>
       ? { LocalSettings: { FolderPath: values.folder.trim() } }
       : {};
 
+/** Returns the encryption settings for a typed key, or null if none was typed. */
 export const keyOf = (typed = "") => (typed.trim() ? { EncryptionMode: "UseProvidedKey", Key: typed.trim() } : null);
 
 interface Props {
@@ -60,6 +62,10 @@ interface Props {
   change: (changed: Destinations) => void;
 }
 
+/**
+ * Lets the user choose how backups are encrypted, and generates a key if they get their own. `isEncrypted` tells
+ * whether the database is encrypted, and is undefined for a task that belongs to no single database.
+ */
 function Encryption({
   draft: { BackupEncryptionSettings: settings },
   change,
@@ -113,7 +119,8 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
     change,
   } = props;
   const [hasFolder, hasBucket] = [local && !local.Disabled, bucket && !bucket.Disabled];
-  const [kept, keep] = useState({ local, bucket }); // while a box is not checked
+  // The settings of a destination are remembered while its box is unticked, and come back when it is ticked again.
+  const [kept, keep] = useState({ local, bucket });
   const test = useTest<{ Success: boolean; Error?: string; Messages: string[] }>("Test the destination", () =>
     post(props.testPath, { LocalSettings: local, S3Settings: bucket, BackupEncryptionSettings }),
   );
@@ -147,10 +154,10 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
       />
       {hasBucket && (
         <div class="columns">
-          {bucketFields(bucket).map((each) => (
+          {bucketFields(bucket).map((field) => (
             <Field
-              {...each}
-              onChange={(value) => change({ S3Settings: { ...bucket, [each.name]: settingOf(each, value) } })}
+              {...field}
+              onChange={(value) => change({ S3Settings: { ...bucket, [field.name]: settingOf(field, value) } })}
             />
           ))}
         </div>

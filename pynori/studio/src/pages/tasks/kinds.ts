@@ -3,6 +3,7 @@ import type { ComponentChildren } from "preact";
 import type { Call } from "../../server";
 import type { Need } from "../../session";
 
+/** The type of a connection string. */
 export type StringType = "Raven" | "Sql" | "Olap" | "Queue";
 
 export interface Kind {
@@ -56,6 +57,7 @@ export const KINDS: Record<string, Kind> = {
 
 export const permissionFor = (type: string): Need => (type === "Subscription" ? "write" : "admin");
 
+/** Tells whether a task is ETL or change data capture, which can be reset to start from the beginning. */
 export const isPipeline = (type: string) => type.endsWith("Etl") || type === "CdcSink";
 
 export interface Task {
