@@ -18,10 +18,12 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 class Mutant(NamedTuple):
-    """A planted bug: in which module, what each edit replaces, and by what.
+    """A planted bug: a module, and edits that each replace one piece of its source, as pairs (old, new).
 
-    missed: why the table's own hunt does not find it, and which test does; empty when the hunt must.
-    test: the test that must fail, as pytest names it, in a table that has one for each bug.
+    missed: why the table's own search does not find the bug, and which test does. It is empty if the search must
+    find it.
+
+    test: the pytest id of the test that must fail, in a table that names one for each bug.
     """
 
     module: str
@@ -48,7 +50,7 @@ class Mutant(NamedTuple):
 
 
 def one(module: str, old: str, new: str, missed: str = "") -> Mutant:
-    """A bug of one edit."""
+    """Return a mutant that consists of a single edit."""
     return Mutant(module, ((old, new),), missed)
 
 
@@ -76,13 +78,13 @@ class _Finder:
 
 
 def plant(mutant: Mutant) -> None:
-    """From now on this process imports the module with its bug; it is not imported yet."""
+    """Make this process import the mutant's module with its bug. The module must not have been imported yet."""
     assert mutant.module not in sys.modules
     sys.meta_path.insert(0, _Finder(mutant))
 
 
 def ask(tool: str, *words: str, seconds: float) -> str | None:
-    """The last line that `python -m tool words` says, in a process of its own; None: it came to no end in time."""
+    """Run `python -m tool words` and return the last line of its output, or None if it takes more than `seconds`."""
     command = [sys.executable, "-m", tool, *words]
     try:
         done = subprocess.run(command, capture_output=True, text=True, timeout=seconds, cwd=ROOT, check=False)

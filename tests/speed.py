@@ -19,7 +19,7 @@ LIST = Path(__file__).with_name("slow.txt")
 HEAD = "# What `ci/test --fast` leaves out. `ci/test --record-slow` writes this file."
 FAST_SECONDS = 150  # of all tests that stay, summed over the processes of a parallel run
 FIXTURE_SECONDS_MAX = 2
-# They begin a parallel run, so that no process is left with a long file in the end.
+# These run first, so that no process of a parallel run is left with a long file at the end.
 LONGEST = (
     "tests/system/official/",
     "tests/system/recovery/test_disasters.py",
@@ -37,21 +37,26 @@ def file_of(test: str) -> str:
 
 
 def slowest(functions: Counter[str], files: set[str]) -> list[str]:
-    """The files, and as many of the slowest functions of other files as the time requires."""
-    left = [(name, seconds) for name, seconds in functions.most_common() if file_of(name) not in files]
-    total, slow = sum(seconds for _, seconds in left), set()
-    for name, seconds in left:
+    """Return the lines of slow.txt: `files`, and the slowest other functions until the rest fits in FAST_SECONDS.
+
+    A file of which every function is slow is listed in place of its functions.
+    """
+    candidates = [(name, seconds) for name, seconds in functions.most_common() if file_of(name) not in files]
+    total, slow = sum(seconds for _, seconds in candidates), set()
+    for name, seconds in candidates:
         if total > FAST_SECONDS:
             slow.add(name)
             total -= seconds
-    wholly = {file_of(name) for name in slow} - {file_of(name) for name, _ in left if name not in slow}
-    return sorted({name for name in slow if file_of(name) not in wholly} | wholly | files)
+    wholly_slow_files = {file_of(name) for name in slow} - {file_of(name) for name, _ in candidates if name not in slow}
+    return sorted({name for name in slow if file_of(name) not in wholly_slow_files} | wholly_slow_files | files)
 
 
 class Fast:
+    """Implements `--fast`: deselects the tests in slow.txt, the serial tests and those that need an S3 server."""
+
     def __init__(self, root: Path) -> None:
         self._slow = set(LIST.read_text().splitlines()[1:])
-        self._files = {root / each for each in self._slow}
+        self._files = {root / name for name in self._slow}
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         return collection_path in self._files or None
@@ -66,11 +71,13 @@ class Fast:
 
 
 class Group:
+    """Implements `--group`: keeps either the serial tests or the others, and puts the longest first."""
+
     def __init__(self, is_serial: bool) -> None:
         self._is_serial = is_serial
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
-        """Importing all test modules takes longer than the serial tests."""
+        """Skip modules without a serial test in a serial run, since importing them takes longer than the run."""
         is_test_module = collection_path.match("test_*.py")
         if self._is_serial and is_test_module and "mark.serial" not in collection_path.read_text():
             return True
@@ -86,6 +93,8 @@ class Group:
 
 
 class Recorder:
+    """Implements `--record-slow`: sums the time of each test function, and writes slow.txt at the end."""
+
     def __init__(self) -> None:
         self._functions: Counter[str] = Counter()
         self._files: set[str] = set()

@@ -1,4 +1,4 @@
-"""Pynori beside RocksDB, LMDB, SQLite and the bare disk, in one run: figures, ratios, a picture.
+"""Compares Pynori's engine with RocksDB, LMDB, SQLite and the bare disk in one run, and prints rates and ratios.
 
     python bench/engines [--documents 200000] [--updates 20000] [--directory DIR] [--picture FILE]
                         [--only native|embedded]
@@ -24,7 +24,7 @@ import native  # noqa: E402
 import picture  # noqa: E402
 from documents import sample_documents  # noqa: E402
 
-# A kind of ours -> the peers' kind that it stands beside, where that has another name.
+# Maps a measurement of ours to the one of the other engines with which it is compared, where the names differ.
 LIKE = {
     "batch64": "merged64", "batch256": "merged256", "reads_fresh": "reads", "reads_json": "reads",
     "reads_python": "reads", "heads_python": "reads", "scan_ids": "scan", "threads": "put",

@@ -43,6 +43,7 @@ def compile_loops(program: Path) -> None:
 
 
 def measure(base: Path, arguments: argparse.Namespace, engine: str, stores: int, sync: bool) -> dict[str, float]:
+    """Run the compiled benchmark for one engine under the memory cap, and return the figures that it prints."""
     os.sync()
     numbers = (arguments.keys, stores, int(sync), arguments.passes, arguments.reads, arguments.random_bytes)
     cap_bytes = arguments.keys * ENTRY_BYTES // 4

@@ -1,4 +1,4 @@
-"""The requests of applications' sessions, to Pynori and RavenDB in turn, as ratios of one run.
+"""Replays the requests of typical application sessions against Pynori and RavenDB in turn, and prints the ratios.
 
     python bench/macro/applications.py [--ravendb COMMAND] [--seconds 2] [--rounds 3] [WORD...]
 
@@ -51,12 +51,14 @@ def prepare(server: Server, places: list[Place], drawn: list[Place]) -> None:
 
 
 def require_equal_counts(servers: list[Server], requests: list[bytes]) -> None:
-    for head, _, body in (each.partition(b"\r\n\r\n") for each in requests[:10]):
+    """Exit unless all servers report the same number of results for the queries among the first ten requests."""
+    for head, _, body in (request.partition(b"\r\n\r\n") for request in requests[:10]):
         if b"/queries" in head and len({server.count(json.loads(body)) for server in servers}) > 1:
             raise SystemExit(f"the servers count other results for {body!r}")
 
 
 def turn(servers: list[Server], server: Server, load: Replay, seconds: float, rate: float = 0) -> Figures:
+    """Run a load on one server once all are idle. The CPU time includes the indexing that remains after the load."""
     settle(servers)
     figures = load.run(server.address, server.process.pid, seconds, rate)
     before_s = processor_seconds(server.process.pid)
@@ -66,6 +68,7 @@ def turn(servers: list[Server], server: Server, load: Replay, seconds: float, ra
 
 
 def print_row(name: str, figures: list[Figures]) -> tuple[float, float]:
+    """Print a workload's row, and return Pynori's advantage in throughput and in CPU time, as ratios."""
     own, peer = figures[0], figures[-1]
     ratios = own.rate / peer.rate, peer.cpu_us / own.cpu_us
     cells = [name]
@@ -78,8 +81,11 @@ def print_row(name: str, figures: list[Figures]) -> tuple[float, float]:
 
 
 def measure(name: str, servers: list[Server], load: Replay, options: argparse.Namespace) -> tuple[float, float]:
-    _, *rounds = [[turn(servers, each, load, options.seconds) for each in servers] for _ in range(options.rounds + 1)]
-    medians = [Figures.median(each) for each in zip(*rounds, strict=True)]
+    """Print the medians of a workload over all rounds, after one round of warm-up, and return the ratios."""
+    _, *rounds = [
+        [turn(servers, sample, load, options.seconds) for sample in servers] for _ in range(options.rounds + 1)
+    ]
+    medians = [Figures.median(sample) for sample in zip(*rounds, strict=True)]
     ratios = print_row(name, medians)
     if name == OPEN_LOOP:
         halves = [turn(servers, s, load, options.seconds, m.rate / 2) for s, m in zip(servers, medians, strict=True)]

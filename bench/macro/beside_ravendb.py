@@ -34,7 +34,7 @@ from harness import HERE, ROOT, document, free_port, processor_seconds, running
 Place = dict[str, Any]
 Request = tuple[str, str, str]  # method, path below the database, body
 REQUESTS = 5_000
-QUIET_S = 0.2  # for so long the servers use at most a tenth of a processor
+QUIET_S = 0.2  # servers count as idle when they use at most a tenth of a core for this long
 QUIET_TRIES = 25
 PIECE_BYTES = 1 << 20  # of a stream, which the client reads and drops
 CEILING = "GET, fixed bytes from a server in C"
@@ -84,7 +84,10 @@ class Server:
 
     @contextlib.contextmanager
     def ask(self, method: str, path: str, body: Any = None) -> Iterator[http.client.HTTPResponse]:
-        """path: below the database, unless it begins with /admin/databases."""
+        """Send a request and yield its response.
+
+        `path` is relative to the database unless it begins with /admin/databases.
+        """
         with contextlib.closing(http.client.HTTPConnection(self.address, timeout=300)) as connection:
             target = path if path.startswith("/admin/databases") else f"/databases/{self.database}{path}"
             connection.request(method, target, json.dumps(body) if isinstance(body, dict) else body)
@@ -104,6 +107,7 @@ class Server:
                 pass
 
     def begin_anew(self, database: str) -> None:
+        """Delete the current database, if there is one, and create an empty one with this name."""
         if self.database:
             self.call("DELETE", "/admin/databases", {"DatabaseNames": [self.database], "HardDelete": True})
         self.database = database
@@ -122,11 +126,11 @@ class Server:
             raise SystemExit(f"the patch by query ended as {status}")
 
     def wait_for_indexes(self) -> None:
-        while any(each["IsStale"] for each in json.loads(self.call("GET", "/stats"))["Indexes"]):
+        while any(index["IsStale"] for index in json.loads(self.call("GET", "/stats"))["Indexes"]):
             time.sleep(0.05)
 
     def load(self, folder: Path, seconds: int) -> tuple[float, float, float]:
-        """Requests a second, the 99th percentile in milliseconds, and the server's microseconds for a request."""
+        """Run wrk, and return requests per second, the p99 latency in ms, and the server's CPU µs per request."""
         url = f"http://{self.address}/databases/{self.database}"
         command = ["wrk", "-t1", "-c64", f"-d{seconds}s", "--timeout=30s", "-s", "load.lua", url, "requests"]
         before_s = processor_seconds(self.process.pid)
@@ -143,21 +147,24 @@ class Server:
 def settle(servers: list[Server]) -> None:
     """Wait for the work that the turn before has left behind: it would count against the other server."""
     for _ in range(QUIET_TRIES):
-        before_s = sum(processor_seconds(each.process.pid) for each in servers)
+        before_s = sum(processor_seconds(server.process.pid) for server in servers)
         os.sync()
         time.sleep(QUIET_S)
-        if sum(processor_seconds(each.process.pid) for each in servers) - before_s <= QUIET_S / 10:
+        if sum(processor_seconds(server.process.pid) for server in servers) - before_s <= QUIET_S / 10:
             return
 
 
 def bulk_body(places: list[Place]) -> bytes:
     metadata = {"@metadata": {"@collection": "Cities"}}
-    commands = [{"Id": f"cities/{each['number']}", "Type": "PUT", "Document": each | metadata} for each in places]
+    commands = [{"Id": f"cities/{place['number']}", "Type": "PUT", "Document": place | metadata} for place in places]
     return json.dumps(commands, separators=(",", ":")).encode()
 
 
 def time_steps(servers: list[Server], places: list[Place], rounds: int, is_chosen: Callable[[str], bool]) -> None:
-    """What happens once to a database; each round makes a new one."""
+    """Time the operations that happen once to a database, such as its first indexing.
+
+    Each round uses a new database.
+    """
     body = bulk_body(places)
     steps: dict[str, Callable[[Server], object]] = {
         "bulk insert": lambda server: server.call("POST", "/bulk_insert?id=1000", body),
@@ -184,24 +191,26 @@ def time_steps(servers: list[Server], places: list[Place], rounds: int, is_chose
 
 
 def loads(places: list[Place]) -> dict[str, list[Request]]:
+    """Return the requests of each workload, by its name."""
     dice = random.Random(5)
     plain = [each for each in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", each["name"])]
-    found: dict[str, list[Request]] = {}
+    workloads: dict[str, list[Request]] = {}
     for name, (text, values) in QUERIES.items():
         parameters = (dict(zip("ab", values(*dice.sample(plain, 2)), strict=False)) for _ in range(REQUESTS))
-        found[name] = [("POST", "/queries", json.dumps({"Query": text, "QueryParameters": p})) for p in parameters]
+        workloads[name] = [("POST", "/queries", json.dumps({"Query": text, "QueryParameters": p})) for p in parameters]
     order = document(1024)
     puts = [f'{{"Id":"orders/{number}","Type":"PUT","Document":{order}}}' for number in range(REQUESTS)]
-    found["GET"] = [("GET", f"/docs?id=orders/{number}", "") for number in range(REQUESTS)]
+    workloads["GET"] = [("GET", f"/docs?id=orders/{number}", "") for number in range(REQUESTS)]
     everything = dice.sample(places, len(places))
-    found["GET, all places in turn"] = [("GET", f"/docs?id=cities/{each['number']}", "") for each in everything]
-    found["PUT"] = [("PUT", f"/docs?id=orders/{number}", order) for number in range(REQUESTS)]
+    workloads["GET, all places in turn"] = [("GET", f"/docs?id=cities/{each['number']}", "") for each in everything]
+    workloads["PUT"] = [("PUT", f"/docs?id=orders/{number}", order) for number in range(REQUESTS)]
     batches = (",".join(puts[start : start + 100]) for start in range(0, REQUESTS, 100))
-    found["batches of 100 PUTs"] = [("POST", "/bulk_docs", f'{{"Commands":[{each}]}}') for each in batches]
-    return found
+    workloads["batches of 100 PUTs"] = [("POST", "/bulk_docs", f'{{"Commands":[{each}]}}') for each in batches]
+    return workloads
 
 
 def start_ceiling(size_bytes: int, folder: Path, stack: contextlib.ExitStack) -> Server:
+    """Start the C server that responds with `size_bytes` fixed bytes, which shows the load generator's limit."""
     subprocess.run(["cc", "-O2", "-o", folder / "http_fixed", HERE / "http_fixed.c"], check=True)
     return Server([str(folder / "http_fixed"), str(size_bytes)], folder, stack)
 
@@ -209,6 +218,7 @@ def start_ceiling(size_bytes: int, folder: Path, stack: contextlib.ExitStack) ->
 def time_load(
     servers: list[Server], name: str, requests: list[Request], folder: Path, options: argparse.Namespace
 ) -> None:
+    """Run a workload on each server in turn, discard the first round as warm-up, and print the medians."""
     for _, _, body in requests[:10] if name in QUERIES else ():
         if len({server.count(json.loads(body)) for server in servers}) > 1:
             raise SystemExit(f"the servers count other results for {body}")

@@ -1,4 +1,4 @@
-"""How queries use more cores: a server on one core, and then on all, and the share of the work that is serial.
+"""Measures how queries scale: it runs a server on one core and on all, and reports the share of serial work.
 
     python bench/macro/cores.py [--seconds 2] [WORD...]
 
@@ -43,11 +43,16 @@ WORKLOADS: dict[str, Workload] = {name: each for name, each in READS.items() if 
 
 
 def loop_seconds(pid: int) -> float:
+    """Return the CPU time of a process's main thread, which runs the event loop."""
     return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
 def measure(server: Server, load: Replay, seconds: float, is_sharing: bool) -> tuple[float, float, float]:
-    """Requests a second, microseconds for each, and the loop's share. is_sharing: the server may use all cores."""
+    """Return requests per second, the server's CPU µs per request, and the event loop's share of that CPU time.
+
+    With `is_sharing`, the server shares all cores with the load generator. The rate is then scaled up to make up for
+    the generator's CPU time, but never beyond what the loop's thread could serve.
+    """
     pid = server.process.pid
     load.run(server.address, pid, seconds / 2)
     loop_s, generator_s = loop_seconds(pid), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
@@ -56,8 +61,8 @@ def measure(server: Server, load: Replay, seconds: float, is_sharing: bool) -> t
         loop_seconds(pid) - loop_s,
         sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - generator_s,
     )
-    left = 1 - generator_s / seconds / len(os.sched_getaffinity(0)) if is_sharing else 1
-    rate = min(figures.rate / left, figures.rate * seconds / loop_s)
+    server_share = 1 - generator_s / seconds / len(os.sched_getaffinity(0)) if is_sharing else 1
+    rate = min(figures.rate / server_share, figures.rate * seconds / loop_s)
     return rate, figures.cpu_us, min(1, loop_s * 1e6 / (figures.cpu_us * figures.rate * seconds))
 
 

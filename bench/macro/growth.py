@@ -39,11 +39,11 @@ VARIED = 4_096  # different documents: what LZ4 finds in one batch is what it wo
 
 
 def varied_documents(dice: random.Random) -> list[bytes]:
-    """As sample_documents, more of them."""
-    made: list[bytes] = []
-    while len(made) < VARIED:
-        made += sample_documents(dice)[: min(SAMPLES, VARIED - len(made))]
-    return made
+    """Return VARIED documents of the kind that `sample_documents` generates."""
+    documents: list[bytes] = []
+    while len(documents) < VARIED:
+        documents += sample_documents(dice)[: min(SAMPLES, VARIED - len(documents))]
+    return documents
 
 
 class Growth:
@@ -59,7 +59,7 @@ class Growth:
         self.json_bytes = 0
 
     def load(self, size: int) -> float:
-        """Up to `size` documents; documents per second."""
+        """Add documents until there are `size`, and return how many were added per second."""
         spent = 0.0
         first = self.count
         while self.count < size:
@@ -76,7 +76,7 @@ class Growth:
         return (size - first) / spent
 
     def update(self, count: int, batch_size: int) -> float:
-        """Random documents, one batch after the other; documents per second."""
+        """Overwrite `count` random documents, one batch after the other, and return documents per second."""
         batches = []
         for _ in range(count // batch_size):
             batch = Batch()
@@ -91,16 +91,16 @@ class Growth:
 
     def scan(self) -> float:
         stream = DocumentStream.of_collection(self.store, "Orders", 0, SCANNED_MAX)
-        found = 0
+        scanned = 0
 
         def walk() -> None:
-            nonlocal found
+            nonlocal scanned
             for _ in stream:
-                found += 1
+                scanned += 1
 
         spent = seconds(walk)
         stream.close()
-        return found / spent
+        return scanned / spent
 
     def measure(self, size: int) -> dict[str, float]:
         """The figures at one size."""

@@ -71,6 +71,7 @@ class Shop:
         await asyncio.gather(*waiting)
 
     async def ask(self, text: str, given: dict[str, Any]) -> bytes:
+        """Plan and run a query in this process, and return the bytes of its results."""
         request = from_body({"Query": text, "QueryParameters": given})
         opened, server = self.opened, self.server
         planned = await plan_query(
@@ -78,11 +79,15 @@ class Shop:
             compare_exchange.finder(server.state, "Shop"), server.state.raft_index, opened.running_queries,
         )  # fmt: skip
         execution = planned.begin()
-        found, _ = gather(execution.pieces())
+        results, _ = gather(execution.pieces())
         execution.close()
-        return found
+        return results
 
     async def median_ms(self, text: str, count: int) -> float:
+        """Return the median duration of a query over QUERIES sets of random parameters.
+
+        `count` is the number of orders.
+        """
         dice, spent = random.Random(3), []
         for country, total in parameters(QUERIES):
             company = f"companies/{dice.randrange(20_000)}"
@@ -98,12 +103,13 @@ class Shop:
         return statistics.median(spent)
 
     async def settle(self, name: str) -> float:
+        """Wait until an index is up to date, and return the seconds that this took."""
         began = time.perf_counter()
         assert await self.opened.indexes.find(name).wait_non_stale(timeout_s=600)
         return time.perf_counter() - began
 
     async def lag_ms(self) -> float:
-        """From a write on, until the map-reduce index has it without being asked to hurry."""
+        """Return the median time from a write until the map-reduce index has it, when no query waits for the index."""
         spent = []
         index = self.opened.indexes.find("Sales")
         for number in range(20):
@@ -117,6 +123,10 @@ class Shop:
 
 
 async def measured(count: int, folder: Path) -> dict[str, float]:
+    """Return all figures for a database of `count` orders.
+
+    One that is already in `folder` is reused without indexes.
+    """
     figures: dict[str, float] = {}
     server = await Server.start(Settings(data_dir=folder))
     if server.databases.names():
@@ -175,8 +185,8 @@ def main() -> None:
     if options.results is not None and options.results.exists():
         table = {int(count): figures for count, figures in json.loads(options.results.read_text()).items()}
     for count in options.counts or ([] if table else [10_000, 100_000, 1_000_000]):
-        with tempfile.TemporaryDirectory() as made, asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            folder = Path(made) if options.directory is None else options.directory / str(count)
+        with tempfile.TemporaryDirectory() as temporary, asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+            folder = Path(temporary) if options.directory is None else options.directory / str(count)
             table[count] = runner.run(measured(count, folder))
     table = dict(sorted(table.items()))
     if options.results is not None:
@@ -184,8 +194,11 @@ def main() -> None:
     print(f"{'':36}" + "".join(f"{count:14,}" for count in table))
     for name in next(iter(table.values())):
         digits = 0 if name.endswith(("/s", "MB")) else 3
-        told = [f"{each[name]:14,.{digits}f}" if name in each else f"{'':14}" for each in table.values()]
-        print(f"{name:36}" + "".join(told))
+        cells = [
+            f"{figures_at_size[name]:14,.{digits}f}" if name in figures_at_size else f"{'':14}"
+            for figures_at_size in table.values()
+        ]
+        print(f"{name:36}" + "".join(cells))
     if options.picture and importlib.util.find_spec("matplotlib") is not None:
         picture(options.picture, table)
 

@@ -1,4 +1,6 @@
-"""Loads of recorded requests, sent by replay.c, and what they cost the server."""
+"""Replays recorded requests against a server through the C program replay.c, and measures rate, latency and CPU
+time.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +14,7 @@ from typing import NamedTuple
 from harness import HERE, processor_seconds
 
 CONNECTIONS = 64
+# In the load file, each request follows its length. This bit of the length says that the operation has more requests.
 CONTINUES = 1 << 31
 COLUMNS = "requests a second, mean ms, p99 ms, CPU µs"
 Operation = Sequence[bytes]  # requests that one connection sends one after the other
@@ -48,7 +51,7 @@ class Replay:
                     file.write(struct.pack("<I", len(request) | (CONTINUES if left else 0)) + request)
 
     def run(self, address: str, pid: int, seconds: float, rate: float = 0) -> Figures:
-        """With a rate the load is open-loop: operations are due at fixed intervals."""
+        """Send the load for `seconds`, and return its figures. With a `rate`, operations are due at fixed intervals."""
         port, first = address.rpartition(":")[2], self.sent.get(address, 0)
         command = [self.program, self.protocol, port, self.file, CONNECTIONS, seconds, rate, first]
         before_s = processor_seconds(pid)

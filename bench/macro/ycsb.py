@@ -47,7 +47,7 @@ Record = dict[str, Any]
 
 
 def key(number: int) -> str:
-    """Unordered, as YCSB's hashed keys are."""
+    """Return the id of a record. Consecutive numbers give scattered ids, as YCSB's hashed keys do."""
     return f"users/{number * 0x9E3779B97F4A7C15 % 2**64:020}"
 
 
@@ -60,6 +60,8 @@ def record(dice: random.Random) -> Record:
 
 
 class Documents(Server):
+    """A Pynori or RavenDB server. `fill` stores records, and the other methods only build the bytes of a request."""
+
     protocol = "http"
 
     def fill(self, records: dict[str, Record]) -> None:
@@ -88,6 +90,8 @@ class Documents(Server):
 
 
 class MongoDb:
+    """A MongoDB server, with the same methods as `Documents`. Requests are built in its wire format, OP_MSG."""
+
     protocol = "mongodb"
 
     def __init__(self, program: str, folder: Path, stack: contextlib.ExitStack) -> None:
@@ -125,10 +129,12 @@ class MongoDb:
 
 
 def operations(server: Documents | MongoDb, letter: str, records: int, count: int) -> Iterator[Operation]:
+    """Yield `count` operations of the workload with this letter, as requests in the server's protocol."""
     dice = random.Random(letter)
     weights = list(itertools.accumulate(rank**-0.99 for rank in range(1, records + 1)))
     ranks = dice.choices(range(records), cum_weights=weights, k=count)
     newest = records - 1 if letter == "D" else records + count
+    # The letters of "ruism" stand for read, update, insert, scan and read-modify-write, as in MIXES.
     for rank, kind in zip(ranks, dice.choices("ruism", MIXES[letter][1], k=count), strict=True):
         # The very newest records are left out, since their inserts may still be in flight.
         id = key(max(0, newest - SCAN_MAX - rank) if letter == "D" else rank)
@@ -143,6 +149,7 @@ def operations(server: Documents | MongoDb, letter: str, records: int, count: in
 
 
 def measure(servers: list[Any], letter: str, folder: Path, options: argparse.Namespace) -> None:
+    """Run a workload on each server in turn, discard the first round as warm-up, and print the medians."""
     loads = {
         protocol: Replay(folder, operations(server, letter, options.records, options.operations), protocol)
         for protocol, server in {each.protocol: each for each in servers}.items()

@@ -21,13 +21,14 @@ from tests.system.e2e.test_manual import DEFAULT_URL, EXAMPLE, page, perform
 
 
 def run(*words: object, code: int = 0) -> Result:
+    """Run a `pynori` command in this process, and assert that it exits with `code`."""
     result = CliRunner().invoke(cli, list(map(str, words)), catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result
 
 
 def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  # noqa: F811
-    """The five commands of the page bring it back, and keep what was written since."""
+    """The five commands of docs/restore.md bring the collection back, and keep what was written since."""
     with serve("--data-dir", str(tmp_path / "data")) as server, pynori.open(f"{server.url}/Shop") as shop:
         back_up = ("backup", f"{server.url}/Shop", tmp_path / "b", "--incremental")
         for number in (1, 2):
@@ -71,14 +72,15 @@ def test_a_snapshot_of_a_folder_that_a_program_uses(command_line, tmp_path: Path
     with pynori.open(tmp_path / "shop") as shop:
         shop.backend.put_indexes([BY_AGE])
         shop.put(*shop.backend.new_ids("users/", 1), {"Age": 1} | USERS)
-        made = command_line("backup", str(tmp_path / "shop"), str(tmp_path / "b"), "--snapshot")
-        assert made.stdout.endswith(".pynori-snapshot\n"), made.stderr
+        backup = command_line("backup", str(tmp_path / "shop"), str(tmp_path / "b"), "--snapshot")
+        assert backup.stdout.endswith(".pynori-snapshot\n"), backup.stderr
         shop.put("later", {"Age": 2} | USERS)
         assert len(list(shop.query("from index ByAge"))) == 2
     (tmp_path / ".restoring-again/again").mkdir(parents=True)  # of a restore that was killed
     run("restore", tmp_path / "b", tmp_path / "again")
     assert len(list(tmp_path.glob("again/Indexes/ByAge*"))) == 2 and not list(tmp_path.glob(".*"))
-    assert all(each.name > f"journal.{1:016}" for each in tmp_path.glob("again/Indexes/*/journal.*"))  # no used ones
+    # no used journals
+    assert all(each.name > f"journal.{1:016}" for each in tmp_path.glob("again/Indexes/*/journal.*"))
     run("check", tmp_path / "again")
     with pynori.open(tmp_path / "again") as again:
         assert [each["Age"] for each in again.query("from index ByAge")] == [1]

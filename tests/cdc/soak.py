@@ -1,7 +1,9 @@
-"""Disturbs a CDC sink while rows change; then compares row by row, and with `pynori etl verify`.
+"""Soak test of a CDC sink, which copies changed PostgreSQL rows into the documents of a three-node cluster.
 
-It stops PostgreSQL, the nodes of a cluster and the link between them, migrates tables, and puts PostgreSQL back from an
-image. Two tables have a foreign key that cascades.
+While random statements change rows, the soak injects one fault after another: it stops PostgreSQL, kills or freezes
+a node, cuts the link between them, migrates tables, or restores PostgreSQL from an image. Two tables have a foreign
+key that cascades. After each round of faults, the documents of every node must equal those that the model computes
+from the rows, and `pynori etl verify` must succeed.
 
 python -m tests.cdc.soak [MINUTES] [--seed N]
 """
@@ -64,6 +66,7 @@ class Link(threading.Thread):
 
 
 def customer_statement(rand):
+    """Return a random SQL statement that changes the tables with the cascading foreign key."""
     id, other, n = rand.randrange(100), rand.randrange(100), rand.randrange(10**6)
     return rand.choice(
         [
@@ -76,11 +79,16 @@ def customer_statement(rand):
 
 
 def verify(scenario, node):
+    """Run `pynori etl verify` on a node for the sink, whose name is "legacy", and expect it to succeed."""
     scenario.command(node, "etl", "verify", f"{scenario.url(node)}/{DB}", "legacy", "--wait=120")
 
 
 def restore(scenario, target, work):
-    """The task must stop and ask for a reset, although the WAL grows past its position."""
+    """Restore PostgreSQL from an older image, and reset the task.
+
+    The task must stop and ask for the reset, although the WAL grows past its position. `work(seconds)` changes rows
+    for that long.
+    """
 
     def asks_for_reset():
         return any("reset" in str(scenario.ask(node, "GET", f"/databases/{DB}/etl/stats")).lower() for node in NODES)
@@ -97,22 +105,25 @@ def restore(scenario, target, work):
 
 
 def compare(scenario, targets):
+    """Wait until every node has the expected documents and no conflicts, and then run the verification."""
     expected = model.expected(targets[0].sql)
     for node, target in zip(NODES, targets, strict=True):
         if not scenario.wait(f"node {node} has all rows", lambda target=target: model.stored(target) == expected, 120):
-            found = model.stored(target)
+            stored = model.stored(target)
             scenario.step(
-                f"{[id for id in found | expected if found.get(id) != expected.get(id)]} {target.statistics()}"
+                f"{[id for id in stored | expected if stored.get(id) != expected.get(id)]} {target.statistics()}"
             )
         scenario.wait("no conflicts", lambda target=target: not target.ask("GET", "~/stats")["CountOfConflicts"])
     verify(scenario, NODES[-1])
 
 
 def soak(scenario, rand, seconds):
+    """Set up the cluster and the sink, inject faults for `seconds`, and check the final state."""
     source = PostgreSql().new_database()
     link, targets = Link(source.server.port), [Target(scenario.url(node), DB, source) for node in NODES]
 
     def work(seconds):
+        """Run random statements against PostgreSQL for `seconds`."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             source.execute("; ".join(model.statement(rand, KEYS, 1e-5) for _ in range(rand.choice([1, 1, 3, 10]))))
@@ -128,10 +139,10 @@ def soak(scenario, rand, seconds):
     targets[0].connect(source.url_at(link.port))
     targets[0].define(*model.TABLES, CUSTOMERS, MentorNode="A")
     end = time.monotonic() + seconds
-    kinds = []
+    remaining_faults = []
     while time.monotonic() < end:
-        kinds = kinds or rand.sample(FAULTS, len(FAULTS))
-        kind, pause = kinds.pop(), rand.uniform(1, 12)
+        remaining_faults = remaining_faults or rand.sample(FAULTS, len(FAULTS))
+        kind, pause = remaining_faults.pop(), rand.uniform(1, 12)
         node = rand.choice([1, *NODES])
         scenario.step(f"{kind} (node {node}, {pause:.0f} s)")
         if kind in ("shutdown", "crash"):
@@ -154,12 +165,12 @@ def soak(scenario, rand, seconds):
             work(pause)
             resume(node)
         work(rand.uniform(0.5, 4))
-        if not kinds:  # before later changes repair a wrong document
+        if not remaining_faults:  # Compare after each round, before later changes repair a wrong document.
             compare(scenario, targets)
     compare(scenario, targets)
     writer = threading.Thread(target=work, args=[8])
     writer.start()
-    verify(scenario, 1)  # changes in flight make no difference
+    verify(scenario, 1)  # The verification must not report changes in flight as differences.
     writer.join()
     compare(scenario, targets)
     scenario.expect("failed rows", {}, targets[0].failures())

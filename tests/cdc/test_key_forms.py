@@ -46,6 +46,7 @@ def test_a_key_that_a_client_has_saved_with_other_digits_is_still_found(target):
 
 
 def capture_lines(target, key_type, keys, primary_key):
+    """Capture a table `t` with two embedded rows of a table `l`, whose column `k` has this type and these values."""
     target.sql(f"""create table t (id int primary key); insert into t values (1);
         create table l (t int, k {key_type}, v int, primary key ({primary_key.replace(" ", ", ")}));
         insert into l values (1, '{keys[0]}', 1), (1, '{keys[1]}', 2)""")
@@ -54,6 +55,7 @@ def capture_lines(target, key_type, keys, primary_key):
 
 
 def save_lines(target, items):
+    """Overwrite the document T/1 with these embedded items, as an application would."""
     target.ask("PUT", "~/docs?id=T/1", {"id": 1, "l": items, "@metadata": {"@collection": "T"}})
 
 

@@ -1,4 +1,8 @@
-"""A CDC sink as a task: the official client, its slot, outages, a takeover, and a restored copy."""
+"""A CDC sink as a task: the official client, its slot, outages, a takeover, and a restored copy.
+
+The fixture `target` is a database with a PostgreSQL source. `define` creates its sink, `becomes` waits until a
+function returns a value, and `says` waits for an error message.
+"""
 
 import json
 import re
@@ -28,7 +32,8 @@ ROWS = "create table t (id int primary key, n numeric); insert into t values (1,
 
 
 def numbers(target):
-    return {int(id): each["n"] for id, each in target.documents("T/").items()}
+    """Return the field `n` of each captured document, by the id of its row."""
+    return {int(id): document["n"] for id, document in target.documents("T/").items()}
 
 
 def test_official_client(target):
@@ -85,7 +90,7 @@ def test_official_client(target):
     ],
 )
 def test_wrong_definitions(target, tables, words):
-    """They are refused with the cause."""
+    """An invalid definition is refused with a message that names the cause."""
     with pytest.raises(OSError, match=words):
         target.define(*tables)
 
@@ -223,13 +228,13 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
 
 @pytest.mark.parametrize("version", ["1", "1.1"])
 def test_stored_state(version):
-    """It is read whole, and written the same."""
+    """A golden file of the sink's state is read completely, and written back unchanged."""
     golden = (Path(__file__).parent / f"testdata/state-{version}.json").read_bytes()
     assert json.loads(msgspec.json.decode(golden, type=State).json()) == json.loads(golden)
 
 
 def test_capture_command(target):
-    """It derives the mapping from the source's columns and foreign keys."""
+    """`pynori etl capture` derives the mapping from the source's columns and foreign keys."""
     target.sql(
         ROWS + "; create table u (id int primary key, t int references t, j json); insert into u values (5, 2, '[1]')"
     )
@@ -279,7 +284,10 @@ def test_a_publication_with_a_row_filter_is_refused(target):
 
 
 def test_a_commit_that_is_streamed_before_it_is_visible(server):
-    """It waits for a standby. It repairs a failed row, and changes a generated column, so both are read by queries."""
+    """A commit that waits for a standby is in the stream before queries can see it.
+
+    This one repairs a failed row and changes a generated column, and the sink reads both of those by queries.
+    """
     source = PostgreSql(synchronous_standby_names="absent", synchronous_commit="local")
     with server.database() as name, ThreadPoolExecutor() as pool, closing(source.new_database()) as database:
         target = Target(server.url, name, database)
@@ -307,7 +315,7 @@ def test_a_commit_that_is_streamed_before_it_is_visible(server):
 
 
 def test_example(postgresql):
-    """It moves its application, and its own checks pass."""
+    """The example leave_postgresql moves its application, and passes its own checks."""
     example = Path(__file__).parents[2] / "examples/leave_postgresql/move.py"
     done = subprocess.run([sys.executable, example, postgresql.url], capture_output=True, text=True)
     assert done.returncode == 0 and "No order was lost" in done.stdout, done.stdout + done.stderr

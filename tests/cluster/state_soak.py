@@ -1,4 +1,4 @@
-"""A large state reaches a node that joins and is killed on the way; `ci/soak state [MEGABYTES]`.
+"""Soak test of sending a large cluster state to a joining node that is killed twice: `ci/soak state [MEGABYTES]`.
 
 One real node gets so many megabytes of compare-exchange values. Another one joins it and gets the state as a whole; it
 is killed in the middle of that, twice, and starts again. In the end it must have every value, byte for byte, and
@@ -24,7 +24,7 @@ from tests.system.scenarios.scenario import Scenario
 DB = "db"
 VALUE_SIZE = 500_000
 KILLS = 2
-MEMORY_MEGABYTES_MAX = 150  # beyond what a node had before
+MEMORY_MEGABYTES_MAX = 150  # how much a node's memory may grow during the transfer
 
 
 def main() -> int:
@@ -41,6 +41,7 @@ def main() -> int:
 
 
 def run(scenario: Scenario, count: int) -> None:
+    """Store `count` values on node 1, join node 2 while killing it, and check its values and the memory of both."""
     scenario.start(1, 2)
     scenario.create(1, DB)
     chance = random.Random(count)
@@ -88,15 +89,16 @@ def values(directory: Path) -> Iterator[tuple[str, bytes]]:
 
 def size_bytes(scenario: Scenario, node: int) -> int:
     """Return the disk space that a node's files of the cluster's state take."""
-    return sum(each.stat().st_blocks * 512 for each in scenario.directory(node).glob("System/**/*") if each.is_file())
+    return sum(path.stat().st_blocks * 512 for path in scenario.directory(node).glob("System/**/*") if path.is_file())
 
 
 def memory_of_both(scenario: Scenario) -> tuple[int, int]:
-    """What both processes hold of memory, without files that are mapped, in megabytes."""
+    """Return the memory of nodes 1 and 2 in megabytes, not counting mapped files."""
     return memory(scenario.process_id(1)), memory(scenario.process_id(2))
 
 
 def memory(process_id: int) -> int:
+    """Return the resident anonymous memory of a process in megabytes."""
     for line in Path(f"/proc/{process_id}/status").read_text().splitlines():
         if line.startswith("RssAnon:"):
             return int(line.split()[1]) // 1_024

@@ -1,4 +1,8 @@
-"""Gossip between real nodes: a cut between the leader and one node alone sets nobody aside, a dead node is replaced."""
+"""Tests how gossip between real nodes affects the supervision of database groups.
+
+A node that only the leader cannot reach keeps its role for longer, while a dead node is "set aside", which means
+moved to rehabilitation.
+"""
 
 from __future__ import annotations
 
@@ -61,17 +65,19 @@ def links(monkeypatch: pytest.MonkeyPatch) -> Iterator[Links]:
     monkeypatch.setattr(limits, "REPORT_MS", 50)
     monkeypatch.setattr(limits, "REPORT_FRESH_MS", 1_000)
     monkeypatch.setattr(replication, "destinations", lambda topology, tag: [])
-    made = Links()
-    monkeypatch.setattr(channels, "connect", made.connect)
-    yield made
+    cuttable_links = Links()
+    monkeypatch.setattr(channels, "connect", cuttable_links.connect)
+    yield cuttable_links
 
 
 def shape(node: Node) -> str:
+    """Return the tags of the database's nodes as "Members/Promotables/Rehabs", such as "BD//C"."""
     topology = node.topology()
     return "/".join("".join(topology[field]) for field in ("Members", "Promotables", "Rehabs"))
 
 
 async def group_of(cluster: Cluster, count: int, members: str) -> list[Node]:
+    """Start `count` nodes, and create the database `db` on those whose tags are the letters of `members`."""
     nodes = await cluster.of(count)
     record = {"DatabaseName": "db", "Topology": {"Members": list(members)}}
     await nodes[0].server.databases.create(record, 1)
@@ -80,8 +86,9 @@ async def group_of(cluster: Cluster, count: int, members: str) -> list[Node]:
 
 
 def seen(node: Node, tag: str) -> dict[str, Any]:
-    found: dict[str, Any] = node.state.shapes.cluster_topology(node.server.url)["Status"][tag]
-    return found
+    """Return what a node reports about the status of the node with this tag."""
+    status: dict[str, Any] = node.state.shapes.cluster_topology(node.server.url)["Status"][tag]
+    return status
 
 
 def test_a_cut_between_leader_and_one_node_sets_nobody_aside(tmp_path: Path, links: Links) -> None:
@@ -235,6 +242,7 @@ def test_processes_in_a_network_with_a_cut() -> None:
 
 
 def _walk(scenario: Scenario, network: Network) -> None:
+    """Cut the leader off from node C for longer than the grace periods, and expect C to keep its place in the group."""
     scenario.start(1, 2, 3)
     scenario.create(1, "First")
     scenario.join(1, 2, 3)

@@ -1,4 +1,8 @@
-"""What the supervisor decides: a table of situations, and properties that hold for any reports."""
+"""Tests the supervisor's decisions about a database group, with tables of situations and with random reports.
+
+Nodes are named by one-letter tags. A row of a table has a name, the group, what the leader knows of each node, the
+expected decisions, and the resulting group as "Members/Promotables/Rehabs".
+"""
 
 from __future__ import annotations
 
@@ -23,11 +27,13 @@ from pynori.cluster.supervision.reports import (
 from pynori.cluster.supervision.supervisor import Change, Periods, decide
 from pynori.errors import InvalidArgument
 
+# A silent node is rotated after 5 seconds, demoted after 60, and replaced after 900.
 PERIODS = Periods(5_000, 60_000, 900_000)
 NOW = 2_000_000.0
 
 
 def group(members: str, promotables: str = "", rehabs: str = "", factor: int = 0, **fields: Any) -> dt.Topology:
+    """Return the topology of a group. Each of the three roles is given as a string of tags."""
     topology = dt.new(list(members), ("g", "t"), bool(fields.pop("dynamic", False)))
     count = factor or len(members + promotables + rehabs)
     return {
@@ -39,7 +45,12 @@ def node(
     silent_s: float = 0.1, state: str = OPEN, vector: str = "", before: str | None = None, stale: int = 0,
     since_s: float = 1_000, stamp: int = 0, sight: Sight | None = None,
 ) -> NodeHealth:  # fmt: skip
-    """What the leader knows of a node with one instance, of the database `db`."""
+    """Return what the leader knows of a node that has sent three reports about the database `db`.
+
+    The first report came `since_s` ago, and the last `silent_s` ago. The last one has the change vector `vector`,
+    and the earlier ones `before` if that is given. `stale` counts stale indexes, and `sight` is what gossip says of
+    the node.
+    """
     health = NodeHealth(NOW - silent_s * 1_000)
     reason = "why" if state in (FAILED, FULL) else ""
     for number, text in enumerate((before or vector, before or vector, vector)):
@@ -51,12 +62,16 @@ def node(
 
 
 def alive(answered_s: float = 0.5, fresh: bool = True, state: Liveness = Liveness.ALIVE, by: str = "B") -> Sight:
-    """What others say of a node: that it has answered so long ago."""
+    """Return gossip by which a node last responded `answered_s` ago.
+
+    The nodes `by` reach it if it is alive, else miss it.
+    """
     reached, missed = ((*by,), ()) if state is Liveness.ALIVE else ((), (*by,))
     return Sight(state, 0.0, 0, NOW - answered_s * 1_000, fresh, reached, missed, None)
 
 
 def decided(topology: dt.Topology, nodes: dict[str, NodeHealth]) -> Change | None:
+    """Return the supervisor's change for this one group, or None."""
     changes = decide({"db": topology}, nodes, NOW, PERIODS)
     return changes[0] if changes else None
 
@@ -146,6 +161,7 @@ TABLE: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
 
 
 LONG_GONE = {"A": node(silent_s=61, sight=alive()), "B": node()}
+# In these situations the leader hears nothing from node A, and gossip has an opinion about it.
 UNHEARD: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
     ("the first is late, and others reach it", group("AB"),
      {"A": node(silent_s=6, sight=alive()), "B": node()}, "", "AB//"),
@@ -181,15 +197,20 @@ def test_situations(topology: dt.Topology, nodes: dict[str, NodeHealth], kinds: 
     if not kinds:
         assert change is None
         return
-    assert change is not None and all(each.reason for each in change.decisions)
-    # What is shown of those that are no Members comes along with other decisions.
-    made = [f"{each.kind} {each.tag}" for each in change.decisions if each.kind != "Status" or "Status" in kinds]
-    assert ", ".join(made) == kinds
+    assert change is not None and all(decision.reason for decision in change.decisions)
+    # Status updates accompany other decisions, so they are compared only where the row expects one.
+    actual = [
+        f"{decision.kind} {decision.tag}"
+        for decision in change.decisions
+        if decision.kind != "Status" or "Status" in kinds
+    ]
+    assert ", ".join(actual) == kinds
     assert shape(change.topology) == after and change.expected_index == topology["Stamp"]["Index"]
 
 
 AWAY = node(silent_s=901)
 RETIRED_B = group("AC", "", "B", factor=2, dynamic=True, PromotablesStatus={"B": dt.RETIRED})
+# These situations concern groups whose instances are replaced or moved.
 DYNAMIC: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
     ("not long enough", group("A", "", "B", dynamic=True, PromotablesStatus={"B": "NotResponding"}),
      {"A": node(), "B": GONE, "C": node()}, "", "A//B"),
@@ -225,7 +246,7 @@ DYNAMIC: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
 
 @pytest.mark.parametrize(COLUMNS, [row[1:] for row in UNHEARD], ids=[row[0] for row in UNHEARD])
 def test_nodes_that_others_reach(topology: dt.Topology, nodes: dict[str, NodeHealth], kinds: str, after: str) -> None:
-    """Who is silent for the leader alone is left as it is, for a time, and unless something else speaks against it."""
+    """A node that only the leader cannot reach keeps its role for a time, unless other evidence is against it."""
     test_situations(topology, nodes, kinds, after)
 
 
@@ -252,7 +273,7 @@ def test_groups_that_move(topology: dt.Topology, nodes: dict[str, NodeHealth], k
 
 
 def test_what_may_go_with_a_deleted_instance() -> None:
-    """With the deletion goes what all Members have: the node keeps files that hold more than that."""
+    """A deletion carries the change vector that all Members have, so the node can keep files that hold more."""
     topology = RETIRED_B
     nodes = {"A": node(vector="A:9-a, B:3-b"), "B": node(vector=B3), "C": node(vector="A:7-a, B:4-b")}
     change = decided(topology, nodes)
@@ -261,7 +282,7 @@ def test_what_may_go_with_a_deleted_instance() -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_any_reports(seed: int) -> None:
-    """Whatever is told, a group keeps a Member, the same reports soon lead to no more decisions, and none is undone."""
+    """For any reports, a group keeps a Member, the decisions soon end, and no decision undoes another."""
     chance = random.Random(seed)
     topology = group("ABC", dynamic=chance.random() < 0.5)
     texts = ["", A3, B3, AB, "A:9-a, C:2-c", "nonsense"]
@@ -274,7 +295,7 @@ def test_any_reports(seed: int) -> None:
             )
             for tag in "ABCDE"
         }  # fmt: skip
-        done: dict[str, set[str]] = {}
+        kinds_by_tag: dict[str, set[str]] = {}
         for _ in range(12):
             change = decided(topology, nodes)
             if change is None:
@@ -282,23 +303,23 @@ def test_any_reports(seed: int) -> None:
             topology = change.topology
             assert topology["Members"], "a group without a Member"
             assert len(set(dt.instances(topology))) == len(dt.instances(topology))
-            for each in change.decisions:
-                done.setdefault(each.tag, set()).add(each.kind)
+            for decision in change.decisions:
+                kinds_by_tag.setdefault(decision.tag, set()).add(decision.kind)
         else:
             raise AssertionError(f"it does not come to rest: {topology}")
-        for kinds in done.values():
+        for kinds in kinds_by_tag.values():
             assert not {"Promote", "Demote"} <= kinds and not {"Retire", "Recall"} <= kinds
             assert not {"Add", "Delete"} <= kinds
 
 
 def test_frames_tell_what_has_changed() -> None:
-    """The first frame tells all, later ones what is new and what is gone, a bounded number, nobody is left out."""
+    """A node reports all its instances and then only changes, a bounded number per frame, and starves none."""
     sender = Sender()
     instances = {f"db{number}": InstanceReport("g", OPEN, "", f"A:{number}-a") for number in range(10)}
     first = sender.frame("A", (1, 2), instances, 4)
     assert first.is_first and len(first.instances) == 4
     rest = [sender.frame("A", (1, 2), instances, 4) for _ in range(3)]
-    assert [len(each.instances) for each in rest] == [4, 2, 0] and not any(each.is_first for each in rest)
+    assert [len(report.instances) for report in rest] == [4, 2, 0] and not any(report.is_first for report in rest)
     changed = {**instances, "db3": InstanceReport("g", FAILED, "why")}
     del changed["db4"]
     last = sender.frame("A", (1, 2), changed, 4)
@@ -311,8 +332,8 @@ def test_frames_tell_what_has_changed() -> None:
     assert [health.earlier_vector(db3, back) for back in (0, 1, 4, 5)] == ["", "A:3-a", "A:3-a", None]
     assert [health.earlier_vector(db5, back) for back in (0, 3, 4)] == ["A:5-a", "A:5-a", None]
     busy = {f"db{number}": InstanceReport("g", OPEN, "", "A:99-a") for number in range(10)}
-    told = [name for _ in range(3) for name in sender.frame("A", (1, 2), busy, 4).instances]
-    assert sorted(told) == sorted(busy), "those that were told of longest ago come first"
+    reported = [name for _ in range(3) for name in sender.frame("A", (1, 2), busy, 4).instances]
+    assert sorted(reported) == sorted(busy), "those that were told of longest ago come first"
 
 
 def test_vectors() -> None:

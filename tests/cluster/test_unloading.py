@@ -17,7 +17,7 @@ async def unloaded_with_a_document(node: Node, name: str) -> None:
 
 
 def test_a_second_instance_loads_the_first(tmp_path: Path) -> None:
-    """It has the documents when it becomes a member. Both stay loaded until one of them goes."""
+    """A new instance has the documents when it becomes a member. Both stay loaded until one is deleted."""
 
     async def steps(cluster: Cluster) -> None:
         first, second = await cluster.of(2)
@@ -49,7 +49,7 @@ def test_a_task_loads_both_of_its_ends(tmp_path: Path) -> None:
         }
         await source.state.records.update("db", lambda record: record.update(given))
         databases = target.server.databases
-        await until(lambda: any(each.database.get("db/1") for each in databases.open_databases()), 30)
+        await until(lambda: any(opened.database.get("db/1") for opened in databases.open_databases()), 30)
         await databases.loading.look()
         assert not databases.unloaded
 
@@ -57,7 +57,7 @@ def test_a_task_loads_both_of_its_ends(tmp_path: Path) -> None:
 
 
 def test_an_unloaded_mentor_does_not_pass_for_an_empty_one() -> None:
-    """The leader knows no vector from before the load, so it promotes nobody by it."""
+    """Reports of an unloaded database have no change vector, so the leader cannot promote a node by them."""
     node = NodeHealth(0)
     for state, vector in ((IDLE, ""), (IDLE, ""), (OPEN, "A:9-x")):
         node.take(NodeReport("A", False, 0, 0, {"db": InstanceReport("group", state, "", vector)}, []), 0)

@@ -41,7 +41,7 @@ GROUP = f"{'R' * 21}A"
 
 
 class Side:
-    """One instance."""
+    """One of two instances of a database that replicate to each other."""
 
     def __init__(self, directory: Path, tag: str) -> None:
         self.store = DocumentStore.create(str(directory), bytes([ord(tag)] * 16), tag)
@@ -58,12 +58,14 @@ class Side:
         self.writer.execute(batch)
 
     def agreed(self, id: str, number: int, **fields: Any) -> None:
+        """Store a document as the cluster-wide transaction with this number would."""
         batch = Batch()
         body = json.dumps({**fields, "@metadata": {"@collection": "Agreed"}}).encode()
         batch.put(id, body, source_change_vector=f"RAFT:{number}-{GROUP}", exact=True, ticks=639_000_000_000_000_000)
         self.writer.execute(batch)
 
     def pull(self, other: DocumentStore, source: str) -> None:
+        """Replicate the changes of the store `other` into this one, and record the position under the tag `source`."""
         sent = outgoing(other, 0, self.store.change_vector, 10_000, 1 << 24)
         batch = Batch()
         batch.set_position(f"replication/{source}", sent.last_etag)
@@ -76,6 +78,7 @@ class Side:
 
 
 def fill(here: Side, there: Side) -> None:
+    """Write and replicate until `here` holds everything that the module's docstring lists."""
     for number in range(20):
         here.put(f"users/{number}", "Users", n=number, text="x" * 50 * number)
         there.put(f"orders/{number}", "Orders", n=number)
@@ -104,7 +107,7 @@ def fill(here: Side, there: Side) -> None:
     here.store.checkpoint()
     here.pull(there.store, "B")
     batch = Batch()
-    versions = [each.change_vector for each in conflict_versions(here.store, "both/0")]
+    versions = [version.change_vector for version in conflict_versions(here.store, "both/0")]
     batch.resolve("both/0", b'{"side":"A and B","@metadata":{"@collection":"Both"}}', versions)
     here.writer.execute(batch)
     here.delete("orders/7")
@@ -113,7 +116,7 @@ def fill(here: Side, there: Side) -> None:
 
 
 def fill_extensions(here: Side, there: Side) -> None:
-    """Rows of every kind from both sides, revisions under a limit, and a document that an index wrote."""
+    """Add extension rows of every kind on both sides, a limit on revisions, and a document that an index wrote."""
     here.writer.execute(batch_with(RevisionRules(None, {b"users": RevisionRule(3)}).command()))
     for side in (here, there):
         side.writer.execute(batch_with(*one_of_each("users/8")))
@@ -129,7 +132,9 @@ def fill_extensions(here: Side, there: Side) -> None:
 
 
 def truth_of(store: DocumentStore) -> dict[str, Any]:
-    """Everything that a database of this format answers."""
+    """Return everything that can be read from the store, for comparison with what later versions read from its
+    files.
+    """
     reader = DocumentReader(store)
     conflicted = conflicted_ids(store, "", 1_000)
     carried = values_of(DocumentSnapshot(store))
@@ -143,8 +148,8 @@ def truth_of(store: DocumentStore) -> dict[str, Any]:
             for item in DocumentStream.items_since(store, 0)
         ],
         "versions": {
-            id: [[each.change_vector, each.last_modified, each.collection, each.flags,
-                  json.loads(each.json) if each.json else None] for each in conflict_versions(store, id)]
+            id: [[version.change_vector, version.last_modified, version.collection, version.flags,
+                  json.loads(version.json) if version.json else None] for version in conflict_versions(store, id)]
             for id in conflicted
         },
         "large": len(large.json) if (large := reader.get("large/1")) else 0,
@@ -152,7 +157,7 @@ def truth_of(store: DocumentStore) -> dict[str, Any]:
 
 
 def make(target: Path, fill: Callable[[Side, Side], None]) -> dict[str, Any]:
-    """Write the first of two filled sides to `target`, packed; returns what it answers."""
+    """Fill two instances, archive the files of the first in `target`, and return its contents as `truth_of` does."""
     place = Path(tempfile.mkdtemp(prefix="pynori-compat-"))
     here, there = Side(place / "A", "A"), Side(place / "B", "B")
     fill(here, there)

@@ -18,6 +18,7 @@ VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name.isdigit())
 NEWEST = VERSIONS[-1]
 # Fields of the file header: offset of each 4-byte number.
 VERSION, FEATURES_COMPATIBLE, FEATURES_READ_ONLY, FEATURES_INCOMPATIBLE = 8, 12, 16, 20
+# The header's hash covers this many bytes, and follows them.
 HASHED_SIZE = 504
 
 
@@ -33,7 +34,7 @@ def golden(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 def change_headers(directory: Path, offset: int, value: int) -> None:
-    """Another number in both copies of the file header, which stay whole."""
+    """Set a 4-byte field in both copies of the file header, and recompute their hashes."""
     content = bytearray((directory / DATA).read_bytes())
     for page in HEADER_PAGES:
         at = page * PAGE_SIZE
@@ -52,8 +53,8 @@ def test_golden_files(golden: Path, request: pytest.FixtureRequest) -> None:
     assert store.counts()[:3] == (len(truth["documents"]), truth["tombstones"], truth["last_etag"])
     reader = DocumentReader(store)
     for id, expected in truth["documents"].items():
-        found = json.loads(reader.get(id).json)
-        assert found.pop("@metadata")["@id"] == id and found == expected
+        document = json.loads(reader.get(id).json)
+        assert document.pop("@metadata")["@id"] == id and document == expected
     writer = DocumentWriter(store)
     batch = Batch()
     batch.put("written/1", b'{"a":1,"@metadata":{"@collection":"Users"}}', None)

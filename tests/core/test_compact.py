@@ -1,4 +1,4 @@
-"""Growth and compaction of a database's files: space comes back, tombstones end, new files equal the old ones."""
+"""Tests that a database reuses freed space, that tombstones are purged, and that compaction keeps every item."""
 
 import os
 import random
@@ -25,7 +25,7 @@ BODIES = [
 
 
 class Database:
-    """A store, its writer and a dice; closes with a check."""
+    """A store with its writer and a seeded random generator. `close` also checks the integrity of the files."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -64,15 +64,15 @@ class Database:
 
 
 def items(store: DocumentStore) -> list[tuple[Any, ...]]:
-    """Everything that the item stream says."""
+    """Return every field of every item in the store, as tuples in etag order."""
     stream = DocumentStream.items_since(store, 0, 2**31 - 1)
-    found = [
+    rows = [
         (item.etag, item.kind, item.id, item.change_vector, item.collection, item.last_modified, item.transaction,
          item.json)
         for item in stream
     ]  # fmt: skip
     stream.close()
-    return found
+    return rows
 
 
 def test_refilling_after_deletion_grows_the_file_by_less_than_a_tenth(tmp_path: Path) -> None:
@@ -151,9 +151,9 @@ def test_report_adds_up_to_the_files(tmp_path: Path) -> None:
     database.delete([f"c/{number}" for number in range(0, 3_000, 3)])
     report = SpaceReport.of(database.store, tmp_path / "db", collections=True)
     trees = sum(tree["branch_bytes"] + tree["leaf_bytes"] + tree["run_bytes"] for tree in report.trees)
-    told = trees + report.structure_bytes + report.free_bytes + report.journal_bytes
+    reported = trees + report.structure_bytes + report.free_bytes + report.journal_bytes
     real = sum(entry.stat().st_size for entry in (tmp_path / "db").iterdir())
-    assert abs(told - real) < 0.01 * real
+    assert abs(reported - real) < 0.01 * real
     assert 0 < report.structure_bytes < 64 * 8192
     by_name = {collection["name"]: collection for collection in report.collections}
     assert by_name["C"]["documents"] == 2_000
@@ -167,7 +167,7 @@ def test_report_adds_up_to_the_files(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_new_files_equal_the_old_ones(tmp_path: Path, seed: int) -> None:
-    """What was written while the copy was made is caught up with: items and counts are the same, bytes are fewer."""
+    """A compaction catches up with concurrent writes, and its smaller files have the same items and counts."""
     database = Database(tmp_path / "db")
     dice = database.dice = random.Random(seed)
     ids = [f"{dice.choice('cdE')}/{number}" for number in range(3_000)]

@@ -1,4 +1,9 @@
-"""A page of an encrypted environment that goes bad after it has left memory fails reads, and never the process."""
+"""A page of an encrypted environment that goes bad after it has left memory fails reads, and never the process.
+
+Decrypted pages are evicted from a small memory budget. A page that a reader still uses is first copied to a
+temporary file. The tests evict pages by reading the value LARGE, and then damage the data file, those copies, or
+both.
+"""
 
 import asyncio
 import ctypes
@@ -31,15 +36,17 @@ LARGE = random.Random(0).randbytes(3 * MIB)
 
 @pytest.fixture
 def env(tmp_path: Path) -> Iterator[Env]:
-    with Env.create(tmp_path / "env", key=KEY) as made:
-        fill(made, 1_000)
-        with made.write() as txn:
+    """Yield a read-only encrypted environment with 1,000 values, and one value that exceeds the memory budget."""
+    with Env.create(tmp_path / "env", key=KEY) as writable:
+        fill(writable, 1_000)
+        with writable.write() as txn:
             txn.tree(b"large", create=True).put(b"one", LARGE)
     with Env.open(tmp_path / "env", key=KEY, read_only=True) as opened:
         yield opened
 
 
 def flip(folder: Path, pages: range) -> None:
+    """Flip one bit in each of these pages of the data file. A second call repairs them."""
     with (folder / DATA).open("r+b") as file:
         for page in pages:
             file.seek(page * PAGE_SIZE + 100)
@@ -91,7 +98,7 @@ def overwrite_temporary_files(folder: Path) -> None:
 
 
 def fail_temporary_files(folder: Path) -> None:
-    """Map an empty file in their place. Touching it gives SIGBUS, as a bad sector does."""
+    """Map an empty file over the temporary files, so that touching them raises SIGBUS as a bad sector does."""
     with tempfile.TemporaryFile() as empty:
         for address, size in temporary_maps(folder):
             access = mmap.PROT_READ | mmap.PROT_WRITE
@@ -136,7 +143,7 @@ def use_up_mappings() -> None:
 
 
 def lose_a_page_without_mappings(folder: Path) -> None:
-    """The body of a process that can map nothing afterwards."""
+    """Lose a page that is in use after using up all mappings. This must run in a process of its own."""
     set_page_budget(2 * MIB)
     env = Env.open(folder / "env", key=KEY, read_only=True)
     txn = env.read()

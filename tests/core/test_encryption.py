@@ -1,4 +1,8 @@
-"""An encrypted environment shows nothing, notices every change of its files, and reads more than its memory holds."""
+"""Tests that encrypted files hide their content, that any change to them is noticed, and that they may exceed
+memory.
+
+Each page has a seal of 40 bytes, its nonce and authentication tag, in a separate file that stores every seal twice.
+"""
 
 import ctypes
 import gc
@@ -27,13 +31,13 @@ from tests.encrypted import KEY, MARKER, files_with
 from tests.robustness.damage.sample import DATA, PAGE_SIZE, live_records, read_files
 
 MIB = 2**20
-RUN = 5  # the type of page
+RUN = 5  # the page type of a run, which stores a large value in consecutive pages
 SEALS = "seals.pynori"
-SEAL_COPIES = (0, 65_536)  # of the first block
+SEAL_COPIES = (0, 65_536)  # the offsets of the two copies of the first block of seals
 
 
 def value(number: int, turn: int = 0) -> bytes:
-    """One of ten is a run."""
+    """Return a value that contains MARKER, its number and `turn`. Every tenth is large enough to need a run."""
     return f"{MARKER}{number:06}{turn:04}".encode() * (50 if number % 10 else 1_000)
 
 
@@ -46,7 +50,7 @@ def fill(env: Env, count: int, turn: int = 0) -> None:
 
 def read_all(folder: Path) -> list[bytes]:
     with Env.open(folder, key=KEY, read_only=True) as env, env.read() as txn:
-        return [each for _, each in txn.tree(b"values").items()]
+        return [content for _, content in txn.tree(b"values").items()]
 
 
 def write_at(path: Path, offset: int, data: bytes) -> None:
@@ -61,7 +65,7 @@ def stored(files: dict[str, bytes], page: int) -> tuple[bytes, bytes]:
 
 
 def plant(folder: Path, page: int, content: bytes, seal: bytes) -> None:
-    """Put a page and its seal in a place, with the right hashes."""
+    """Overwrite a page and its seal, and recompute the hashes of the blocks of seals."""
     write_at(folder / DATA, page * PAGE_SIZE, content)
     for offset in SEAL_COPIES:
         write_at(folder / SEALS, offset + 16 + page * 40, seal)
@@ -78,7 +82,7 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def one_megabyte() -> Iterator[None]:
-    """For decrypted pages."""
+    """Set a page budget of 2 MiB, which leaves about one megabyte for decrypted pages."""
     before = page_budget()
     set_page_budget(2 * MIB)
     yield
@@ -98,7 +102,7 @@ def test_files_are_as_the_format_says(folder: Path) -> None:
 
 @pytest.mark.parametrize("opener", [Env.open, Wreck, check])
 def test_wrong_keys_change_nothing(folder: Path, opener: type) -> None:
-    """Each of the three mistakes has its message."""
+    """A missing key, a wrong key and a key for plain files each get their own message."""
     Env.create(plain := folder.with_name("plain")).close()
     before = read_files(folder)
     for place, key, words in ((folder, None, "no key"), (folder, Key.generate(), "another"), (plain, KEY, "are not")):
@@ -135,7 +139,7 @@ def test_changed_pages_are_noticed(folder: Path) -> None:
 
 
 def test_an_old_page_in_its_own_place_is_noticed(folder: Path) -> None:
-    """So is a write that the disk has lost."""
+    """An older version of a page, as a lost write leaves it, fails authentication."""
     old = stored(read_files(folder), 3)[0]
     with Env.open(folder, key=KEY) as env:
         fill(env, 50, turn=1)
@@ -154,7 +158,7 @@ def test_one_copy_of_the_seals_is_enough(folder: Path, offset: int) -> None:
 
 
 def test_changed_headers_with_right_hashes_are_noticed(folder: Path) -> None:
-    """Those of records and of the data file."""
+    """The headers of journal records and of the data file are authenticated, and not only hashed."""
     with Env.open(folder, key=KEY) as env:
         fill(env, 50, turn=1)
         crashed = shutil.copytree(folder, folder.with_name("crashed"))
@@ -182,8 +186,8 @@ def test_snapshots_read_more_than_memory_holds(tmp_path: Path) -> None:
         with env.read() as txn:
             tree, dice = txn.tree(b"values"), random.Random(seed)
             waiting = tree.items()
-            for number, found in tree.items():
-                assert found == value(number, int(found[16:20])) and decrypted_memory() < 1.5 * MIB
+            for number, content in tree.items():
+                assert content == value(number, int(content[16:20])) and decrypted_memory() < 1.5 * MIB
                 assert tree.get(other := dice.randrange(2_000)).startswith(value(other)[:16])
                 if number % 400 == 0:
                     assert next(waiting)[1] == tree.get(number // 400)
@@ -209,14 +213,14 @@ def test_spilled_pages_are_encrypted(folder: Path) -> None:
         assert env.statistics()["spilled_bytes"] > 3 * MIB > decrypted_memory()
         assert old.tree(b"values").get(0) == value(0)
         maps = [line for line in Path("/proc/self/maps").read_text().splitlines() if str(folder) in line]
-        spans = [[int(each, 16) for each in line.split()[0].split("-")] for line in maps]
+        spans = [[int(address, 16) for address in line.split()[0].split("-")] for line in maps]
         spilled = b"".join(ctypes.string_at(start, end - start) for start, end in spans)
         assert len(spilled) - spilled.count(0) > 2 * MIB and MARKER.encode() not in spilled
     assert read_all(folder) == [value(number, 1) for number in range(2_000)]
 
 
 def test_a_file_outgrows_its_window(folder: Path) -> None:
-    """An old snapshot goes on through the addresses that it has."""
+    """An old snapshot keeps reading after the file has outgrown the address range that was reserved for it."""
     with Env.open(folder, key=KEY) as env, env.read() as old:
         items = old.tree(b"values").items()
         assert next(items) == (0, value(0))
@@ -224,7 +228,11 @@ def test_a_file_outgrows_its_window(folder: Path) -> None:
             assert max(txn.allocate(run_pages=33_000, type=RUN) for _ in range(3)) > 130_000
             txn.abort()
         with env.read() as new:
-            assert list(items) == list(new.tree(b"values").items(1)) == [(each, value(each)) for each in range(1, 50)]
+            assert (
+                list(items)
+                == list(new.tree(b"values").items(1))
+                == [(number, value(number)) for number in range(1, 50)]
+            )
     shutil.rmtree(folder)  # more than 1 GB of blocks
 
 
@@ -233,7 +241,10 @@ def test_a_file_outgrows_its_window(folder: Path) -> None:
     [("pass", "enable()", 1), ("enable()", "disable()", 0), ("pass", "enable(); read(); disable()", 0)],
 )
 def test_faults_of_others_stay_theirs(folder: Path, first: str, later: str, reports: int) -> None:
-    """A handler that comes or goes after pages have gone sees none of the engine's faults. A real one is fatal."""
+    """Python's faulthandler never sees the engine's own page faults, whenever it is enabled or disabled.
+
+    A real segmentation fault still ends the process.
+    """
     program = f"""if True:
         import ctypes, resource
         from faulthandler import disable, enable

@@ -1,4 +1,8 @@
-"""What all extensions share: lists in metadata, the end with their document, frames, purge, compaction, check."""
+"""Tests what attachments, counters, time series and revisions have in common in the engine.
+
+An `Instance` is one copy of a database. A frame is a batch of replicated items, and `meet` replicates between
+instances.
+"""
 
 import itertools
 import random
@@ -37,10 +41,12 @@ def b() -> Iterator[Instance]:
 
 
 def values(instance: Instance) -> dict[str, object]:
+    """Return the extensions of an instance by keys such as "COUNTER x"."""
     return values_of(DocumentSnapshot(instance.store))
 
 
 def purge(instance: Instance) -> None:
+    """Purge all tombstones. A put comes first, because the item with the newest etag is never purged."""
     batch = Batch()
     batch.put("last", b"{}")
     batch.purge_tombstones(1 << 60, 1000)
@@ -95,7 +101,7 @@ def test_an_increment_does_not_outlive_a_deletion_elsewhere(a: Instance, b: Inst
 
 
 def test_a_deleted_revision_goes_everywhere(a: Instance, b: Instance) -> None:
-    """Its neighbours then form a pair of old and new."""
+    """The deletion of a revision is replicated, and its neighbours then follow each other in the history."""
     a.run(KEEP_ALL)
     first, _, third = (a.put("x", n=n) for n in range(3))
     meet(a, b)
@@ -152,7 +158,7 @@ def test_with_revisions_each_transaction_arrives_whole(a: Instance, b: Instance)
 
 
 def test_a_receiver_without_extensions_gets_what_is_before_them(a: Instance) -> None:
-    """Then the sender says why it waits; nothing is passed over."""
+    """An old receiver gets the items before the first extension. The sender then raises and skips nothing."""
     a.put("plain")
     a.put("x")
     a.run(increment("x", "n"))
@@ -232,6 +238,7 @@ def test_instances_agree_on_all_that_documents_carry(seed: int) -> None:
     positions: dict[tuple[str, str], int] = {}
 
     def hear(one: Instance, other: Instance, items_max: int) -> None:
+        """Replicate up to `items_max` further items from `other` to `one`."""
         sent = other.outgoing(positions.get((one.tag, other.tag), 0), one.vector, items_max)
         one.apply(sent.frame, sent.vector if sent.ended else "")
         positions[one.tag, other.tag] = sent.last_etag

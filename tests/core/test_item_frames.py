@@ -1,4 +1,4 @@
-"""Frames: what one database hands to another, and what is refused of bytes that are none."""
+"""Tests frames, the batches in which one instance sends its items to another, and the rejection of invalid ones."""
 
 import struct
 from collections.abc import Iterator
@@ -20,9 +20,9 @@ from tests.core.instance import BYTES_MAX, ITEMS_MAX, Instance
 
 @pytest.fixture
 def instances() -> Iterator[list[Instance]]:
-    made = [Instance(tag) for tag in "ABC"]
-    yield made
-    for instance in made:
+    created = [Instance(tag) for tag in "ABC"]
+    yield created
+    for instance in created:
         instance.close()
 
 
@@ -108,6 +108,7 @@ def test_positions_and_vectors_come_with_the_items(instances: list[Instance]) ->
 
 
 def corrupted(frame: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield (offset, damaged frame) with the lowest and then the highest bit of each byte flipped."""
     for at in range(len(frame)):
         for bit in (1, 0x80):
             yield at, frame[:at] + bytes([frame[at] ^ bit]) + frame[at + 1 :]

@@ -1,4 +1,7 @@
-"""What becomes of versions that were made apart: ignored, overwritten, settled by rule, or in conflict."""
+"""Tests how concurrent versions of a document are ignored, overwritten, merged or kept as a conflict.
+
+An `Instance` is one copy of a database. `pull` replicates in one direction, and `meet` in all directions.
+"""
 
 import itertools
 import json
@@ -25,14 +28,14 @@ from tests.core.instance import Instance, meet
 
 @pytest.fixture
 def instances() -> Iterator[list[Instance]]:
-    made = [Instance(tag) for tag in "ABC"]
-    yield made
-    for instance in made:
+    created = [Instance(tag) for tag in "ABC"]
+    yield created
+    for instance in created:
         instance.close()
 
 
 def split(a: Instance, b: Instance) -> None:
-    """John on one, Doe on the other, of a document that both knew."""
+    """Create a conflict on both instances by renaming users/1 to John on one and to Doe on the other."""
     a.put("users/1", "Users", Name="first")
     b.pull(a)
     a.put("users/1", "Users", Name="John")
@@ -72,7 +75,7 @@ def test_reads_leave_out_what_is_in_conflict(instances: list[Instance]) -> None:
             read("users/1")
     assert b"users/1" not in reader.load(["orders/1"], ["User"]).body.split(b'"Includes":')[1]
     for listing in (reader.list_by_prefix("users/"), reader.list_recent(), reader.list_collection("Users")):
-        assert [each["@metadata"]["@id"] for each in json.loads(listing)["Results"]][-1] == "users/2"
+        assert [document["@metadata"]["@id"] for document in json.loads(listing)["Results"]][-1] == "users/2"
         assert b"John" not in listing
     assert len(json.loads(reader.list_recent(start=1))["Results"]) == 1
     snapshot = DocumentSnapshot(a.store)
@@ -104,8 +107,8 @@ def test_a_conflict_ends(instances: list[Instance], how: str) -> None:
     meet(a, b, c)
     for one in instances:
         assert one.store.conflict_counts() == (0, 0) and one.versions("users/1") == []
-        found = one.get("users/1")
-        assert (found is None) if how in ("delete", "resolve to nothing") else found["Name"] == "John Doe"
+        document = one.get("users/1")
+        assert (document is None) if how in ("delete", "resolve to nothing") else document["Name"] == "John Doe"
         assert sorted(one.items()) == sorted(a.items())
     assert (len(json.loads(DocumentReader(c.store).list_collection("Users"))["Results"])) == (
         1 if how in ("delete", "resolve to nothing") else 2
@@ -135,7 +138,7 @@ def test_two_that_resolve_to_the_same_make_the_same(instances: list[Instance]) -
 
 
 def test_a_resolution_of_other_versions_is_refused(instances: list[Instance]) -> None:
-    """Too few, too many, others, or no conflict any more: nothing is changed."""
+    """A resolution must name exactly the versions that are in conflict, or it changes nothing."""
     a, b, _ = instances
     split(a, b)
     versions = [version.change_vector for version in a.versions("users/1")]
@@ -200,17 +203,17 @@ def test_equal_content_and_two_deletions_are_settled(instances: list[Instance]) 
         batch = Batch()
         batch.delete("y")
         one.writer.execute(batch)
-    made = [one.get("x")["@metadata"]["@change-vector"] for one in (a, b)]
+    vectors = [one.get("x")["@metadata"]["@change-vector"] for one in (a, b)]
     meet(a, b, c)
     for one in instances:
         assert one.store.conflict_counts() == (0, 0) and one.store.counts()[:2] == (1, 1)
         assert sorted(one.items()) == sorted(a.items())
-        assert one.get("x")["@metadata"]["@change-vector"] == merge_vectors(*made)
+        assert one.get("x")["@metadata"]["@change-vector"] == merge_vectors(*vectors)
         assert one.get("y") is None
 
 
 def test_metadata_is_content(instances: list[Instance]) -> None:
-    """What two documents say there must be equal too."""
+    """Two documents that differ only in their metadata are in conflict."""
     a, b, _ = instances
     a.put("x", A=1, **{"@metadata": {"@collection": "Xs", "tag": 1}})
     b.put("x", A=1, **{"@metadata": {"@collection": "Xs", "tag": 2}})
@@ -219,7 +222,7 @@ def test_metadata_is_content(instances: list[Instance]) -> None:
 
 
 def test_a_cluster_wide_transaction_wins(instances: list[Instance]) -> None:
-    """Over what was written apart from it, whatever comes first; a write that has seen it is newer."""
+    """It beats a concurrent plain write in any order of arrival, but not a later write that has seen it."""
     a, b, c = instances
     a.put("x", n="plain")
     for one in (a, b, c):
@@ -289,7 +292,7 @@ def test_a_fresh_write_is_newer_than_what_these_files_once_wrote(instances: list
 
 
 def test_compaction_brings_conflicts_over(instances: list[Instance], tmp_path: object) -> None:
-    """In the copy of a snapshot, and in what is caught up: begun, ended, and with another version."""
+    """A compaction copies conflicts, also those that begin, end or gain a version while it runs."""
     a, b, c = instances
     for number in range(6):
         for one in (a, b):

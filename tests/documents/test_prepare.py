@@ -1,4 +1,8 @@
-"""Patches that wait together and groups that are prepared while others are written: as if one came after the other."""
+"""Tests that concurrent patches give the same result as if they ran one after the other.
+
+To prepare a patch is to run its script and build the resulting writes. Waiting patches are prepared in groups, while
+earlier groups are still being written.
+"""
 
 from __future__ import annotations
 
@@ -50,10 +54,10 @@ def test_patches_that_read_each_other_are_as_if_run_one_by_one(monkeypatch: pyte
             fail.append(fails)
             if not fails:
                 totals[target] = (totals[source] + totals[target] * 2 + by) % MODULUS
-        answers = await asyncio.gather(*waiting, return_exceptions=True)
-        assert [isinstance(each, JavaScriptError) for each in answers] == fail
-        found = [json.loads(database.get(f"orders/{number}").json)["Total"] for number in range(DOCUMENTS)]  # type: ignore[union-attr]
-        assert found == totals
+        outcomes = await asyncio.gather(*waiting, return_exceptions=True)
+        assert [isinstance(outcome, JavaScriptError) for outcome in outcomes] == fail
+        stored_totals = [json.loads(database.get(f"orders/{number}").json)["Total"] for number in range(DOCUMENTS)]  # type: ignore[union-attr]
+        assert stored_totals == totals
         await database.close()
 
     for group_ms, seed in ((0, 1), (0, 2), (10, 3), (10_000, 4)):
@@ -62,7 +66,7 @@ def test_patches_that_read_each_other_are_as_if_run_one_by_one(monkeypatch: pyte
 
 
 def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A request that has to do with what is on its way waits for it; another one is prepared meanwhile."""
+    """A patch waits for a pending write of its own document, while a patch of another document is prepared."""
     monkeypatch.setattr("pynori.documents.prepare.PREPARE_GROUP_MS", 0)
 
     async def play() -> None:

@@ -1,4 +1,6 @@
-"""A database among other instances, as the server sees it: batches out and in, conflicts, who has to do with them."""
+"""Tests the replication interface of `Database`: outgoing and incoming batches, and how conflicts affect other
+calls.
+"""
 
 from __future__ import annotations
 
@@ -17,23 +19,23 @@ Body = Callable[[Database, Database], Awaitable[None]]
 
 
 def with_two(body: Body) -> None:
-    """Two instances in memory, closed afterwards."""
+    """Run the coroutine function `body` with two in-memory instances, and close them afterwards."""
 
     async def run() -> None:
-        made = [
+        instances = [
             await Database.create(None, "replicated", DatabaseOptions(in_memory=True, node_tag=tag)) for tag in "AB"
         ]
         try:
-            await body(made[0], made[1])
+            await body(instances[0], instances[1])
         finally:
-            for database in made:
+            for database in instances:
                 await database.close()
 
     asyncio.run(run())
 
 
 async def pull(receiver: Database, sender: Database) -> Any:
-    """What is new since the last time."""
+    """Replicate the sender's changes since the last pull to the receiver, and return the result of applying them."""
     since = receiver.position(f"replication/{sender.id}")
     sent = sender.outgoing(since, receiver.change_vector, 1000, 1 << 20)
     return await receiver.apply(sent.frame, sender.id, sent.last_etag, sent.vector if sent.ended else "")
@@ -94,9 +96,13 @@ def test_conflicts_are_named_counted_and_resolved() -> None:
         assert result.flags == "HasRevisions, Resolved"
         await pull(b, a)
         for database in (a, b):
-            found = database.get("users/1")
-            assert found is not None and found.flags == result.flags and found.change_vector == result.change_vector
-            assert json.loads(found.json)["Name"] == "John Doe" and database.conflict_count == 0
+            document = database.get("users/1")
+            assert (
+                document is not None
+                and document.flags == result.flags
+                and document.change_vector == result.change_vector
+            )
+            assert json.loads(document.json)["Name"] == "John Doe" and database.conflict_count == 0
 
     with_two(body)
 
@@ -113,8 +119,8 @@ def test_patches_of_a_document_in_conflict_are_refused() -> None:
         loading = PatchScript("this.Found = load('users/1') === null")
         with pytest.raises(DocumentConflict):
             await a.prepare([PatchCommand("users/2", loading)])
-        found = a.get("users/2")
-        assert found is not None and "Found" not in json.loads(found.json)
+        document = a.get("users/2")
+        assert document is not None and "Found" not in json.loads(document.json)
         with pytest.raises(DocumentConflict):
             await a.put("users/1", b"{}", "")
         assert (await a.next_hilo("users", 32, None, "/", 0)).high == 32

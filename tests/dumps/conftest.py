@@ -12,7 +12,7 @@ from tests.system.official.conftest import server_url as server_url
 
 @pytest.fixture
 def new(server_url: str) -> Iterator[Callable[[], Remote]]:
-    """The databases stay for the check."""
+    """Yield a function that creates an empty database. The databases are kept for the final check of the files."""
     with ExitStack() as stack:
 
         def make() -> Remote:
@@ -24,7 +24,7 @@ def new(server_url: str) -> Iterator[Callable[[], Remote]]:
 
 @pytest.fixture(scope="package")
 def filled(server_url: str) -> Iterator[Remote]:
-    """It has every kind. Tests only read it."""
+    """Yield a database that has every kind of item. Tests share it, so they must only read it."""
     with closing(Remote(server_url)) as db:
         fill(db, 1)
         yield db

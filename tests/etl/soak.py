@@ -1,7 +1,9 @@
-"""Disturbs ETL tasks while documents change; then compares both sides row by row, and with `pynori etl verify`.
+"""Soak test of ETL tasks that load from a three-node cluster into PostgreSQL, another database and RabbitMQ.
 
-It stops nodes, PostgreSQL and the network, migrates tables that have foreign keys, lets a queue fill up, and puts back
-old copies of a source's folder and of PostgreSQL.
+While documents change, the soak stops nodes, PostgreSQL and the network, migrates tables that have foreign keys,
+lets a queue fill up, and restores old copies of a source's folder and of PostgreSQL. From time to time it waits
+until the targets equal the source row by row and every acknowledged event has reached the queue. At the end, `pynori
+etl verify` must succeed too.
 
 python -m tests.etl.soak [MINUTES] [--seed N]
 """
@@ -47,7 +49,7 @@ QUEUE = {"x-queue-type": "quorum", "x-max-length": 5, "x-overflow": "reject-publ
 
 
 class Wire:
-    """Forwards a port of loopback. It can hold the traffic back, and break its connections."""
+    """A TCP proxy for a local port. Clearing `flows` holds the traffic back, and `break_all` ends the connections."""
 
     def __init__(self, port: int) -> None:
         self.listener = socket.create_server(("127.0.0.1", 0))
@@ -58,9 +60,9 @@ class Wire:
         threading.Thread(target=self._accept, daemon=True).start()
 
     def break_all(self) -> None:
-        for each in list(self._sockets):
+        for connection in list(self._sockets):
             with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
+                connection.shutdown(socket.SHUT_RDWR)
 
     def _accept(self) -> None:
         while True:
@@ -85,7 +87,10 @@ class Wire:
 
 
 class Soak:
-    """Node 4 is a server of its own, with the target database."""
+    """One run of the soak.
+
+    Nodes 1 to 3 form the source cluster, and node 4 is a separate server with the target database.
+    """
 
     def __init__(self, scenario: Scenario, rand: random.Random) -> None:
         self.scenario, self.rand, self.number = scenario, rand, 0
@@ -100,6 +105,7 @@ class Soak:
         self.is_consuming = True
 
     def run(self, seconds: float) -> None:
+        """Run random disturbances for `seconds`, and then compare and verify all targets."""
         scenario = self.scenario
         self.set_up()
         end = time.monotonic() + seconds
@@ -109,7 +115,7 @@ class Soak:
             steps = steps or self.rand.sample([*others, *[self.fault] * 6], 10)
             steps.pop()()
             self.write(self.rand.uniform(0, 2))
-            if self.rand.random() < 0.2:  # later changes would hide a lost one
+            if self.rand.random() < 0.2:  # Compare now and then, because later changes would hide a lost one.
                 self.compare()
         self.compare()
         for task in scenario.ask(1, "GET", f"/databases/{DB}/etl/stats")["Results"]:
@@ -118,7 +124,7 @@ class Soak:
             )
         writer = threading.Thread(target=self.write, args=[5])
         writer.start()
-        for name in VERIFIED:  # changes in flight make no difference
+        for name in VERIFIED:  # The verification must not report changes in flight as differences.
             self.verify(name)
         writer.join()
         self.compare()
@@ -126,6 +132,7 @@ class Soak:
             self.verify(name)
 
     def set_up(self) -> None:
+        """Start the nodes, create the tables and the queue, and define the four ETL tasks."""
         scenario = self.scenario
         scenario.start(*NODES, 4)
         scenario.create(1, "First")
@@ -149,21 +156,24 @@ class Soak:
         self.write(1)
 
     def define(self, name: str, string: dict, collection: str, script: str, **fields: object) -> None:
+        """Create the connection string `string` and an ETL task that uses it, both under `name`."""
         self.scenario.ask(1, "PUT", f"/databases/{DB}/admin/connection-strings", string | {"Name": name})
         transforms = [{"Name": "s", "Collections": [collection], "Script": script}]
         task = {"EtlType": string["Type"], "Name": name, "ConnectionStringName": name, "Transforms": transforms}
         self.scenario.ask(1, "PUT", f"/databases/{DB}/admin/etl", task | fields)
 
     def migrate(self) -> None:
+        """Run three random schema changes in PostgreSQL while documents change."""
         for statement in self.rand.sample(MIGRATIONS, 3):
             self.scenario.step(statement)
             self.sql.execute(statement)
             self.write(0.5)
 
     def fill_queue(self) -> None:
+        """Post more events than the queue can hold while nobody consumes them."""
         self.scenario.step("nobody reads the queue")
         self.is_consuming = False
-        for _ in range(20):  # each in a batch of its own
+        for _ in range(20):  # The pause after each event puts it into an ETL batch of its own.
             self.number += 1
             with contextlib.suppress(Refused, OSError):
                 self.post(self.rand.choice(NODES))
@@ -171,7 +181,7 @@ class Soak:
         self.is_consuming = True
 
     def restore_source(self) -> None:
-        """The other nodes have all that the old copy lacks."""
+        """Replace one node's database folder with an older copy, once the other nodes have all that the copy lacks."""
         scenario, node = self.scenario, self.rand.choice(NODES)
         scenario.step(f"the folder of node {node} is put back")
         folder, copy = scenario.directory(node) / "Databases" / DB, scenario.directory(node).with_name("copy")
@@ -186,27 +196,32 @@ class Soak:
         scenario.start(node)
 
     def restore_target(self) -> None:
-        """The tasks cannot notice that, so a verification has to find and repair it."""
+        """Restore PostgreSQL from an older image. The tasks cannot notice that, so a verification has to repair it."""
         self.scenario.step("PostgreSQL is put back from an image")
         self.compare()
         image = self.postgresql.take_image()
         self.write(2)
         self.compare()
         self.postgresql.put_back(image)
+        # Exit code 7 means that the verification found differences.
         self.verify("Sql", code=7)
         for name in VERIFIED[:2]:
             self.verify(name, "--repair", "--unknown=delete")
         self.compare()
 
     def verify(self, name: str, *words: str, code: int = 0) -> None:
+        """Run `pynori etl verify` for a task on a random node, and expect the exit code `code`."""
         node = self.rand.choice(NODES)
         self.scenario.command(node, "etl", "verify", f"{self.scenario.url(node)}/{DB}", name, *words, code=code)
 
     def consume(self) -> None:
+        """Take all messages from the queue, and record the numbers of their events."""
         self.received.update(json.loads(body)["n"] for _, body in self.rabbit.take("events"))
 
     def fault(self) -> None:
+        """Inject a fault of a node, a fault of PostgreSQL or its network, or both. Keep writing, and then end them."""
         scenario, wire, node, seconds = self.scenario, self.wire, self.rand.choice((*NODES, 4)), self.rand.uniform(1, 9)
+        # Each fault is a pair of functions: the first begins it, and the second ends it.
         faults = {
             "kill": (lambda: scenario.kill(node), lambda: scenario.start(node)),
             "freeze": (lambda: scenario.freeze(node), lambda: scenario.thaw(node)),
@@ -224,15 +239,16 @@ class Soak:
             faults[kind][1]()
 
     def write(self, seconds: float, without: int = 0) -> None:
-        """On any node, so that conflicts arise."""
+        """Make random changes for `seconds`. They go to any node except `without`, so that conflicts arise."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             self.number += 1
-            node = self.rand.choice([each for each in NODES if each != without])
+            node = self.rand.choice([candidate for candidate in NODES if candidate != without])
             id, lines = f"orders/{self.rand.randrange(DOCUMENTS)}", list(range(self.rand.randrange(4)))
             with contextlib.suppress(Refused, OSError):
                 dice = self.rand.random()
-                if dice < 0.1 or not self.customers:  # renamed, or new and perhaps behind its first order
+                # Change a customer, or add one, which may reach PostgreSQL after its first order does.
+                if dice < 0.1 or not self.customers:
                     is_new = dice < 0.03 or not self.customers
                     customer = f"customers/{self.number}" if is_new else self.rand.choice(self.customers)
                     self.put(node, customer, "Customers")
@@ -249,6 +265,7 @@ class Soak:
             time.sleep(0.02)
 
     def post(self, node: int) -> None:
+        """Store an event for the queue, and record that the database has acknowledged it."""
         self.put(node, f"events/{self.number}", "Events")
         self.posted.add(self.number)
 
@@ -256,6 +273,7 @@ class Soak:
         self.scenario.put(node, DB, id, {"n": self.number, **fields, "@metadata": {"@collection": collection}})
 
     def compare(self) -> None:
+        """Wait until the nodes agree, both targets have the expected rows, and every event has arrived."""
         scenario, counts = self.scenario, f"/databases/{DB}/stats"
         scenario.wait(
             "no conflicts", lambda: not any(scenario.ask(n, "GET", counts)["CountOfConflicts"] for n in NODES)
@@ -267,21 +285,31 @@ class Soak:
         scenario.wait("each event has arrived", lambda: self.consume() or self.posted <= self.received, 120)
 
     def documents(self, node: int, database: str) -> list[tuple[str, dict]]:
-        found = self.scenario.ask(node, "GET", f"/databases/{database}/docs?startsWith=orders/&pageSize=100000")[
+        """Return the id and the content of each document whose id begins with `orders/`."""
+        results = self.scenario.ask(node, "GET", f"/databases/{database}/docs?startsWith=orders/&pageSize=100000")[
             "Results"
         ]
-        return [(each["@metadata"]["@id"], each) for each in found]
+        return [(document["@metadata"]["@id"], document) for document in results]
 
     def expected(self, node: int) -> list[tuple[str, int, int]]:
-        """The line -1 is the order itself."""
-        return sorted((id, each["n"], line) for id, each in self.documents(node, DB) for line in (-1, *each["lines"]))
+        """Return the rows (id, n, line) that a node's orders should produce.
+
+        The line -1 stands for the order itself.
+        """
+        return sorted(
+            (id, order["n"], line) for id, order in self.documents(node, DB) for line in (-1, *order["lines"])
+        )
 
     def in_sql(self) -> list[tuple[str, int, int]]:
+        """Return the rows in PostgreSQL, in the form of `expected`."""
         return sorted(self.sql.execute("SELECT id, n, -1 FROM orders UNION ALL SELECT id, n, line FROM lines"))
 
     def in_copy(self) -> list[tuple[str, int, int]]:
-        found = self.documents(4, COPY)
-        return sorted((id.partition("/lines/")[0], each["n"], each.get("line", -1)) for id, each in found)
+        """Return the documents of the target database, in the form of `expected`."""
+        documents = self.documents(4, COPY)
+        return sorted(
+            (id.partition("/lines/")[0], document["n"], document.get("line", -1)) for id, document in documents
+        )
 
 
 def main() -> None:

@@ -15,29 +15,39 @@ from tests.waiting import wait_until
 
 @pytest.fixture
 def target(server):
-    with contextlib.closing(Db(os.environ.get("PYNORI_PEER_URL", server.url), f"etl-{uuid.uuid4().hex[:8]}")) as made:
-        yield made
+    with contextlib.closing(
+        Db(os.environ.get("PYNORI_PEER_URL", server.url), f"etl-{uuid.uuid4().hex[:8]}")
+    ) as database:
+        yield database
 
 
 def feed(db, target, script, collections=("Orders",)):
+    """Define an ETL task from `db` to `target` with this script."""
     db.define(
         {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]}, script, collections
     )
 
 
 def carried(db, id):
-    """The attachments, counters and time series of a document; None if it is missing or changes meanwhile."""
+    """Return a document's attachments, counters and time series by name, or None if it is missing or changes
+    meanwhile.
+    """
     with contextlib.suppress(RequestFailed, TypeError):
         metadata = db.call("GET", "/docs", id=id)["Results"][0]["@metadata"]
-        found = {each["Name"]: db.attached(id, each["Name"]) for each in metadata.get("@attachments", ())}
-        found |= {each["CounterName"]: each["TotalValue"] for each in db.call("GET", "/counters", docId=id)["Counters"]}
+        extensions = {entry["Name"]: db.attached(id, entry["Name"]) for entry in metadata.get("@attachments", ())}
+        extensions |= {
+            entry["CounterName"]: entry["TotalValue"] for entry in db.call("GET", "/counters", docId=id)["Counters"]
+        }
         for name in metadata.get("@timeseries", ()):
-            found[name] = [each["Values"][0] for each in db.call("GET", "/timeseries", docId=id, name=name)["Entries"]]
-        return found
+            extensions[name] = [
+                entry["Values"][0] for entry in db.call("GET", "/timeseries", docId=id, name=name)["Entries"]
+            ]
+        return extensions
     return None
 
 
 def give_everything(db, id):
+    """Store a document with two large attachments, two counters and a time series."""
     db.put(id, N=1)
     db.attach(id, "a.txt", b"x" * 600_000)
     db.attach(id, "b.txt", b"x" * 600_000)
@@ -135,7 +145,7 @@ def test_a_document_that_the_target_refuses_fails_alone(db, target):
 
 @pytest.fixture
 def intercept(monkeypatch, target):
-    """Has a function see each batch on its way to the target. What it returns replaces the target's response."""
+    """Return a function that installs a hook for each batch sent to the target. A true result replaces the response."""
 
     def install(function):
         def request(client, method, path, body=None, *more):

@@ -18,6 +18,7 @@ COPY = "loadTot({ n: this.N })"
 
 @pytest.fixture
 def table(sqlite):
+    """Return a SQLite database with the table `t`, which refuses negative values of `n`."""
     sqlite.execute("CREATE TABLE t (id text, n integer CHECK (n >= 0))")
     return sqlite
 
@@ -181,7 +182,8 @@ def test_rights_folders_and_encryption(certificates, tmp_path):
             task | {"Name": "u", "ConnectionStringName": "secret", "Disabled": True},
         )
         shown = [
-            admin.call("GET", f"/databases/plain/{each}") for each in ("tasks", "etl/stats", "admin/connection-strings")
+            admin.call("GET", f"/databases/plain/{route}")
+            for route in ("tasks", "etl/stats", "admin/connection-strings")
         ]
         assert "hunter2" not in json.dumps(shown) and "postgresql://" in json.dumps(shown)
 

@@ -1,4 +1,7 @@
-"""`pynori etl verify` names what differs between a source and its target, and repairs only what is the task's."""
+"""`pynori etl verify` names what differs between a source and its target, and repairs only what is the task's.
+
+Most tests let a task catch up (`db.settle`), tamper with the target, and compare the report with the tampering.
+"""
 
 import asyncio
 import contextlib
@@ -30,6 +33,7 @@ for (const n of this.lines) loadTo('items', n % 2 ? { n } : { n, note: { even: t
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch):
+    """Shorten the polling intervals and the pages of the comparison, so that a few rows span several pages."""
     monkeypatch.setattr(limits, "BACKUP_POLL_MS", 10)
     monkeypatch.setattr(limits, "CDC_IDLE_CONFIRM_PERIOD_MS", 100)
     monkeypatch.setattr("pynori.cdc.streaming._IDLE_TICK_MS", 200)
@@ -59,14 +63,17 @@ def verify(db, *words, name="task"):
 
 
 def found(report):
-    return {id: f"{each['Kind']}: {each['Detail']}" for id, each in report["ById"].items()}
+    """Return the differences of a report as "kind: detail" by id."""
+    return {id: f"{difference['Kind']}: {difference['Detail']}" for id, difference in report["ById"].items()}
 
 
 def unrepaired(report):
-    return {id: each["Reason"] for id, each in report["ById"].items() if not each["IsRepaired"]}
+    """Return the reason for each difference that was not repaired, by id."""
+    return {id: difference["Reason"] for id, difference in report["ById"].items() if not difference["IsRepaired"]}
 
 
 def switch(db, task, on):
+    """Enable or disable a SQL ETL task."""
     db.call("POST", "/admin/tasks/state", key=task["TaskId"], type="SqlEtl", disable=str(not on).lower())
 
 

@@ -32,8 +32,9 @@ def posts(run, open_api) -> Callable[..., None]:
 
 
 def operations(id: str, *given: tuple[Any, ...]) -> dict[str, Any]:
+    """Return the wire form of counter operations on a document. Each is given as (type, counter name, delta)."""
     fields = ("Type", "CounterName", "Delta")
-    return {"DocumentId": id, "Operations": [dict(zip(fields, each, strict=False)) for each in given]}
+    return {"DocumentId": id, "Operations": [dict(zip(fields, operation, strict=False)) for operation in given]}
 
 
 async def change(api: Any, id: str, *given: tuple[Any, ...], status: int = 200) -> Any:
@@ -41,12 +42,12 @@ async def change(api: Any, id: str, *given: tuple[Any, ...], status: int = 200) 
 
 
 def totals(details: list[Any]) -> list[int | None]:
-    return [each and each["TotalValue"] for each in details]
+    return [counter and counter["TotalValue"] for counter in details]
 
 
 async def values(api: Any, id: str) -> dict[str, int]:
-    found = await api.json("GET", f"{DB}/counters?docId={id}")
-    return {each["CounterName"]: each["TotalValue"] for each in found["Counters"]}
+    response = await api.json("GET", f"{DB}/counters?docId={id}")
+    return {counter["CounterName"]: counter["TotalValue"] for counter in response["Counters"]}
 
 
 async def patch(api: Any, script: str, status: int = 200) -> Any:
@@ -54,7 +55,10 @@ async def patch(api: Any, script: str, status: int = 200) -> Any:
 
 
 def test_operations(posts) -> None:
-    """Each sees those before it. Only a counter that comes or goes changes the document, and all go with it."""
+    """Each operation sees the earlier ones. Only adding or removing a counter changes the document.
+
+    Deleting the document deletes its counters.
+    """
 
     async def steps(api: Any) -> None:
         before = await metadata(api, "a")
@@ -74,7 +78,7 @@ def test_operations(posts) -> None:
 
 
 def test_a_refusal_names_its_cause_and_changes_nothing(posts) -> None:
-    """Also not what came before it in the request."""
+    """A refused operation also undoes the earlier operations of its request."""
 
     async def steps(api: Any) -> None:
         for id, operation, status, words in (
@@ -106,10 +110,10 @@ def test_includes_and_projections(posts) -> None:
             "{likes: counter(p, 'likes'), fans: counter(u, 'fans')}",
         ):
             query = f"from Posts as p load p.By as u select {select} include counters('x'), counters(p.By)"
-            found = await api.json("POST", f"{DB}/queries", {"Query": query})
-            assert (found["Results"][0]["likes"], found["Results"][0]["fans"]) == (6, 2)
-            assert found["IncludedCounterNames"] == {"a": ["x"], "b": []}
-            assert [totals(each) for each in found["CounterIncludes"].values()] == [[None], [2]]
+            response = await api.json("POST", f"{DB}/queries", {"Query": query})
+            assert (response["Results"][0]["likes"], response["Results"][0]["fans"]) == (6, 2)
+            assert response["IncludedCounterNames"] == {"a": ["x"], "b": []}
+            assert [totals(counters) for counters in response["CounterIncludes"].values()] == [[None], [2]]
 
     posts(steps)
 
@@ -196,9 +200,9 @@ def test_a_small_request_gets_no_huge_answer(posts) -> None:
     """`GetAll` is bounded, with the counters that are stored and those that the request makes."""
 
     async def steps(api: Any) -> None:
-        made, listings = [("Increment", f"c{number}") for number in range(600)], [("GetAll",)] * 600
-        assert "INCLUDED_COUNTERS_MAX" in (await change(api, "a", *made, *listings, status=400))["Message"]
-        await change(api, "a", *made)
+        increments, listings = [("Increment", f"c{number}") for number in range(600)], [("GetAll",)] * 600
+        assert "INCLUDED_COUNTERS_MAX" in (await change(api, "a", *increments, *listings, status=400))["Message"]
+        await change(api, "a", *increments)
         await change(api, "a", *listings, status=400)
         await batch(api, {"Type": "Counters", "Counters": operations("a", ("GetAll",))}, status=400)
 
@@ -206,7 +210,7 @@ def test_a_small_request_gets_no_huge_answer(posts) -> None:
 
 
 def test_a_full_disk_refuses_no_read_and_no_deletion(posts) -> None:
-    """Neither needs room."""
+    """Reading and deleting a counter need no disk space."""
 
     async def steps(api: Any) -> None:
         api.server.databases.find("db").database.growth_refused = "the disk is full"

@@ -1,4 +1,8 @@
-"""The command against a real server: counts, second runs, rejected rows, pipes and memory."""
+"""Tests `pynori import` against a real server: counts, repeated runs, rejected rows, pipes and memory.
+
+An import stores its rows in segments, here of three rows. Beside its input it keeps a state file and a ledger of the
+ids that it gave to rows, so that a second run stores no row twice. The exit code is 8 when rows were rejected.
+"""
 
 import gzip
 import json
@@ -40,6 +44,7 @@ class Shop:
         self.file.write_text("".join(f'{{"n":{number}}}\n' for number in numbers))
 
     def run(self, *words: str, code: int = 0, suffix: str = "") -> str:
+        """Import the file, or the one with `suffix` after its name. Assert the exit code, and return the output."""
         result = CliRunner().invoke(
             cli, ["import", f"{self.file}{suffix}", "--collection", "Rows", *self.where, *words]
         )
@@ -61,11 +66,11 @@ class Shop:
             self.run(code=130)
 
     def documents(self, prefix: str = "rows/") -> dict[str, Any]:
-        found = self.client.get_json(f"/databases/shop/streams/docs?startsWith={prefix}")["Results"]
-        return {each.pop("@metadata")["@id"]: each for each in found}
+        results = self.client.get_json(f"/databases/shop/streams/docs?startsWith={prefix}")["Results"]
+        return {document.pop("@metadata")["@id"]: document for document in results}
 
     def numbers(self) -> list[int]:
-        return sorted(each["n"] for each in self.documents().values())
+        return sorted(document["n"] for document in self.documents().values())
 
     def recreate(self) -> None:
         self.client.call("DELETE", "/admin/databases", {"DatabaseNames": ["shop"], "HardDelete": True})
@@ -84,9 +89,9 @@ def shop(url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     (tmp_path / "files").mkdir()
     with HttpClient(url) as client:
-        made = Shop(client, tmp_path / "files" / "rows")
-        made.recreate()
-        yield made
+        prepared = Shop(client, tmp_path / "files" / "rows")
+        prepared.recreate()
+        yield prepared
 
 
 @pytest.mark.parametrize("change", ["nothing", "database", "documents", "order", "torn ledger", "lost state"])
@@ -113,7 +118,7 @@ def test_each_row_once_after_an_interruption(shop: Shop, change: str) -> None:
 
 
 def test_another_file_of_the_same_size_and_time(shop: Shop) -> None:
-    """None of its rows is taken for confirmed."""
+    """A replaced file is not resumed as if its first rows were already stored."""
     shop.write(*range(1, 8))
     os.utime(shop.file, ns=(0, 0))
     shop.interrupt()
@@ -187,7 +192,7 @@ def test_changed_rows_and_starting_over(shop: Shop) -> None:
 
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_the_files_of_each_version_are_continued(shop: Shop, version: int) -> None:
-    """The first row is confirmed, and the second was on its way."""
+    """An import resumes from the state files of each version, in which row 1 is confirmed and row 2 is not."""
     shop.write(1, 2, 3)
     os.utime(shop.file, ns=(0, 0))
     bulk_insert(

@@ -1,4 +1,7 @@
-"""Indexes and what goes wrong: a server killed while indexing, damaged files, a database closed in between."""
+"""Indexes and what goes wrong: a server killed while indexing, damaged files, a database closed in between.
+
+The fixture `run` calls each of its arguments with a newly started server on the same files.
+"""
 
 from __future__ import annotations
 
@@ -53,8 +56,8 @@ def test_killed_while_indexing(tmp_path: Path) -> None:
             return all(not each["IsStale"] for each in stats["Indexes"])
 
         wait_until(is_done, 60.0)
-        _, found, _ = server.call("GET", f"/databases/{NAME}/indexes/stats")
-        people, ages = sorted(found["Results"], key=lambda each: -each["EntriesCount"])
+        _, statistics, _ = server.call("GET", f"/databases/{NAME}/indexes/stats")
+        people, ages = sorted(statistics["Results"], key=lambda each: -each["EntriesCount"])
         assert people["EntriesCount"] == batches * size and ages["EntriesCount"] == 7
         assert people["MapErrors"] == ages["MapErrors"] == 0
         server.kill()
@@ -83,7 +86,7 @@ def test_damaged_index_is_isolated(run: Run, tmp_path: Path, what: str) -> None:
         assert await shop.ids(shop.indexes.find("People"), "Name", "name 7") == ["users/7"]
 
     run(fill)
-    (folder,) = [each for each in (tmp_path / "data" / "Indexes" / NAME).iterdir() if each.name.startswith("People")]
+    (folder,) = [path for path in (tmp_path / "data" / "Indexes" / NAME).iterdir() if path.name.startswith("People")]
     for file in folder.iterdir():
         size = file.stat().st_size
         if what == "scribbled":
@@ -207,14 +210,16 @@ def test_compaction_while_indexing(run: Run) -> None:
 
 @pytest.mark.parametrize("when", ["closed", "open"])
 def test_a_damaged_automatic_index_is_built_anew(run: Run, tmp_path: Path, when: str) -> None:
-    """Nobody need notice: it is built again, says so among its errors, and the damaged files are put aside. After some
-    times it is left alone."""
+    """A damaged automatic index is rebuilt by itself, notes that among its errors, and keeps the damaged files.
+
+    After INDEX_REBUILDS_MAX rebuilds it stays in the state Error.
+    """
     need = AutoIndexDefinition.of("Users", [AutoField("Name")])
 
     def folder() -> Path:
         beside = (tmp_path / "data" / "Indexes" / NAME).iterdir()
-        (found,) = [each for each in beside if each.name.startswith("Auto")]
-        return found
+        (index_folder,) = [path for path in beside if path.name.startswith("Auto")]
+        return index_folder
 
     async def fill(shop: Shop) -> None:
         await shop.put_all("Users", PEOPLE)
@@ -231,8 +236,8 @@ def test_a_damaged_automatic_index_is_built_anew(run: Run, tmp_path: Path, when:
                 (index,) = shop.indexes.automatic()
                 with pytest.raises(OperationFailed):
                     index.isolate(CorruptError("a page is not what it should be"))
-            told = f"({attempt + 1} of"
-            while not any(told in error.error for error in shop.indexes.automatic()[0].errors):
+            attempt_text = f"({attempt + 1} of"
+            while not any(attempt_text in error.error for error in shop.indexes.automatic()[0].errors):
                 await asyncio.sleep(0.005)
             (index,) = shop.indexes.automatic()
             assert await shop.ids(await shop.indexes.for_need(need), "Name", "name 7") == ["users/7"]
@@ -248,5 +253,5 @@ def test_a_damaged_automatic_index_is_built_anew(run: Run, tmp_path: Path, when:
     if when == "closed":
         scribble()
     run(again)
-    aside = [each.name for each in (tmp_path / "data" / "Indexes" / NAME).iterdir() if "damaged" in each.name]
+    aside = [path.name for path in (tmp_path / "data" / "Indexes" / NAME).iterdir() if "damaged" in path.name]
     assert aside, "the damaged files are gone"

@@ -1,4 +1,6 @@
-"""Facets, suggestions and highlights as whole answers: documents, an index over them, and what a client gets."""
+"""Tests complete responses to facet, suggestion and more-like-this queries, on an index in memory and without a
+server.
+"""
 
 from __future__ import annotations
 
@@ -52,12 +54,12 @@ class Scenario:
         documents = DocumentSnapshot(self.documents)
         reading = IndexedQuery(planned, view, documents, values, lambda pattern, texts: [], once=True)
         if selects_by_terms(planned.query):
-            found, projector = through_terms(reading)
+            matches, projector = through_terms(reading)
         else:
-            found, projector = reading.found(planned.page), WholeDocuments()
+            matches, projector = reading.found(planned.page), WholeDocuments()
         highlights = highlightings_of(planned.query, values, view.analyzer, reading.words.searched)
         execution = Execution(
-            planned, found, projector, Facts("I", "A", 1), documents, values, ManualClock(),
+            planned, matches, projector, Facts("I", "A", 1), documents, values, ManualClock(),
             close=snapshot.close, highlights=highlights if highlights.found else None,
         )  # fmt: skip
         answer = json.loads(b"".join(execution.pieces()))
@@ -67,6 +69,7 @@ class Scenario:
 
 @contextmanager
 def staged() -> Iterator[Scenario]:
+    """Yield a scenario with DOCUMENTS and an index over the FIELDS of the orders."""
     store = DocumentStore.create("", bytes(16), "A", in_memory=True)
     writer = DocumentWriter(store)
     batch = Batch()
@@ -93,10 +96,13 @@ def test_facets_with_included_documents() -> None:
             "from index 'I' as o include o.Employee select facet(o.Employee), facet('Lines[].Product')"
         )
         assert answer["TotalResults"] == 2
-        assert [(each["Range"], each["Count"]) for each in answer["Results"][0]["Values"]] == [
+        assert [(value["Range"], value["Count"]) for value in answer["Results"][0]["Values"]] == [
             ("NULL_VALUE", 1), ("employees/1", 1)
         ]  # fmt: skip
-        assert [(each["Range"], each["Count"]) for each in answer["Results"][1]["Values"]] == [("rum", 1), ("tea", 2)]
+        assert [(value["Range"], value["Count"]) for value in answer["Results"][1]["Values"]] == [
+            ("rum", 1),
+            ("tea", 2),
+        ]
         assert answer["Includes"]["employees/1"]["Name"] == "Nancy"
 
 
@@ -104,8 +110,8 @@ def test_facets_of_a_set_up_document() -> None:
     """A set-up document is read from the same snapshot as everything else."""
     with staged() as scenario:
         answer = scenario.ask("from index 'I' where Freight > 1 select facet(id('facets/Orders'))")
-        assert [each["Name"] for each in answer["Results"]] == ["Company", "Freight"]
-        assert [each["Range"] for each in answer["Results"][0]["Values"]] == ["alfa", "alpha"]
+        assert [entry["Name"] for entry in answer["Results"]] == ["Company", "Freight"]
+        assert [entry["Range"] for entry in answer["Results"][0]["Values"]] == ["alfa", "alpha"]
         assert answer["Results"][1]["Values"] == [{"Name": None, "Range": "Freight < 10", "Count": 1}]
 
 

@@ -1,4 +1,4 @@
-"""Queries over an index's own store, without the parts that keep it up to date: answers equal the naive ones."""
+"""Compares random queries on a hand-fed index with a naive loop over all documents."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ class Scenario:
         self.fed = 0
 
     def change(self, puts: dict[str, Document], deletes: list[str] = []) -> None:  # noqa: B006
+        """Apply puts and deletions to the store and to the model `kept`, and feed the changes to the index."""
         batch = Batch()
         for id, document in puts.items():
             batch.put(id, json.dumps({**document, "@metadata": {"@collection": "Things"}}).encode())
@@ -53,7 +54,7 @@ class Scenario:
         snapshot.close()
 
     def ask(self, text: str, **parameters: Any) -> tuple[int, list[str]]:
-        """(total, ids) of a query."""
+        """Run a query, and return its total count and the ids of its page."""
         request = QueryRequest(text, parameters)
         values = Values(parameters, datetime(2026, 1, 1, tzinfo=UTC))
         planned = plan(parse(text), request, values)
@@ -61,10 +62,10 @@ class Scenario:
         with self.index.read() as snapshot:
             view = IndexView("I", snapshot, True, False, None, lambda name: find_analyzer("StandardAnalyzer", name))
             query = IndexedQuery(planned, view, documents, values, lambda pattern, texts: [], once=True)
-            found = query.found(planned.page)
-            ids = [row.id for row in found.rows]
+            matches = query.found(planned.page)
+            ids = [row.id for row in matches.rows]
         documents.close()
-        return found.total, ids
+        return matches.total, ids
 
     def close(self) -> None:
         self.writer.close()
@@ -85,13 +86,13 @@ def test_answers_equal_those_of_looking_at_every_document(seed: int) -> None:
             if question.group:
                 continue
             expected = answer(question, scenario.kept)
-            total, found = scenario.ask(question.text)
-            assert total == len(expected), (seed, question.text, sorted(set(found) ^ set(expected)))
+            total, actual_ids = scenario.ask(question.text)
+            assert total == len(expected), (seed, question.text, sorted(set(actual_ids) ^ set(expected)))
             end = None if question.take is None else question.skip + question.take
             page = expected[question.skip : end]
-            assert len(found) == len(page) == len(set(found)), (seed, question.text)
-            assert set(found) <= set(expected), (seed, question.text)
+            assert len(actual_ids) == len(page) == len(set(actual_ids)), (seed, question.text)
+            assert set(actual_ids) <= set(expected), (seed, question.text)
             for path, descending in question.order:
-                keys = [[sort_key(scenario.kept[id], path, descending) for id in ids] for ids in (found, page)]
-                assert keys[0] == keys[1], (seed, question.text, found, page)
+                keys = [[sort_key(scenario.kept[id], path, descending) for id in ids] for ids in (actual_ids, page)]
+                assert keys[0] == keys[1], (seed, question.text, actual_ids, page)
     scenario.close()

@@ -1,4 +1,9 @@
-"""A query that comes again runs as a prepared query, and gives the same response as the general path."""
+"""A query that comes again runs as a prepared query, and gives the same response as the general path.
+
+A prepared query is a cached plan for all queries of one shape, that is, with the same text apart from its values. It
+runs on the event loop or in a native worker thread. The fixture `desk` runs a test against an in-process server, and
+`flags="metadataOnly=false"` makes a request take the general path.
+"""
 
 from __future__ import annotations
 
@@ -89,12 +94,14 @@ TEXTS = [
     "from index 'Stored' as u where u.A = $a select { Town: u.Home_Town } limit 3",
     "from index 'Counted' as c where c.Age != $a select { Twice: c.Count * 2 } limit 3",
 ]
+# Merging this into two responses hides the fields that differ from run to run.
 TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
 BY_AGE = "from Users where Age = $age"
 
 
 @pytest.fixture(autouse=True)
 def ample_time(monkeypatch):
+    """Lift the time limits, so that a slow machine does not change the path that a query takes."""
     for name in ("QUERY_LOOP_MS_MAX", "SLOW_MS", "QUERY_SHORT_MS", "ENTRY_VALID_MS"):
         monkeypatch.setattr(f"pynori.queries.prepared.cache.{name}", 60_000)
     monkeypatch.setattr("pynori.queries.prepared.results.QUERY_LOOP_MS_MAX", 60_000)
@@ -112,19 +119,22 @@ def run_prepared(desk, text, **parameters):
 
 
 def share_all(desk):
-    """Lets workers have every run that they can do, as if the event loop were busy."""
+    """Send every eligible run to the workers, as if the event loop were busy.
+
+    Return the query cache and the workers.
+    """
     queries, threads = desk.api.server.databases.find("db").prepared_queries, desk.api.server.query_threads
     queries.brief_ms, queries.slow_ms, queries.brief_ms_max, queries.worker_ms_max = 0, 0, 60_000, 60_000
     return queries, threads.workers
 
 
 async def in_a_worker(desk, text, **parameters):
-    """The answer of a worker, or None."""
+    """Run a query in a worker thread and return its response, or an empty list if no worker has taken it."""
     body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
     queries, workers = share_all(desk)
     try:
-        found = [queries.try_run(body, False, workers) for _ in range(9)]  # one of them is measured, and then slow
-        results = await asyncio.gather(*filter(asyncio.isfuture, found))
+        outcomes = [queries.try_run(body, False, workers) for _ in range(9)]  # one of them is measured, and then slow
+        results = await asyncio.gather(*filter(asyncio.isfuture, outcomes))
     finally:
         queries.slow_ms = 60_000
         queries.try_run(body)
@@ -132,6 +142,7 @@ async def in_a_worker(desk, text, **parameters):
 
 
 async def settled(desk):
+    """Wait until all indexes are up to date and their background tasks have ended."""
     indexes = desk.api.server.databases.find("db").indexes
     for index in indexes.all():
         await index.wait_non_stale()
@@ -148,6 +159,7 @@ def with_literals(text, parameters):
 
 @pytest.mark.parametrize("part", range(3))
 def test_both_ways_answer_alike(desk, monkeypatch, part):
+    """Each query of TEXTS gives the same response on the event loop, in a worker and on the general path."""
     dice = random.Random(3)
     monkeypatch.setattr("pynori.queries.match.indexed.IndexedQuery._found_natively", lambda self, page: None)
 
@@ -183,11 +195,11 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
                 skip, take = dice.choices([0, 1, 3, 3, 100, 2**31 - 1, None, -1, True], k=2)
                 parameters = {"a": a, "b": dice.choice([a, 8, "b"]), "skip": skip, "take": take}
                 asked = dice.choice([text, with_literals(text, parameters)])
-                if found := run_prepared(desk, asked, **parameters):
+                if prepared := run_prepared(desk, asked, **parameters):
                     with monkeypatch.context() as patched:
                         patched.setattr("pynori.js.simple.steps_of", lambda program: None)
                         general = await desk.ask(asked, flags="metadataOnly=false", p=parameters)
-                    assert found | TIMES == general | TIMES, (asked, parameters)
+                    assert prepared | TIMES == general | TIMES, (asked, parameters)
                     answered += 1
                     if dice.random() < 0.3 and (shared := await in_a_worker(desk, asked, **parameters)):
                         assert shared | TIMES == general | TIMES, (asked, parameters)
@@ -275,12 +287,12 @@ def test_queries_that_differ_in_literals_and_pages_share_a_plan(desk):
         for number in range(6):
             text = f"from Users where Age = {number % 2} or Took = {number * 10**7} limit {number + 1}"
             body = json.dumps({"Query": text, "Start": number % 3, "PageSize": 3 - number % 2}).encode()
-            found = queries.try_run(body)
+            prepared = queries.try_run(body)
             general = await desk.api.json("POST", "/databases/db/queries?metadataOnly=false", body)
             if number == 0:
-                assert found is Fallback.GENERAL_PATH
+                assert prepared is Fallback.GENERAL_PATH
             else:
-                assert json.loads(found.body) | TIMES == general | TIMES
+                assert json.loads(prepared.body) | TIMES == general | TIMES
         assert len(queries.cache) == 1
 
     desk(test)

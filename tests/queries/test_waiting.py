@@ -35,7 +35,7 @@ def test_waiting_in_vain(desk: Run) -> None:
 
 
 def test_indexes_that_are_made_while_indexing_is_stopped(desk: Run) -> None:
-    """They are stopped too, and start with the others."""
+    """A new index is stopped too, and starts with the others."""
 
     async def test(desk: Desk) -> None:
         await desk.put("users/1", "Users", name="Ada")
@@ -160,7 +160,7 @@ def test_waiting_while_somebody_writes(desk: Run) -> None:
 
 
 async def deleted(desk: Desk, text: str, timeout: str) -> Any:
-    """The end of a deletion by query."""
+    """Delete by query, wait for the operation to end, and return its final state."""
     started = await desk.api.json("DELETE", f"/databases/db/queries?staleTimeout={timeout}", {"Query": text})
     while True:
         state = await desk.api.json("GET", f"/databases/db/operations/state?id={started['OperationId']}")

@@ -1,4 +1,7 @@
-"""`pynori.kv` and `pynori kv` against one real server, and the examples of the manual."""
+"""`pynori.kv` and `pynori kv` against one real server, and the examples of the manual.
+
+The fixture `kv` is a client of that server, and `prefix` keeps the keys of each test apart.
+"""
 
 import asyncio
 import json
@@ -85,7 +88,7 @@ def test_batches_and_scans_beyond_one_message(kv: Client, prefix: bytes) -> None
     assert kv.get_many(iter([prefix, *items])) == [None, *expected]
     assert list(kv.scan(prefix)) == expected
     some = kv.scan(prefix, start_after=expected[9].key, limit=1001, keys_only=True)
-    assert [(each.key, each.value) for each in some] == [(each.key, b"") for each in expected[10:1011]]
+    assert [(entry.key, entry.value) for entry in some] == [(entry.key, b"") for entry in expected[10:1011]]
     assert list(kv.scan(prefix, limit=0)) == list(kv.scan(prefix + b"x")) == kv.get_many([]) == []
 
 
@@ -99,7 +102,7 @@ def test_watches(kv: Client, prefix: bytes) -> None:
         kv.delete(key)
         kv.put(key, "", ttl=0.01)
         later = [next(watch) for _ in range(3)]
-        assert [(each.value, each.expired) for each in later] == [(None, False), (b"", False), (None, True)]
+        assert [(event.value, event.expired) for event in later] == [(None, False), (b"", False), (None, True)]
         threading.Timer(0.01, watch.close).start()
         assert list(watch) == []
     for again in (kv.watch(prefix=prefix, resume_token=token), kv.watch(key, after=first)):
@@ -153,7 +156,7 @@ def test_asyncio(node: Node, prefix: bytes) -> None:
             cancelled.cancel()
             async with kv.lock(prefix, ttl=WAIT_SECONDS) as lock:
                 assert (await anext(watch)).version.index == lock.token
-                assert [each.key async for each in kv.scan(prefix)] == [prefix]
+                assert [entry.key async for entry in kv.scan(prefix)] == [prefix]
             assert (await watch.next()).value is None
         assert len(asyncio.all_tasks()) == 1
 

@@ -1,4 +1,4 @@
-"""Addresses: what a text means, what others are told, and that nobody else reads or writes them."""
+"""Tests how addresses are parsed and printed, and that only one module handles them and only one opens sockets."""
 
 import ast
 from collections.abc import Iterator
@@ -70,7 +70,7 @@ def test_tls_is_refused_by_name() -> None:
 
 
 def strings_and_calls(tree: ast.Module) -> Iterator[tuple[int, str, str]]:
-    """(line, text of a string that is no docstring, "") and (line, "", name of what is called)."""
+    """Yield (line, text, "") for each string that is not a docstring, and (line, "", name) for each call."""
     documentation = {
         id(node.body[0].value)
         for node in (tree, *statements(tree))

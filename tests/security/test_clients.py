@@ -31,7 +31,7 @@ def pynori_server() -> Iterator[LocalServer]:
 
 
 def test_our_client(pynori_url: str, certificates: Certificates) -> None:
-    """It takes its files from the environment, and keywords come first. Each refusal has its reason."""
+    """The client takes its certificates from the environment unless keywords name others, and explains each refusal."""
     with pynori.open(pynori_url) as db:
         db.put("a", {"Text": "x" * 300_000})
         assert len(db.get("a")["Text"]) == 300_000
@@ -112,7 +112,7 @@ def test_the_official_node_client(pynori_url: str, pynori_server: LocalServer, n
 
 @needs_dotnet
 def test_the_official_dotnet_client(pynori_url: str, pynori_server: LocalServer) -> None:
-    """The same, with the PFX."""
+    """The .NET client does the same as the Node client, with the certificate as a PFX file."""
     pfx = Path(pynori_server.certificate).with_suffix(".pfx")
     output = run_csharp(HERE / "client.cs", *pynori_url.rsplit("/", 1), pfx, pynori_server.authority)
     assert output == "users/0 500\n"

@@ -37,17 +37,17 @@ NOT_APPLICABLE = {
 
 
 def host(module: str, old: str, new: str, test: str) -> Mutant:
-    """A bug in a module of `pynori.shards`, which a test of the rules finds."""
+    """Return a bug in a Python module of `pynori.shards`, with the name of the test in RULES that must find it."""
     return Mutant(f"pynori.shards.{module}", ((old, new),), test=f"{RULES}::{test}")
 
 
 def engine(old: str, new: str, test: str, part: str = "engine", file: str = RULES) -> Mutant:
-    """A bug in a part of the extension."""
+    """Return a bug in a .pyx file of `pynori_core.shards`, with the name of the test in `file` that must find it."""
     return Mutant(f"pynori_core.shards.{part}", ((old, new),), test=f"{file}::{test}")
 
 
 def shared(name: str, test: str) -> Mutant:
-    """A bug in the part of the core that counts the votes of the shards too."""
+    """Return a bug from the table of the cluster's Raft, whose code also counts the votes of the shards."""
     return raft_mutants.MUTANTS[name]._replace(missed="", test=f"{RULES}::{test}")
 
 

@@ -1,4 +1,8 @@
-"""Chromium, and a page that fails its test on a script error, a broken rule of its policy or a request to elsewhere."""
+"""Fixtures and helpers for the tests that drive the Studio in Chromium through Playwright.
+
+A watched page fails its test on a script error, a violation of its content security policy, or a request to a second
+host.
+"""
 
 import os
 import shutil
@@ -36,16 +40,17 @@ def browser() -> Iterator[Browser]:
 @pytest.fixture(scope="module")
 def scenario() -> Iterator[Scenario]:
     """Server processes for a module. Node 1 runs."""
-    made = Scenario("studio", quiet=True)
+    servers = Scenario("studio", quiet=True)
     try:
-        made.start(1)
-        yield made
+        servers.start(1)
+        yield servers
     finally:
-        made.end()
+        servers.end()
 
 
 @contextmanager
 def watched_page(browser: Browser, **options: Any) -> Iterator[Page]:
+    """Yield a page in a new browser context. Afterwards, assert that it had no errors and talked to only one host."""
     errors: list[str] = []
     hosts: set[str] = set()
     with browser.new_context(permissions=["clipboard-read", "clipboard-write"], **options) as context:
@@ -55,8 +60,8 @@ def watched_page(browser: Browser, **options: Any) -> Iterator[Page]:
         page.on("console", lambda message: errors.append(message.text))
         page.on("request", lambda request: request.url.startswith("data:") or hosts.add(request.url.split("/")[2]))
         yield page
-    # The page shows the responses that failed, and the tests look at that.
-    assert [each for each in errors if not each.startswith("Failed to load resource")] == []
+    # Failed responses are ignored here: the page displays them, and the tests check that.
+    assert [line for line in errors if not line.startswith("Failed to load resource")] == []
     assert len(hosts) == 1
 
 
@@ -68,16 +73,19 @@ def page(browser: Browser) -> Iterator[Page]:
 
 @pytest.fixture
 def refusals(page: Page) -> Iterator[set[int]]:
-    """Fails the test on a response with an error, which a browser logs too, unless the test adds its status to this."""
+    """Yield a set for the error statuses that the test expects. Any other error response fails the test."""
     expected: set[int] = set()
     seen: list[tuple[int, str]] = []
     page.on("response", lambda response: seen.append((response.status, response.url)))
     yield expected
-    assert [each for each in seen if each[0] >= 400 and each[0] not in expected] == []
+    assert [
+        response_seen for response_seen in seen if response_seen[0] >= 400 and response_seen[0] not in expected
+    ] == []
 
 
 @pytest.fixture
 def db(scenario: Scenario, request: pytest.FixtureRequest) -> str:
+    """Create an empty database that is named after the test, and return its name."""
     scenario.create(1, name := request.node.name.removeprefix("test_"))
     return name
 
@@ -100,6 +108,7 @@ def put_notes(scenario: Scenario, db: str, documents: Iterable[tuple[str, dict[s
 
 
 def copied(page: Page, label: str) -> str:
+    """Press a button that copies something, and return the content of the clipboard."""
     press(page, label)
     return page.evaluate("navigator.clipboard.readText()")
 
@@ -109,6 +118,7 @@ def editor(page: Page, name: str = "Document") -> Locator:
 
 
 def visit(page: Page, url: str, address: str, **given: str) -> None:
+    """Open a route of the Studio, with the keyword arguments as its query parameters."""
     page.goto(f"{url}/studio/index.html#{address}?&{urlencode(given)}")
 
 

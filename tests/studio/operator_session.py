@@ -1,4 +1,4 @@
-"""A person at the Studios of a cluster, who uses only the mouse, and types into fields.
+"""The fixture `person`, which uses the Studio of a real cluster as an operator would, by clicking and typing.
 
 A scenario fails on a script error, on a request to anything but its nodes, and on a response with an error that it
 has not announced. Status 503 and lost connections are no such errors, since nodes are killed.
@@ -22,7 +22,7 @@ TAGS = "ABCDEFGH"
 
 
 class Nodes(Scenario):
-    """A lost node is not replaced while a slow browser looks at it."""
+    """A scenario whose cluster does not replace a lost node while a slow browser is still looking at it."""
 
     def serve_command(self, node: int) -> list[str]:
         return [*super().serve_command(node), "--replace-after", "900", "--slow-query-ms", "100"]
@@ -33,6 +33,8 @@ def until(holds: Callable[[], object]) -> None:
 
 
 class Person:
+    """Performs an operator's steps in the browser, and collects unexpected errors in `errors`."""
+
     def __init__(self, scenario: Scenario, page: Page) -> None:
         self.scenario, self.page = scenario, page
         self.errors: list[str] = []
@@ -56,6 +58,7 @@ class Person:
 
     @contextmanager
     def expecting(self, status: int) -> Iterator[None]:
+        """Accept responses with this error status during the block."""
         self._announced = status
         yield
         self._announced = 0
@@ -79,11 +82,12 @@ class Person:
             menu(self.page, page)
 
     def group(self, node: int, database: str) -> None:
-        """It works also on a node that does not hold the database."""
+        """Open the page of a database's group, which also works on a node that does not hold the database."""
         self.open(node)
         click(self.card(database), "Manage group")
 
     def sees_group(self, roles: str) -> None:
+        """Wait until the group's diagram matches a regular expression such as "A member, B rehab"."""
         expect(self.page.get_by_role("img", name=re.compile(f"^Group: {roles}$"))).to_be_visible(timeout=2 * WAIT_MS)
 
     def is_refused(self, button: str, reason: str) -> None:
@@ -114,6 +118,7 @@ class Person:
             self.add_node(node)
 
     def create(self, database: str, on: str = "", factor: int = 0) -> None:
+        """Create a database, either on the nodes whose tags are the letters of `on` or with a replication factor."""
         menu(self.page, "Databases")
         press(self.page, "Create database")
         fill(self.page, Name=database)
@@ -132,6 +137,7 @@ class Person:
         expect(node_row(self.page, tag)).to_be_visible()
 
     def fill_replication(self, target: str, *nodes: int) -> None:
+        """Fill in the form for an external replication to the database `target` on these nodes, without saving it."""
         new_task(self.page, "External replication")
         fill(self.page, Name=f"To {target}")
         new_connection(self.page, Name=target, URLs=", ".join(map(self.scenario.url, nodes)), Database=target)
@@ -173,10 +179,10 @@ def person(browser: Browser) -> Iterator[Person]:
     try:
         with browser.new_context() as context:
             context.set_default_timeout(WAIT_MS)
-            made = Person(scenario, context.new_page())
-            made.page.on("dialog", lambda dialog: dialog.accept())  # "Discard the unsaved changes?"
-            yield made
+            operator = Person(scenario, context.new_page())
+            operator.page.on("dialog", lambda dialog: dialog.accept())  # "Discard the unsaved changes?"
+            yield operator
     finally:
         scenario.end()
-    assert not made.errors, made.errors
+    assert not operator.errors, operator.errors
     assert not scenario.failures, scenario.failures

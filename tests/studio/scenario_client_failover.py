@@ -128,7 +128,7 @@ def test_majorities_and_watchers(person: Person) -> None:  # noqa: F811
     scenario.start(2, 3)
     for node in (6, 7, 8):
         events = scenario.ask(node, "GET", "/admin/monitoring/raft")["Events"]
-        assert not [each for each in events if f"node {TAGS[node - 1]} is the leader" in each["Text"]]
+        assert not [event for event in events if f"node {TAGS[node - 1]} is the leader" in event["Text"]]
     menu(page, "Cluster")
     press(node_row(page, "E"), "Demote")
     confirm(page, "Demote")
@@ -140,6 +140,9 @@ def test_majorities_and_watchers(person: Person) -> None:  # noqa: F811
 
 
 def decides(me: Person, database: str) -> None:
+    """Wait for a running leader, which must be a member, and show by creating a database that the cluster can
+    decide.
+    """
     until(lambda: (leader := me.scenario.cluster(8)["Leader"]) and TAGS.index(leader) + 1 in me.scenario.running)
     assert me.scenario.cluster(8)["Leader"] in "ABCDE"
     me.create(database, on="H")

@@ -25,6 +25,7 @@ def test_from_one_node_to_five(person: Person) -> None:  # noqa: F811
 
 
 def is_node(me: Person, tag: str) -> None:
+    """Expect that the footer of the page names the node with this tag."""
     expect(me.page.get_by_role("contentinfo")).to_contain_text(f"Node {tag} ")
 
 
@@ -105,6 +106,7 @@ def decide(me: Person, end: Callable[[str], None]) -> None:
 
 
 def defined(me: Person) -> list[object]:
+    """Return whether the index, backup, replication, conflict rule and new node of `decide` exist, as five flags."""
     record = me.scenario.ask(1, "GET", f"/admin/databases?name={SPADE}")
     lists = [record[name] for name in ("Indexes", "PeriodicBackups", "ExternalReplications")]
     return [*map(bool, lists), record["ConflictSolverConfig"]["ResolveToLatest"], me.scenario.tag(3) != "?"]

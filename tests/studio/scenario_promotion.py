@@ -44,7 +44,10 @@ def pause(me: Person, node: str = "All nodes") -> None:
 
 
 def growing(me: Person) -> None:
-    """Replication is paused at first, or C would be done before its index can be paused."""
+    """Add node C to a group, and see it stay promotable until its documents and indexes have caught up.
+
+    Replication is paused at first, or C would be done before its index can be paused.
+    """
     page, scenario = me.page, me.scenario
     me.create(SPADE, on="AB")
     indexes = [{"Name": name, "Maps": [f"from u in docs select new {{ {name} = u.n }}"]} for name in ("One", "Two")]
@@ -78,7 +81,7 @@ def growing(me: Person) -> None:
 
 
 def falling(me: Person) -> None:
-    """A suspended supervisor demotes nobody, however long a node is silent."""
+    """Freeze node B, which is demoted only once the suspended supervisor resumes, and promoted again when it thaws."""
     page, scenario = me.page, me.scenario
     me.open(1, "Cluster")
     click(page, "Supervisor")
@@ -99,6 +102,7 @@ def falling(me: Person) -> None:
 
 
 def two_up_one_rehab_one_promotable(me: Person) -> None:
+    """Kill both members of a group. The node in rehabilitation must take over, and no write may be lost."""
     page, scenario = me.page, me.scenario
     me.create(FOUR, on="ABD")
     me.group(3, FOUR)
@@ -127,6 +131,7 @@ def two_up_one_rehab_one_promotable(me: Person) -> None:
 
 
 def full_disk(me: Person, plan: Path) -> None:
+    """Fill node C's disk for one database through the shim's `plan` file. Only that instance may be demoted."""
     page, scenario = me.page, me.scenario
     me.create("Other", on="AC")
     me.group(1, SPADE)

@@ -24,6 +24,7 @@ SPADE, COPY = "Spade", "SpadeCopy"
 
 
 def responsible(task: Locator) -> int:
+    """Return the number of the node that a task's row names as running it."""
     expect(task).to_contain_text(re.compile("on node [A-H]"))
     return TAGS.index(re.findall("on node ([A-H])", task.inner_text())[0]) + 1
 
@@ -115,7 +116,7 @@ def own_rules(me: Person, source: tuple[int, str], target: tuple[int, str]) -> N
     until(lambda: scenario.field(*target, "notes/1", "by") == COPY)
     assert scenario.field(*source, "notes/1", "by") is None
     known = scenario.ask(source[0], "GET", f"/topology?name={source[1]}")["Nodes"]
-    assert scenario.url(target[0]) not in [each["Url"] for each in known]
+    assert scenario.url(target[0]) not in [entry["Url"] for entry in known]
 
 
 def test_work_that_moves(person: Person) -> None:  # noqa: F811
@@ -170,7 +171,7 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
 
 
 def define_tasks(me: Person) -> str:
-    """Returns the path of the ETL task's SQLite file."""
+    """Define a backup, a replication, two subscriptions and an ETL task. Return the path of the ETL's SQLite file."""
     page, scenario = me.page, me.scenario
     menu(page, "Tasks")
     click(page, "Schedule a backup")
@@ -201,6 +202,6 @@ def work(me: Person, name: str) -> dict[str, Any]:
         name, SubscriptionOpeningStrategy.WAIT_FOR_FREE, time_to_wait_before_connection_retry=timedelta(seconds=0.3)
     )
     worker = store.subscriptions.get_subscription_worker(options, dict)
-    worker.run(lambda batch: seen.update({each.key: each.raw_result for each in batch.items}))
+    worker.run(lambda batch: seen.update({item.key: item.raw_result for item in batch.items}))
     me.scenario.closers.callback(worker.close)
     return seen

@@ -1,4 +1,6 @@
-"""Many games of the oracle, with restarts, kills and a busy machine.
+"""Runs the randomized query test, the oracle, against real servers, with restarts, kills and a busy machine.
+
+A game is one seeded sequence of rounds on one database. Its steps are recorded in a history file.
 
     python -m tests.queries.oracle [--seed N] [--games 20] [--rounds 10] [--busy 2] [--keep FOLDER]
     python -m tests.queries.oracle --history FILE
@@ -31,12 +33,13 @@ ROUND_TIMEOUT_S = 120
 
 
 def desk_of(server: ServerProcess) -> Desk:
+    """Return the client through which a game sends its requests to a server process."""
     listener: Any = SimpleNamespace(port=int(server.url.strip("/").rpartition(":")[2]))
     return Desk(Api(None, listener))  # type: ignore[arg-type]
 
 
 def play(game: Game, data: Path, rounds: int, history: Path | None) -> int:
-    """All rounds of one game; how many there were."""
+    """Play the rounds of a game, or replay those of `history`, each on a new server process. Return their number."""
     steps = None if history is None else rounds_of(history)
     for number in range(rounds if steps is None else len(steps)):
         server = ServerProcess(data)
@@ -80,9 +83,9 @@ def main() -> None:
                 game.history.unlink()
             print(f"seed {seed}: good; {rounds} rounds in {time.monotonic() - began:.0f} s", flush=True)
     finally:
-        for each in busy:
-            each.kill()
-            each.wait()
+        for process in busy:
+            process.kill()
+            process.wait()
 
 
 if __name__ == "__main__":

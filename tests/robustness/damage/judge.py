@@ -1,4 +1,6 @@
-"""What a damaged database does, as one word: refused, equal, shorter, or something that must never be.
+"""Opens, reads, writes and checks a damaged database, and sums up its behaviour in one of the words below.
+
+The first three can be acceptable, depending on the damage. The others are always failures.
 
 refused   it does not open, or some way of reading, writing or checking it fails with an error that names the place
 equal     every way of reading answers as if nothing had happened, writing works, and `check` finds nothing
@@ -23,7 +25,7 @@ PLACE = re.compile(r"data\.pynori|journal\.[0-9a-f]{16}|page \d+|header copy")
 
 
 class Verdict(Exception):
-    """The word, and why."""
+    """One of the words in the module's docstring, with the reason for it."""
 
     def __init__(self, word: str, why: str = "") -> None:
         super().__init__(word, why)
@@ -32,14 +34,18 @@ class Verdict(Exception):
 
 
 def refused(error: Exception, where: str) -> Verdict:
-    """The verdict on an error."""
+    """Return "refused" for an engine error that names the damaged file or page, and "unnamed" for any other error."""
     if isinstance(error, CorruptError | VersionError | NotFound | DiskError) and PLACE.search(str(error)):
         return Verdict("refused", f"{where}: {error}")
     return Verdict("unnamed", f"{where}: {type(error).__name__}: {error}")
 
 
 def judge(directory: Path, expected: Answers, shorter: Answers, ids: list[str]) -> Verdict:
-    """Open, read in every way, write, check."""
+    """Open the database, read it in every way, write to it and check it, and return the overall verdict.
+
+    `expected` has the results of the reads on the undamaged database, and `shorter` has those before its last
+    transaction.
+    """
     try:
         store = DocumentStore.open(str(directory), "A")
     except EngineError as error:
@@ -57,22 +63,22 @@ def judge(directory: Path, expected: Answers, shorter: Answers, ids: list[str]) 
     for verdict in (checked, read, written):
         if verdict.word in FAILURES:
             return verdict
-    return next((each for each in (read, written, checked) if each.word != "equal"), read)
+    return next((outcome for outcome in (read, written, checked) if outcome.word != "equal"), read)
 
 
 def judge_reads(store: DocumentStore, expected: Answers, shorter: Answers, ids: list[str]) -> Verdict:
-    """All ways of reading agree with one and the same truth, or fail, and then fail again."""
+    """Judge the reads. All must match `expected`, or all must match `shorter`. A read that fails must fail again."""
     failed = Verdict("equal")
     is_expected = is_shorter = True
-    for name, way in ways(store, ids).items():
+    for name, read in ways(store, ids).items():
         try:
-            answer = way()
+            answer = read()
         except EngineError as error:
             failed = refused(error, f"read by {name}")
             if failed.word in FAILURES:
                 return failed
             try:
-                answer = way()  # what was found damaged once is not trusted the second time
+                answer = read()  # what was found damaged once is not trusted the second time
             except EngineError:
                 continue
             return Verdict("wrong", f"read by {name}: the second try answers, after {error}")
@@ -86,7 +92,7 @@ def judge_reads(store: DocumentStore, expected: Answers, shorter: Answers, ids: 
 
 
 def judge_writes(store: DocumentStore, ids: list[str]) -> Verdict:
-    """A new document, an overwritten and a deleted one; what was written reads back."""
+    """Add, overwrite and delete a document, and judge whether the addition and the deletion can be read back."""
     writer = DocumentWriter(store)
     try:
         batch = Batch()
@@ -94,8 +100,8 @@ def judge_writes(store: DocumentStore, ids: list[str]) -> Verdict:
         batch.put(ids[len(ids) // 2], body(ids[len(ids) // 2].split("/")[0].title(), text="newer"), None)
         batch.delete(ids[0], None)
         writer.execute(batch)
-        found = ways(store, ["written/1", ids[0]])["id"]()
-        if found[0] is None or b'"text":"new"' not in found[0][3] or found[1] is not None:
+        documents = ways(store, ["written/1", ids[0]])["id"]()
+        if documents[0] is None or b'"text":"new"' not in documents[0][3] or documents[1] is not None:
             return Verdict("wrong", "a write does not read back")
     except EngineError as error:
         return refused(error, "write")
@@ -105,12 +111,13 @@ def judge_writes(store: DocumentStore, ids: list[str]) -> Verdict:
 
 
 def judge_check(directory: Path) -> Verdict:
+    """Run the integrity check on the closed database. Its first finding, if any, must say where the damage is."""
     try:
         findings = check(str(directory))
     except EngineError as error:
         return refused(error, "check")
     if not findings:
         return Verdict("equal")
-    if all(PLACE.search(each) or "etag" in each for each in findings[:1]):
+    if all(PLACE.search(finding) or "etag" in finding for finding in findings[:1]):
         return Verdict("refused", f"check: {findings[0]}")
     return Verdict("unnamed", f"check: {findings[0]}")

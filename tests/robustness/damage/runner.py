@@ -26,14 +26,14 @@ LOOK_SECONDS = 0.02
 
 @dataclass(slots=True)
 class Case:
-    """Damaged files, and what may come of it."""
+    """The files of a damaged database, and the verdicts besides "refused" that are acceptable for them."""
 
     name: str
     files: Files
     may_be_equal: bool = True
-    may_be_shorter: bool = False  # without the last transaction
-    may_be_cut: bool = False  # without any number of the last transactions
-    may_be_old: bool = False  # answers may be those of an older time
+    may_be_shorter: bool = False  # The last transaction may be missing.
+    may_be_cut: bool = False  # Any number of the last transactions may be missing.
+    may_be_old: bool = False  # Reads may return the results of an earlier time.
 
 
 @dataclass(slots=True)
@@ -48,18 +48,19 @@ class Tally:
 
 
 def workplace() -> Path:
-    """A directory in memory where there is one."""
+    """Create a temporary directory, in a memory file system if there is one."""
     shared = Path("/dev/shm")
     return Path(tempfile.mkdtemp(prefix="pynori-damage-", dir=shared if os.access(shared, os.W_OK) else None))
 
 
 def run(count: int, make: Callable[[int], Case], judge: Callable[[Path], Verdict], deadline: float = 0.0,
         hang_seconds: float = HANG_SECONDS) -> Tally:  # fmt: skip
-    """Judge cases 0 to count - 1; with a deadline (monotonic seconds) only as many as it lets."""
+    """Judge the cases `make(0)` to `make(count - 1)`, stopping early at `deadline` (monotonic seconds) if it is set."""
     tally = Tally()
     place = workplace()
     reasons = place / "reasons"
     reasons.touch()
+    # One shared byte for each case holds the position of its verdict in WORDS, or 0 until it is judged.
     marks = mmap.mmap(-1, count + 1)
     first = 0
     try:
@@ -84,7 +85,7 @@ def run(count: int, make: Callable[[int], Case], judge: Callable[[Path], Verdict
 
 def work(first: int, count: int, make: Callable[[int], Case], judge: Callable[[Path], Verdict], marks: mmap.mmap,
          place: Path, deadline: float) -> None:  # fmt: skip
-    """The child: never returns."""
+    """Judge the cases from `first` on in the forked child, record each verdict in `marks`, and exit the process."""
     status = 1
     try:
         for index in range(first, count):
@@ -112,21 +113,21 @@ def work(first: int, count: int, make: Callable[[int], Case], judge: Callable[[P
 
 
 def wait(child: int, marks: mmap.mmap, first: int, count: int, hang_seconds: float) -> str:
-    """Wait for a child; "" when it is through, else what became of it."""
-    at, looked_at, stood_s, cpu_s = first, time.monotonic(), 0.0, 0.0
+    """Wait for a child. Return "" if it finished normally, and otherwise "died" or "hung"."""
+    current_case, looked_at, stalled_s, cpu_s = first, time.monotonic(), 0.0, 0.0
     while True:
         done, status = os.waitpid(child, os.WNOHANG)
         if done:
             return "" if status == 0 else "died"
         now = time.monotonic()
-        # Parent and child may be halted together: what lies between two looks counts as little more than one.
+        # Parent and child may be suspended together, so a long gap between two polls counts as at most ten intervals.
         passed_s = min(now - looked_at, 10 * LOOK_SECONDS)
         earlier_cpu_s, cpu_s = cpu_s, cpu_time_ms(child) / 1_000
-        stood_s += cpu_s - earlier_cpu_s if is_runnable(child) else passed_s  # a wait for the CPU is no hang
+        stalled_s += cpu_s - earlier_cpu_s if is_runnable(child) else passed_s  # a wait for the CPU is no hang
         looked_at = now
-        while at < count and marks[at]:
-            at, stood_s = at + 1, 0.0
-        if stood_s > hang_seconds:
+        while current_case < count and marks[current_case]:
+            current_case, stalled_s = current_case + 1, 0.0
+        if stalled_s > hang_seconds:
             os.kill(child, signal.SIGKILL)
             os.waitpid(child, 0)
             return "hung"

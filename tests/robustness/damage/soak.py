@@ -31,7 +31,7 @@ class Judge:
 
 
 def flip_bits(sample: Sample, first: int, count: int, deadline: float = 0.0) -> Tally:
-    """Judge `count` bits of the shuffled order from the `first` one on."""
+    """Flip and judge `count` bits, one at a time, beginning at position `first` of the shuffled order."""
     flips = BitFlips(sample)
     return run(count, lambda index: flips.case((first + index) * STRIDE % flips.count), Judge(sample), deadline)
 
@@ -46,18 +46,18 @@ def main() -> None:
     arguments.add_argument("--seconds", type=int, default=3600)
     arguments.add_argument("--first", type=int, default=first_seed("damage"), help="place in the order of bits")
     arguments.add_argument("--seed", type=int, default=1, help="of sample and structured damage")
-    given = arguments.parse_args()
+    options = arguments.parse_args()
     place = workplace()
-    sample, other = build(place / "sample", given.seed), build(place / "sample", given.seed)
+    sample, other = build(place / "sample", options.seed), build(place / "sample", options.seed)
     place.rmdir()
     bits = BitFlips(sample).count
     start = time.monotonic()
-    flips = flip_bits(sample, given.first, bits, start + given.seconds * 0.8)
-    # The last line of the order is reached when the time lets it; structured damage gets what is left.
-    cases = damage_pages(sample, other, given.seed, 1_000_000, start + given.seconds)
+    flips = flip_bits(sample, options.first, bits, start + options.seconds * 0.8)
+    # Bit flips get up to 80% of the time, and structured damage gets what is left.
+    cases = damage_pages(sample, other, options.seed, 1_000_000, start + options.seconds)
     tried = flips.words.total()
-    move_on("damage", given.first, given.first + tried)
-    print(f"seed {given.seed}, bits {given.first} to {given.first + tried} of {bits}: {flips}")
+    move_on("damage", options.first, options.first + tried)
+    print(f"seed {options.seed}, bits {options.first} to {options.first + tried} of {bits}: {flips}")
     print(f"structured damage, {cases.words.total()} cases: {cases}")
     for failure in (flips.failures + cases.failures)[:100]:
         print(failure)

@@ -1,8 +1,9 @@
-"""Damage with a shape: pages zeroed, swapped, stale, copied, foreign; files cut, missing, renamed; headers.
+"""Generates damage to whole pages, files and headers: zeroed, swapped, stale, cut, missing or from another database.
 
-Each kind makes a case from the sample and a random number generator. What a case may come to is part of the kind: a
-page in a wrong place or of another environment must always be noticed. A page of an older checkpoint in its own place
-carries everything that its reader can ask for; that it does no harm beyond being old is all that is asked here.
+Each function in KINDS builds a case from the sample database and a random number generator, and says which verdicts
+are acceptable. A page in the wrong place, or from another environment, must always be noticed. A page from an older
+checkpoint in its own place has everything that a reader can check, so it is only required to do no harm beyond being
+old.
 """
 
 import random
@@ -15,7 +16,7 @@ Kind = Callable[["Structured"], Case]
 
 
 class Structured:
-    """Cases by number; each is drawn from a seed of its own."""
+    """Builds the damage case with a given number. Each case has a seed of its own, so it can be repeated alone."""
 
     def __init__(self, sample: Sample, foreign: Sample, seed: int) -> None:
         self.sample = sample
@@ -38,6 +39,7 @@ class Structured:
         return self.dice.choice(sorted(self.sample.pages))
 
     def any_page(self) -> int:
+        """Return a random page in use, which may be one of which the journal has a whole image too."""
         return self.dice.choice(sorted([*self.sample.pages, *self.sample.covered]))
 
     def with_page(self, page: int, content: bytes, name: str) -> Case:
@@ -49,6 +51,10 @@ class Structured:
         return Case(f"page {page} {name}", {**self.sample.files, DATA: bytes(data)}, harmless)
 
     def with_file(self, name: str, content: bytes | None, what: str, harmless: bool = False) -> Case:
+        """Return a case in which a file has this content, or is missing if that is None.
+
+        `what` describes the damage, and `harmless` means that it may go unnoticed.
+        """
         files: Files = {**self.sample.files, name: content or b""}
         if content is None:
             del files[name]
@@ -82,7 +88,7 @@ def sector_lost(make: Structured) -> Case:
 
 
 def torn(make: Structured) -> Case:
-    """The front is of the older image."""
+    """Replace the first sectors of a page with those of its older image, as a torn write would leave it."""
     page, offset = make.any_page(), make.dice.randrange(512, PAGE_SIZE, 512)
     content = page_of(make.sample.older, page)[:offset] + page_of(make.sample.files, page)[offset:]
     return make.with_page(page, content, f"torn at {offset}")
@@ -95,7 +101,7 @@ def misdirected(make: Structured) -> Case:
 
 
 def shifted(make: Structured) -> Case:
-    """Written half a page too far: two pages are hit."""
+    """Write a page some sectors after its proper offset, which damages two pages."""
     page = make.page()
     data = bytearray(make.sample.files[DATA])
     at = page * PAGE_SIZE + make.dice.randrange(512, PAGE_SIZE, 512)
@@ -126,7 +132,7 @@ def stale(make: Structured) -> Case:
 
 
 def several(make: Structured) -> Case:
-    """Many pages at once."""
+    """Replace many pages at once with zeros or garbage."""
     data = bytearray(make.sample.files[DATA])
     pages = make.dice.sample(sorted(make.sample.pages), make.dice.randrange(2, len(make.sample.pages)))
     for page in pages:
@@ -145,7 +151,10 @@ def data_cut(make: Structured) -> Case:
 
 
 def journal_cut(make: Structured) -> Case:
-    """Behind its last record a journal may end anywhere; inside of that only the last record may go unnoticed."""
+    """Truncate the journal.
+
+    A cut after its last record is harmless, and an earlier one may lose the last transactions.
+    """
     content = make.sample.files[make.journal]
     end = make.sample.records[-1].end + 8 * SECTOR_SIZE
     size = make.dice.randrange(0, end, make.dice.choice([1, 512, SECTOR_SIZE]))
@@ -186,12 +195,14 @@ def data_foreign(make: Structured) -> Case:
 
 
 def data_old(make: Structured) -> Case:
-    """The data file as it was two checkpoints ago, beside the journals of today, which still have all since then."""
+    """Combine the data file of two checkpoints ago with the current journals, which still have every change since
+    then.
+    """
     return make.with_file(DATA, make.sample.older[DATA], "is old", True)
 
 
 def record_damaged(make: Structured) -> Case:
-    """A sector of a record that is not the last one."""
+    """Overwrite one sector of a journal record other than the last one."""
     record = make.dice.choice(make.sample.records[:-1])
     content = bytearray(make.sample.files[make.journal])
     offset = make.dice.randrange(record.offset, record.offset + 128 + record.stored_size, 512)
@@ -213,7 +224,7 @@ def record_moved(make: Structured) -> Case:
     content[target.offset : target.offset + len(piece)] = piece
     case = make.with_file(make.journal, bytes(content), f"record {source.txn_id} at the place of {target.txn_id}")
     last = make.sample.records[-1]
-    case.may_be_cut = target.offset < last.offset <= target.offset + len(piece)  # everything behind is gone
+    case.may_be_cut = target.offset < last.offset <= target.offset + len(piece)  # all later records are overwritten
     return case
 
 

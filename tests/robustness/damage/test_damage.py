@@ -1,6 +1,9 @@
 """Damage is reported or harmless: it never leads to a wrong answer, a crash or a hang.
 
 These are samples; `ci/soak damage` runs for as long as you say.
+
+The fixtures `sample` and `other` are two databases with equal content. judge.py explains the verdicts that are
+counted.
 """
 
 import os
@@ -27,6 +30,7 @@ SEED = 1
 
 
 def assert_sound(tally: Tally, count: int) -> None:
+    """Assert that all `count` cases were judged and none has failed."""
     print(tally)
     assert tally.words.total() == count
     assert not tally.failures, "\n".join(tally.failures[:20])

@@ -13,7 +13,7 @@ HEADERS = {0: "header at offset 0", 8: "header at offset 65536"}
 
 
 def filled(disk: FaultHandle) -> Env:
-    """An environment of three trees of several levels, checkpointed, with changes behind the checkpoint."""
+    """Return an environment with three trees of 800 entries, half of which were written after its checkpoint."""
     env = Env.create(disk)
     for turn in range(2):
         with env.write() as txn:
@@ -27,7 +27,7 @@ def filled(disk: FaultHandle) -> Env:
 
 
 def pages_of(env: Env) -> list[int]:
-    """Headers, catalog and roots."""
+    """Return the page numbers of both headers, the catalog (page 1) and the roots of the three trees."""
     with env.read() as txn:
         return [*HEADERS, 1, *(txn.tree(name).statistics()["root"] for name in TREES)]
 

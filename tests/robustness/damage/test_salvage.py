@@ -29,11 +29,12 @@ from tests.robustness.damage.sample import (
 )
 
 IDS = 300
+# These are page types. A run stores a large value in consecutive pages. Type 3 is a branch page.
 LEAF, RUN = 4, 5
 
 
 class Truth:
-    """A larger database, closed after a checkpoint, and where each of its documents lies."""
+    """The files of a checkpointed database, with all versions of its documents and the pages that hold them."""
 
     def __init__(self, place: Path, seed: int) -> None:
         builder = Builder(place, random.Random(seed))
@@ -58,7 +59,7 @@ class Truth:
         shutil.rmtree(place)
 
     def _find(self, place: Path) -> None:
-        """Pages of each tree, and of each document."""
+        """Fill `trees` and `pages` by parsing the page headers of the data file."""
         write_files(place, self.files)
         places: dict[int, set[int]] = {}
         with Env.open(str(place), read_only=True) as env, env.read() as txn:
@@ -81,8 +82,8 @@ class Truth:
 
 
 def entries(leaf: bytes) -> list[tuple[int, set[int]]]:
-    """(row id, pages of its run) of the entries of a leaf of rows."""
-    found = []
+    """Return (etag, pages of its run) for each row in a leaf page. A small row has no run."""
+    rows = []
     for slot in range(struct.unpack_from("<H", leaf, 32)[0]):
         offset = struct.unpack_from("<H", leaf, 64 + 2 * slot)[0]
         _, flags, _ = struct.unpack_from("<HHI", leaf, offset)
@@ -91,8 +92,8 @@ def entries(leaf: bytes) -> list[tuple[int, set[int]]]:
         if flags & 1:
             first, size = struct.unpack_from("<QQ", leaf, offset + 16)
             pages = set(range(first, first + (size + 64 + PAGE_SIZE - 1) // PAGE_SIZE))
-        found.append((etag, pages))
-    return found
+        rows.append((etag, pages))
+    return rows
 
 
 @pytest.fixture(scope="module")
@@ -101,12 +102,12 @@ def truth(place: Path) -> Truth:
 
 
 def salvage(directory: Path) -> tuple[dict[str, tuple[Any, str]], dict[str, Any], list[str]]:
-    """Documents with their judgement, outdated ones, and the list of losses."""
+    """Salvage a folder. Return (content, judgement) by id, the outdated contents by id, and the lines about losses."""
     with Salvage(directory) as wreck:
         wreck.survey()
-        found = {id: (content(body), judgement) for _, id, body, judgement in wreck.documents()}
+        documents = {id: (content(body), judgement) for _, id, body, judgement in wreck.documents()}
         outdated = {id: content(body) for _, id, body, _ in wreck.documents(outdated=True)}
-        return found, outdated, list(wreck.losses())
+        return documents, outdated, list(wreck.losses())
 
 
 def content(body: bytes) -> Any:
@@ -116,6 +117,7 @@ def content(body: bytes) -> Any:
 
 
 def destroyed(files: Files, pages: set[int], dice: random.Random) -> Files:
+    """Return the files with these pages replaced by zeros or garbage."""
     data = bytearray(files[DATA])
     for page in pages:
         data[page * PAGE_SIZE : (page + 1) * PAGE_SIZE] = dice.choice([bytes(PAGE_SIZE), dice.randbytes(PAGE_SIZE)])
@@ -123,7 +125,7 @@ def destroyed(files: Files, pages: set[int], dice: random.Random) -> Files:
 
 
 def without_payloads(files: Files) -> Files:
-    """Journals whose records keep their headers, and nothing else: no image of a page comes from them."""
+    """Return the files with the payload of every journal record damaged, so that no page can come from a journal."""
     damaged = dict(files)
     for name in files:
         if name != DATA:
@@ -142,17 +144,18 @@ def assert_salvaged(truth: Truth, place: Path, pages: set[int], dice: random.Ran
 
 
 def check_salvage(truth: Truth, place: Path, files: Files, pages: set[int]) -> list[str]:
+    """Salvage files whose `pages` are destroyed, compare the result with the truth, and return the reported losses."""
     write_files(place, files)
-    found, outdated, losses = salvage(place)
+    salvaged, outdated, losses = salvage(place)
     shutil.rmtree(place)
     intact = {id for id, theirs in truth.pages.items() if not theirs & pages}
     for id in intact:
-        assert found[id][0] == truth.newest[id], id
+        assert salvaged[id][0] == truth.newest[id], id
     if not pages & (truth.trees[b"items.id"] | {1}):
-        told = "\n".join(losses)
-        for id in truth.newest.keys() - found.keys():
-            assert f"document {id}, etag" in told, f"{id} is lost without a word"
-    for id, (body, judgement) in found.items():
+        loss_report = "\n".join(losses)
+        for id in truth.newest.keys() - salvaged.keys():
+            assert f"document {id}, etag" in loss_report, f"{id} is lost without a word"
+    for id, (body, judgement) in salvaged.items():
         assert body in truth.versions[id], f"{id} was never like this"
         if body != truth.newest.get(id):  # what the data file has lost may be in the journal
             assert judgement == "possible", f"{id} is old or deleted, and is called {judgement}"
@@ -196,10 +199,10 @@ def test_structures_destroyed(truth: Truth, place: Path, choose: Callable[[Truth
 def test_an_untouched_database_comes_out_whole(sample: Sample, place: Path) -> None:
     """With a live journal behind the checkpoint: its records are applied, and nothing is reported as lost."""
     write_files(place / "db", sample.files)
-    found, outdated, losses = salvage(place / "db")
+    salvaged, outdated, losses = salvage(place / "db")
     newest = {id: versions[-1] for id, versions in sample.versions.items() if versions[-1]}
-    assert {id: body for id, (body, _) in found.items()} == newest
-    assert not losses and not outdated and {judgement for _, judgement in found.values()} == {"current"}
+    assert {id: body for id, (body, _) in salvaged.items()} == newest
+    assert not losses and not outdated and {judgement for _, judgement in salvaged.values()} == {"current"}
     shutil.rmtree(place / "db")
 
 
@@ -226,9 +229,9 @@ def test_the_journal_alone(sample: Sample, place: Path) -> None:
     """Without the data file, everything that the records have whole images of comes out, as it was."""
     files = {name: content for name, content in sample.files.items() if name != DATA}
     write_files(place / "db", files)
-    found, _, losses = salvage(place / "db")
-    assert found and any("data.pynori" in line for line in losses)
-    for id, (body, _) in found.items():
+    salvaged, _, losses = salvage(place / "db")
+    assert salvaged and any("data.pynori" in line for line in losses)
+    for id, (body, _) in salvaged.items():
         assert body in sample.versions[id]
     shutil.rmtree(place / "db")
 
@@ -237,20 +240,20 @@ def test_journals_destroyed_or_damaged(sample: Sample, place: Path) -> None:
     """Without the journals the documents come out as the checkpoint left them; a damaged record is named."""
     files = {DATA: sample.files[DATA]}
     write_files(place / "db", files)
-    found, _, _ = salvage(place / "db")
-    assert len(found) > 50
-    for id, (body, _) in found.items():
+    salvaged, _, _ = salvage(place / "db")
+    assert len(salvaged) > 50
+    for id, (body, _) in salvaged.items():
         assert body in sample.versions[id]
     record = sample.records[1]
     journal = bytearray(sample.files[record.journal])
     journal[record.offset + 200] ^= 1
     write_files(place / "db", {**sample.files, record.journal: bytes(journal)})
-    found, _, losses = salvage(place / "db")
+    salvaged, _, losses = salvage(place / "db")
     assert any(
         f"the record of transaction {record.txn_id} at offset {record.offset} is damaged" in line for line in losses
     )
     assert any(f"transactions {record.txn_id} to {record.txn_id}" in line for line in losses)
-    for id, (body, _) in found.items():
+    for id, (body, _) in salvaged.items():
         assert body in sample.versions[id]
     shutil.rmtree(place / "db")
 
@@ -264,11 +267,11 @@ def test_random_damage_of_everything(sample: Sample, other: Sample, place: Path)
         case = make.case(number)
         write_files(place / "db", case.files)
         try:
-            found, outdated, _ = salvage(place / "db")
+            salvaged, outdated, _ = salvage(place / "db")
         except CorruptError as error:
             assert "environment's id" in str(error)
             continue
-        for id, body in [*((id, body) for id, (body, _) in found.items()), *outdated.items()]:
+        for id, body in [*((id, body) for id, (body, _) in salvaged.items()), *outdated.items()]:
             assert body in sample.versions[id], f"{case.name}: {id}"
     shutil.rmtree(place / "db")
 
@@ -283,8 +286,8 @@ def test_salvage_of_an_emptied_and_refilled_database(place: Path) -> None:
     files = read_files(place / "db")
     builder.close()
     write_files(place / "db", files)
-    found, outdated, losses = salvage(place / "db")
-    assert set(found) == {id for id, versions in builder.versions.items() if versions[-1]}
+    salvaged, outdated, losses = salvage(place / "db")
+    assert set(salvaged) == {id for id, versions in builder.versions.items() if versions[-1]}
     assert not losses and not outdated
     shutil.rmtree(place / "db")
 

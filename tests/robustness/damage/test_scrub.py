@@ -1,4 +1,4 @@
-"""The scrubber finds what rotted in the file of an open database, and passes over what is being written."""
+"""Tests that the scrubber finds damaged pages in an open database, and does not report pages that are being written."""
 
 import random
 import shutil
@@ -12,19 +12,23 @@ from tests.robustness.damage.sample import DATA, PAGE_SIZE, Builder, Sample, wri
 
 
 def scrub_all(store: DocumentStore, step: int = 7) -> tuple[int, list[tuple[int, int, str]]]:
-    """Pages read and findings of a whole pass."""
+    """Scrub the whole file in steps.
+
+    Return the count of pages read, and the findings as (first page, count, reason).
+    """
     page = read = 0
-    found: list[tuple[int, int, str]] = []
+    merged: list[tuple[int, int, str]] = []
     while True:
         page, pages, findings = scrub(store, page, step)
         read += pages
         for first, count, why in findings:
-            if found and found[-1][0] + found[-1][1] == first:
-                found[-1] = (found[-1][0], found[-1][1] + count, found[-1][2])  # the step ended within
+            if merged and merged[-1][0] + merged[-1][1] == first:
+                # A damaged range that spans two steps is joined into one finding.
+                merged[-1] = (merged[-1][0], merged[-1][1] + count, merged[-1][2])
             else:
-                found.append((first, count, why))
+                merged.append((first, count, why))
         if page == 0:
-            return read, found
+            return read, merged
 
 
 def open_checkpointed(place: Path, sample: Sample) -> DocumentStore:
@@ -39,8 +43,8 @@ def test_a_whole_database_is_read_and_nothing_found(sample: Sample, place: Path)
     store = open_checkpointed(place / "db", sample)
     reads = {scrub_all(store, step) == scrub_all(store, 1_000_000) for step in (1, 2, 5, 50)}
     assert reads == {True}
-    read, found = scrub_all(store)
-    assert not found and read >= len(sample.pages) + len(sample.covered)
+    read, findings = scrub_all(store)
+    assert not findings and read >= len(sample.pages) + len(sample.covered)
     store.close()
     shutil.rmtree(place / "db")
 
@@ -55,10 +59,11 @@ def test_damage_is_found_page_by_page(sample: Sample, place: Path) -> None:
         with path.open("r+b") as file:
             file.seek(page * PAGE_SIZE + 100)
             file.write(b"\xee\x01")
-        _, found = scrub_all(store)
-        assert len(found) == 1 and found[0][2].startswith(f"data.pynori page {found[0][0]}:")
-        # The inner page of a run is told by its first one, and what follows a broken first page fails with it.
-        assert found[0][0] <= page < found[0][0] + max(found[0][1], 10)
+        _, findings = scrub_all(store)
+        assert len(findings) == 1 and findings[0][2].startswith(f"data.pynori page {findings[0][0]}:")
+        # Damage within a run is reported at the run's first page. If that page is damaged, the following ones fail with
+        # it.
+        assert findings[0][0] <= page < findings[0][0] + max(findings[0][1], 10)
         with path.open("r+b") as file:
             file.write(whole)
         assert scrub_all(store)[1] == []
@@ -73,8 +78,8 @@ def test_a_cut_file_is_a_finding(sample: Sample, place: Path) -> None:
     whole = path.read_bytes()
     with path.open("r+b") as file:
         file.truncate(20 * PAGE_SIZE)
-    _, found = scrub_all(store)
-    assert found and "is truncated" in found[0][2]
+    _, findings = scrub_all(store)
+    assert findings and "is truncated" in findings[0][2]
     path.write_bytes(whole)
     store.close()
     shutil.rmtree(place / "db")

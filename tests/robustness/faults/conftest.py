@@ -1,4 +1,4 @@
-"""The shim, compiled once for all fault tests."""
+"""Compiles fault_shim.c once for all fault tests. Preloaded into a process, it makes disk calls or allocations fail."""
 
 from pathlib import Path
 

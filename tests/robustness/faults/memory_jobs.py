@@ -17,10 +17,13 @@ from tests.core.fault_jobs import Broken, Job
 
 
 def attempt(operations: int, fail: Callable[[int], None], k: int) -> bool:
-    """One run whose k-th allocation fails; whether that was noticed."""
+    """Run the workload with its k-th allocation failing, verify the data, and return whether the job saw a failure.
+
+    `fail(k)` tells the shim which allocation to fail, and `fail(0)` turns failures off.
+    """
     job = Job(FaultHandle(), operations, seed=3)
     fail(k)
-    with contextlib.suppress(MemoryError):  # of the workload's own objects
+    with contextlib.suppress(MemoryError):  # The failing allocation may be one for the workload's own objects.
         job.run()
     fail(0)
     failed = bool(job.failures)
@@ -36,6 +39,7 @@ def main() -> int:
     shim = ctypes.CDLL(None)
     shim.shim_memory_fail.argtypes = [ctypes.c_long]
     shim.shim_memory_counted.restype = ctypes.c_long
+    # A first run, in which nothing fails, counts the allocations.
     shim.shim_memory_fail(-1)
     job = Job(FaultHandle(), arguments.operations, seed=3)
     job.run()

@@ -72,7 +72,10 @@ def cut_once(volume: Volume, seed: int, run_ms: float, writer: str) -> int:
 
 
 def check(volume: Volume, seed: int, acknowledged: int) -> int:
-    """Everything acknowledged is there and nothing else in part; returns the last transaction that survived."""
+    """Check that every acknowledged transaction survived and none survived in part.
+
+    Return the last one that survived.
+    """
     with Env.open(volume.path / "env") as env, env.read() as txn:
         survived = int(txn.id)
         if not acknowledged <= survived <= acknowledged + 1:
@@ -84,7 +87,10 @@ def check(volume: Volume, seed: int, acknowledged: int) -> int:
 
 
 def run(volume: Volume, cuts: int, seed: int, stores: bool = False) -> int:
-    """`cuts` lives of one environment, each ended by a cut; returns the transactions that were acknowledged."""
+    """Write to one environment and cut the power `cuts` times. Return the number of the last surviving transaction.
+
+    With `stores`, the child writes log-structured stores instead of pages.
+    """
     dice = random.Random(seed)
     Env.create(volume.path / "env").close()
     survived = 0
@@ -112,7 +118,7 @@ def main() -> int:
     began = time.monotonic()
     transactions = 0
     while left > 0:
-        # A new volume for every fifty: replaying a child's history by the model takes longer the longer it is.
+        # Use a new volume for every fifty cuts, because the check replays the whole history and so gets slower.
         with tempfile.TemporaryDirectory() as folder:
             volume = Volume(Path(folder), VOLUME_MB, arguments.options)
             try:

@@ -1,4 +1,4 @@
-"""The long run of failing calls: every disk call of the workload in every way, then every allocation.
+"""Soak test that repeats a workload, failing each of its disk calls in every way and then each of its allocations.
 
 python -m tests.robustness.faults.soak [--every N] [--operations N] [--seed N]
 """

@@ -9,7 +9,7 @@ from tests.waiting import wait_until
 
 
 def test_everything_resumes_without_a_restart(tmp_path: Path, shim: Path) -> None:
-    """The cluster's state and the database, however often it happens."""
+    """Both the cluster's state and the database accept writes again, also after the disk fills a second time."""
     with served(tmp_path / "data", *NO_WATERMARK, shim=shim) as server:
         for turn in range(2):
 

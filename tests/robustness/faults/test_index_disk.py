@@ -48,30 +48,30 @@ def ask(server: ServerProcess, index: str, condition: str, wait: bool = True) ->
 
 def answers(server: ServerProcess) -> dict[str, int]:
     """The number of results of each question. Refused ones are left out, and must name the index."""
-    found = {}
+    counts = {}
     for index, conditions in QUESTIONS.items():
         for condition in conditions:
             status, answer = ask(server, index, condition)
             if status == 200:
-                found[f"{index}: {condition}"] = answer["TotalResults"]
+                counts[f"{index}: {condition}"] = answer["TotalResults"]
             else:
                 assert status == 500 and f"Index '{index}' is faulty and cannot be queried" in answer["Message"], answer
-    return found
+    return counts
 
 
 def states(server: ServerProcess) -> dict[str, str]:
-    found = server.call("GET", "/databases/db/indexes/stats")[1]["Results"]
-    return {each["Name"]: each["State"] for each in found}
+    results = server.call("GET", "/databases/db/indexes/stats")[1]["Results"]
+    return {index["Name"]: index["State"] for index in results}
 
 
 def folder_of(data: Path, index: str) -> Path:
-    (found,) = (data / "Indexes" / "db").glob(f"{index}-*")
-    return found
+    (folder,) = (data / "Indexes" / "db").glob(f"{index}-*")
+    return folder
 
 
 @pytest.fixture(scope="module")
 def filled(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, int]]:
-    """A data directory whose indexes are complete, as a kill left it; and what must be found in it."""
+    """Return a data directory with complete indexes, as a kill left it, and the result count of each query."""
     data = tmp_path_factory.mktemp("filled") / "data"
     with served(data) as server:
         assert server.call("PUT", "/databases/db/admin/indexes", {"Indexes": INDEXES})[0] == 201
@@ -95,7 +95,7 @@ def flip(file: Path, places: list[int]) -> None:
 
 
 def goes_on(server: ServerProcess, number: int) -> None:
-    """The database takes writes, and the index beside the damaged one sees them."""
+    """Assert that the database accepts a write, and that the undamaged index Others finds it."""
     assert server.call("PUT", f"/databases/db/docs?id=users/{number}", user(number))[0] == 201
     status, answer = ask(server, "Others", f"Name = 'n{number}'")
     assert status == 200 and answer["TotalResults"] == 1, answer
@@ -112,13 +112,13 @@ def test_damaged_pages_isolate_their_index(filled: tuple[Path, dict[str, int]], 
     used = [page for page in range(3, len(content) // PAGE_SIZE) if any(content[page * PAGE_SIZE + 64 :][:4096])]
     with served(data) as server:
         flip(file, [page * PAGE_SIZE + 200 for page in used])
-        found = answers(server)
+        counts = answers(server)
         goes_on(server, 9_000)
         status, answer = ask(server, index, QUESTIONS[index][0])
         assert status == 500 and f"{file} page " in answer["Message"], answer
         assert states(server)[index] == "Error" and states(server)["Others"] == "Normal"
         whole = {question: count for question, count in filled[1].items() if not question.startswith(index)}
-        assert whole.items() <= found.items() <= filled[1].items()
+        assert whole.items() <= counts.items() <= filled[1].items()
         with DocumentStore(server.url, "db") as store:
             store.initialize()
             with store.open_session() as session, pytest.raises(RavenException, match=f"'{index}' is faulty.* page "):
@@ -144,10 +144,10 @@ def test_damage_before_a_start(filled: tuple[Path, dict[str, int]], tmp_path: Pa
             elif seed and places:
                 flip(file, dice.sample(places, min(len(places), dice.choice((1, 5)))))
     with served(data) as server:
-        found = answers(server)
-        assert found.items() <= filled[1].items()
+        counts = answers(server)
+        assert counts.items() <= filled[1].items()
         if seed == 0:
-            assert found == {} and states(server) == {"People": "Error", "Ages": "Error", "Others": "Normal"}
+            assert counts == {} and states(server) == {"People": "Error", "Ages": "Error", "Others": "Normal"}
         goes_on(server, 9_000)
         assert server.call("DELETE", "/databases/db/docs?id=users/9000")[0] == 204
         for index in QUESTIONS:

@@ -1,4 +1,7 @@
-"""The engine works where the system's pages are larger than its own, as on a Raspberry Pi 5."""
+"""The engine works where the system's pages are larger than its own, as on a Raspberry Pi 5.
+
+The test runs this module in a child process, with large_pages.c preloaded to imitate such a system.
+"""
 
 import os
 import random

@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.robustness.faults.tools import ServerProcess, served, volume
 from tests.waiting import wait_until
 
+# The watermark is the amount of free space below which the server refuses documents.
 NO_WATERMARK = ("--disk-free-refuse-mb", "0", "--disk-free-refuse-percent", "0")
 WATERMARK = ("--disk-free-refuse-mb", "8", "--disk-free-refuse-percent", "5")
 DOCUMENT = {"text": "x" * 500}
@@ -18,7 +19,7 @@ def put(server: ServerProcess, id: str, body: object = None) -> tuple[int, dict,
 
 
 def test_a_failed_sync_is_an_unknown_outcome_and_one_reopening(tmp_path: Path, shim: Path) -> None:
-    """Waiting clients are told that nobody knows; the database is reopened once, and stays closed the second time."""
+    """A failed sync gives an unknown outcome and reopens the database. After a second one, it stays closed."""
     with served(tmp_path / "data", *NO_WATERMARK, shim=shim) as server:
         for number in range(20):
             assert put(server, f"safe/{number}")[0] == 201
@@ -71,8 +72,8 @@ def test_a_stalling_disk_refuses_with_busy(tmp_path: Path, shim: Path) -> None:
         ]
         assert all(answer[2].get("retry-after") == "1" for answer in refused)
         for number, answer in answers.items():
-            found = server.call("GET", f"/databases/db/docs/size?id=big/{number}")[0]
-            assert (answer[0], found) in ((201, 200), (503, 404)), (number, answer[:2], found)
+            read_status = server.call("GET", f"/databases/db/docs/size?id=big/{number}")[0]
+            assert (answer[0], read_status) in ((201, 200), (503, 404)), (number, answer[:2], read_status)
 
 
 def test_a_full_volume_refuses_and_resumes(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ MKFS = shutil.which("mkfs.ext4") or "/usr/sbin/mkfs.ext4"
 
 
 def missing(what: str) -> NoReturn:
-    """Skip the test, since this machine does not allow it, or fail it where that must not be."""
+    """Skip the test because the machine lacks `what`, or fail it if PYNORI_FAULT_TOOLS is "required"."""
     text = f"NOT TESTED, this machine does not allow it: {what}"
     if os.environ.get("PYNORI_FAULT_TOOLS") == "required":
         pytest.fail(text)
@@ -37,7 +37,7 @@ def missing(what: str) -> NoReturn:
 
 
 def build_shim(folder: Path) -> Path:
-    """The shim as a shared object."""
+    """Compile fault_shim.c, which injects disk and memory faults through LD_PRELOAD, and return the library's path."""
     target = folder / "fault_shim.so"
     compiler = shutil.which("gcc") or shutil.which("cc")
     if sys.platform != "linux" or compiler is None:
@@ -59,9 +59,9 @@ class Volume:
         self.path.mkdir()
         with self.image.open("wb") as file:
             file.truncate(size_mb << 20)
-        made = subprocess.run([MKFS, "-q", "-F", "-m", "0", str(self.image)], capture_output=True, text=True)
-        if made.returncode:
-            raise OSError(made.stderr)
+        result = subprocess.run([MKFS, "-q", "-F", "-m", "0", str(self.image)], capture_output=True, text=True)
+        if result.returncode:
+            raise OSError(result.stderr)
         self.mount()
 
     def mount(self) -> None:
@@ -80,13 +80,13 @@ class Volume:
 def volume(folder: Path, size_mb: int, options: str = "") -> Iterator[Volume]:
     """A mounted volume; unmounted at the end. Skips loudly where mounting is not allowed."""
     try:
-        made = Volume(folder, size_mb, options)
+        mounted = Volume(folder, size_mb, options)
     except (OSError, subprocess.SubprocessError) as error:
         missing(f"an ext4 on a loop device: {error}")
     try:
-        yield made
+        yield mounted
     finally:
-        subprocess.run(["umount", str(made.path)], capture_output=True)
+        subprocess.run(["umount", str(mounted.path)], capture_output=True)
 
 
 class ServerProcess(LaunchedServer):
@@ -103,7 +103,9 @@ class ServerProcess(LaunchedServer):
         self.wait_until_listening()
 
     def disk(self, error: int, milliseconds: int = 0, name: str = "journal.") -> None:
-        """From now on writes and syncs of files with this name wait, then fail."""
+        """Make writes and syncs of files with this name wait for `milliseconds`, and then fail with the errno
+        `error`.
+        """
         temporary = self.plan.with_suffix(".new")
         temporary.write_text(f"{error} {milliseconds} {name}")
         temporary.rename(self.plan)
@@ -113,20 +115,23 @@ class ServerProcess(LaunchedServer):
         self.disk(error, -1, name)
 
     def heal(self) -> None:
+        """End the injected disk fault."""
         self.plan.unlink(missing_ok=True)
 
     def call(self, method: str, path: str, body: object = None) -> tuple[int, dict[str, Any], dict[str, str]]:
-        """(status, JSON, header fields in lower case), whatever the status."""
+        """Send a request and return its status, its JSON body and its headers with lower-case names, whatever the
+        status.
+        """
         data = body if isinstance(body, bytes) else None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + path, data, method=method)
         try:
-            answer = urllib.request.urlopen(request, timeout=30)
+            response = urllib.request.urlopen(request, timeout=30)
         except urllib.error.HTTPError as error:
-            answer = error
-        with answer:
-            text = answer.read()
-            fields = {name.lower(): value for name, value in answer.headers.items()}
-            return answer.status, json.loads(text) if text.startswith(b"{") else {}, fields
+            response = error
+        with response:
+            text = response.read()
+            fields = {name.lower(): value for name, value in response.headers.items()}
+            return response.status, json.loads(text) if text.startswith(b"{") else {}, fields
 
     def kill(self) -> None:
         self.process.kill()

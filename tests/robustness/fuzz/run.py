@@ -50,7 +50,7 @@ def corpus(target: str) -> dict[str, bytes]:
 
 
 def build() -> Path:
-    """The driver, linked against this interpreter's library, beside the engine's instrumented modules."""
+    """Build the instrumented engine and the libFuzzer driver, which embeds this Python. Return the driver's path."""
     compiler = os.environ.get("PYNORI_CLANG", "clang-14")
     subprocess.run(["ci/build", "fuzz"], cwd=ROOT, check=True)
     driver = BUILD / "driver"
@@ -69,6 +69,7 @@ def build() -> Path:
 
 
 def environment(target: str) -> dict[str, str]:
+    """Return the environment variables with which the driver runs a target on the instrumented engine."""
     return {
         **os.environ,
         "PYTHONPATH": f"{BUILD}:{ROOT}",
@@ -82,7 +83,7 @@ def environment(target: str) -> dict[str, str]:
 
 
 def fill(work: Path, target: str) -> None:
-    """The kept corpus and the seeds, into the directory in which the target works."""
+    """Write the seeds and the kept corpus of a target into its working directory."""
     script = (
         "import sys, hashlib, pathlib; from tests.robustness.fuzz.seeds import seeds; "
         "work = pathlib.Path(sys.argv[1]); "
@@ -96,11 +97,14 @@ def fill(work: Path, target: str) -> None:
 
 
 def environment_release() -> dict[str, str]:
+    """Return environment variables that select the ordinary build of the engine."""
     return {**os.environ, "PYTHONPATH": f"{ROOT / 'ext'}:{ROOT}"}
 
 
 def fuzz(driver: Path, target: str, seconds: int) -> tuple[int, int, list[str]]:
-    """Run one target; executions, edges covered, names of findings."""
+    """Fuzz one target, and return the number of executions, the number of covered edges and the names of new
+    findings.
+    """
     work, findings = BUILD / "inputs" / target, BUILD / "findings"
     fill(work, target)
     findings.mkdir(parents=True, exist_ok=True)
@@ -121,10 +125,10 @@ def fuzz(driver: Path, target: str, seconds: int) -> tuple[int, int, list[str]]:
     if not executions:
         sys.exit(f"{target} did not run:\n{text[-3000:]}")
     covered = re.findall(r" cov: (\d+) ", text)
-    found = sorted(path.name for path in set(findings.iterdir()) - before)
-    if found:
+    new_findings = sorted(path.name for path in set(findings.iterdir()) - before)
+    if new_findings:
         print(text[-6000:])
-    return int(executions[0]), int(covered[-1]) if covered else 0, found
+    return int(executions[0]), int(covered[-1]) if covered else 0, new_findings
 
 
 def keep(driver: Path, target: str) -> None:
@@ -159,20 +163,20 @@ def main() -> None:
     arguments.add_argument("targets", nargs="*", metavar="TARGET")
     arguments.add_argument("--seconds", type=int, default=60, help="for each target")
     arguments.add_argument("--keep", action="store_true", help="write what was found to the kept corpus")
-    given = arguments.parse_args()
+    options = arguments.parse_args()
     known = targets()
-    if wrong := set(given.targets) - set(known):
+    if wrong := set(options.targets) - set(known):
         arguments.error(f"no target {', '.join(sorted(wrong))}; there are {', '.join(known)}")
     driver = build()
     failed = False
-    for target in given.targets or known:
+    for target in options.targets or known:
         start = time.monotonic()
-        executions, covered, found = fuzz(driver, target, given.seconds)
+        executions, covered, findings = fuzz(driver, target, options.seconds)
         seconds = round(time.monotonic() - start)
-        figures = f"{executions} executions in {seconds} s, {covered} edges, {len(found)} findings"
-        print(f"{target}: {figures}", *found, flush=True)
-        failed = failed or bool(found)
-        if given.keep and not found:
+        figures = f"{executions} executions in {seconds} s, {covered} edges, {len(findings)} findings"
+        print(f"{target}: {figures}", *findings, flush=True)
+        failed = failed or bool(findings)
+        if options.keep and not findings:
             keep(driver, target)
     sys.exit(1 if failed else 0)
 

@@ -82,12 +82,16 @@ EDGES = (
     (1 << 63) - 1,
     (1 << 64) - 1,
 )
-PATCHES = 600  # one field each
+PATCHES = 600  # how many patches are generated for a target
 EXPRESSIONS = 30
 
 
 def patches(seed: int, numbers: int, header_size: int) -> Iterator[bytes]:
-    """Single fields near the start of a page or record, set to a value at an edge."""
+    """Yield patches that each set one field of a page or journal record to a boundary value.
+
+    A patch has the number of the page or record (below `numbers`), an offset, a width and the new bytes. Most
+    offsets are within the first `header_size` bytes.
+    """
     rand = random.Random(seed)
     for _ in range(PATCHES):
         width = rand.choice((1, 2, 4, 8))
@@ -109,20 +113,20 @@ def programs() -> Iterator[bytes]:
 
 def frames() -> Iterator[bytes]:
     """Frames of items: documents and deletions, small and large, in conflict with each other, of a transaction."""
-    made = [Instance(tag) for tag in "BC"]
-    for one in made:
-        one.put("things/1", "Things", n=one.tag)
-        yield one.outgoing(0, "").frame
-        one.put("things/2", "Things", text="x" * 5000)
-        one.delete("things/2")
-        one.cluster_put("things/3", 1, n=one.tag)
-        yield one.outgoing(0, "").frame
-    meet(*made)
-    made[0].put("things/1", n=2)
-    yield made[0].outgoing(0, "").frame
-    for one in made:
-        yield one.outgoing(0, "").frame
-        one.close()
+    instances = [Instance(tag) for tag in "BC"]
+    for instance in instances:
+        instance.put("things/1", "Things", n=instance.tag)
+        yield instance.outgoing(0, "").frame
+        instance.put("things/2", "Things", text="x" * 5000)
+        instance.delete("things/2")
+        instance.cluster_put("things/3", 1, n=instance.tag)
+        yield instance.outgoing(0, "").frame
+    meet(*instances)
+    instances[0].put("things/1", n=2)
+    yield instances[0].outgoing(0, "").frame
+    for instance in instances:
+        yield instance.outgoing(0, "").frame
+        instance.close()
 
 
 def seeds(target: str) -> Iterator[bytes]:

@@ -77,6 +77,7 @@ def json_text(data: bytes) -> None:
 
 
 def read_all(value: Any, depth: int) -> None:
+    """Read every value of a document or an array, recursively."""
     if isinstance(value, Document):
         for name in value:
             read_all(value[name], depth + 1)
@@ -140,7 +141,10 @@ def identifier(data: bytes) -> None:
 
 
 def framing(data: bytes) -> None:
-    """An array is cut at the same places wherever its pieces end."""
+    """Check that a JSON array is split at the same place whether it arrives whole or in pieces.
+
+    The first byte of the input chooses the size of the pieces.
+    """
     if not data:
         return
     step = data[0] % 16 + 1
@@ -150,14 +154,14 @@ def framing(data: bytes) -> None:
         cut = whole.scan(text)
     except JsonError:
         cut = -1
-    found = 0
+    piecewise_cut = 0
     try:
         for at in range(0, len(text), step):
-            here = pieces.scan(text[at : at + step])
-            found = at + here if here else found
+            cut_in_piece = pieces.scan(text[at : at + step])
+            piecewise_cut = at + cut_in_piece if cut_in_piece else piecewise_cut
     except JsonError:
-        found = -1
-    assert found == cut
+        piecewise_cut = -1
+    assert piecewise_cut == cut
     assert cut < 0 or (whole.count, whole.ended, whole.between) == (pieces.count, pieces.ended, pieces.between)
 
 
@@ -166,13 +170,15 @@ def framing(data: bytes) -> None:
 
 @cache
 def image() -> Image:
+    """Return the files of a small valid database, which the targets `page` and `journal` patch."""
     return Image()
 
 
 def use(files: dict[str, bytes]) -> None:
-    """Open a database of these files, read, write, check and salvage it: answers and errors are both right.
+    """Check, salvage, read and write a database with these files. Results and engine errors are both acceptable.
 
-    What a document's bytes say rests on the hash of their page alone, which is true here, so each is checked when read.
+    Normally only the hash of its page vouches for a document's bytes. The patched pages have valid hashes, so each
+    document is validated when it is read.
     """
     parent = MEMORY_FILESYSTEM if os.path.isdir(MEMORY_FILESYSTEM) else None
     base = Path(tempfile.mkdtemp(prefix="pynori-fuzz-", dir=parent))
@@ -244,12 +250,15 @@ def write(store: DocumentStore) -> None:
 
 
 def page(data: bytes) -> None:
-    """Pages of the data file with patches under true hashes."""
+    """Use a database whose pages are patched as `data` says, with their hashes recomputed to be valid."""
     use(image().pages(parse_patches(data)))
 
 
 def journal(data: bytes) -> None:
-    """Records with patches under true hashes, or one record more with any payload."""
+    """Use a database whose journal records are patched, with valid hashes.
+
+    If the first byte is zero, the rest of the input is instead the payload of one additional record.
+    """
     if data[:1] == b"\0":
         use(image().records([], data[1:]))
     else:
@@ -283,9 +292,9 @@ def folks() -> tuple[DocumentStore, DocumentSnapshot]:
 
 
 def linq(data: bytes) -> None:
-    """A definition is refused with a place in its text, or feeds an index; only its documents can fail.
+    """Check that an index definition is either refused or feeds an index, in which only single documents may fail.
 
-    Texts are separated by zero bytes: maps, then a reduce behind an empty one.
+    In the input, one zero byte separates the maps, and two zero bytes precede the reduce.
     """
     maps, _, reduce = data.decode("utf-8", "replace").partition("\0\0")
     given = {"Name": "Fuzzed", "Maps": maps.split("\0")[:4], "Reduce": reduce or None}
@@ -309,15 +318,15 @@ def linq(data: bytes) -> None:
 
 
 def program(data: bytes) -> None:
-    """Bytes that pass for a program run over any document, within bounds, or fail as programs do."""
+    """Check that bytes which are accepted as a compiled program run on every document, or raise an engine error."""
     try:
-        made = Program(data)
+        compiled = Program(data)
     except ValueError:
         return
     _, snapshot = folks()
     for number, document in enumerate(DOCUMENTS):
         source = Document.from_json(json.dumps(document).encode())
-        for run in (made.run, made.documents) if made.is_map else (made.value, made.test):
+        for run in (compiled.run, compiled.documents) if compiled.is_map else (compiled.value, compiled.test):
             with contextlib.suppress(EngineError):
                 run(source, id=f"users/{number}", snapshot=snapshot, references=[])
 
@@ -378,6 +387,7 @@ class Door:
         await self.exchange([target + b"Content-Length: %d\r\n\r\n" % len(body) + body], 0.05)
 
     async def exchange(self, pieces: list[bytes], wait_s: float = 0) -> None:
+        """Feed the pieces to a new connection, and assert that they cause no status 500 and no unhandled error."""
         transport = Sink()
         connection = Connection(self.listener)
         connection.connection_made(transport)
@@ -417,7 +427,9 @@ def receiver() -> tuple[DocumentStore, DocumentWriter]:
 
 
 def frame(data: bytes) -> None:
-    """A frame of items is refused, or taken in; what is there then can be read, sent on, and taken in again."""
+    """Check that a replication frame is refused or applied, and that the stored items can then be sent and applied
+    again.
+    """
     store, writer = receiver()
     batch = Batch()
     try:
@@ -442,6 +454,7 @@ def frame(data: bytes) -> None:
 
 
 def writer_end(writer: DocumentWriter, id: str, versions: list[str]) -> None:
+    """Resolve the conflict between these versions of a document by deleting it."""
     batch = Batch()
     batch.resolve(id, None, versions)
     with contextlib.suppress(EngineError):

@@ -7,6 +7,9 @@ pass, sets the limits of the trial, and shows which mutants it cannot find becau
 `finders.json` names the trial that found each mutant the last time, which runs first; a run updates that file.
 
 The exit status is 1 when a mutant lives for which the table has no reason, or when a control fails.
+
+A mutant is a bug planted in the engine, and it "lives" if no trial fails with it. A hunt opens many crash images,
+which are states in which a simulated crash leaves the files, until one of them is wrong.
 """
 
 import argparse
@@ -40,7 +43,7 @@ CONTROL_LIMIT = Usage(cpu_seconds=1_800, idle_seconds=600)
 LIMIT_FACTOR = 3  # a trial may take so many times as long as its control, and the seconds below
 LIMIT_SECONDS = 20
 FAILED_TEST = re.compile(r"^(?:FAILED|ERROR) (\S+::.*?)(?: - (.*))?$", re.MULTILINE)
-# Fresh memory is dear: what one image gives back serves the next.
+# Fresh memory is expensive, so malloc is told to keep what one crash image frees for the next.
 ALLOCATOR = {"MALLOC_MMAP_THRESHOLD_": "1000000000", "MALLOC_TRIM_THRESHOLD_": "4000000000"}
 
 
@@ -54,7 +57,10 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Control:
-    """What a trial did without a bug. `reached` has positions in the table."""
+    """The result of a trial without a bug.
+
+    `reached` has the table positions of the mutants whose functions it called.
+    """
 
     failure: Failure | None
     limit: Usage
@@ -79,7 +85,7 @@ class Judge:
             failure = failure_of(trial, self._run(trial, switch, control.limit))
             if failure is None:
                 continue
-            if trial.startswith(IMAGES):  # a hunt has no clock
+            if trial.startswith(IMAGES):  # A hunt does not depend on timing, so one failure is enough.
                 return failure
             # A test may also fail by waiting in vain on a crowded machine, so it has to fail again.
             for repeated in (failure.trial, trial):
@@ -118,6 +124,7 @@ class Judge:
 
 
 def failure_of(trial: str, outcome: Outcome) -> Failure | None:
+    """Return how a trial failed, judging by its limits, output and exit status, or None if it passed."""
     if outcome.exceeded:
         return Failure(trial, outcome.exceeded)
     if failed := FAILED_TEST.search(outcome.output):
@@ -158,7 +165,7 @@ def main() -> int:
     if unknown := set(arguments.names) - {mutant.name for mutant in MUTANTS}:
         parser.error(f"the table has no mutant named {', '.join(map(repr, sorted(unknown)))}")
     chosen = [mutant for mutant in MUTANTS if not arguments.names or mutant.name in arguments.names]
-    chosen.sort(key=lambda mutant: bool(mutant.lives))  # those take longest and tell least
+    chosen.sort(key=lambda mutant: bool(mutant.lives))  # Known survivors run last: they take longest and tell least.
     builds.build(BUILD, switches.switchable_sources(MUTANTS))
     judge = Judge(arguments.images)
     finders: dict[str, str] = json.loads(FINDERS.read_text())

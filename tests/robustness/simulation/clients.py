@@ -26,11 +26,13 @@ if TYPE_CHECKING:
     from tests.robustness.simulation.node import Node
     from tests.robustness.simulation.world import World
 
+# Clients share so few document ids and compare-exchange keys that their writes often collide.
 IDS = 5
 KEYS = 2
 REPLICAS_WAIT_MS = 3_000
+# The id of the document whose extensions, such as counters and attachments, the clients change.
 CARRIER = "carrier"
-TRANSACTED = "tx"  # key and document that change together
+TRANSACTED = "tx"  # the compare-exchange key that transactions change together with a document
 
 
 @dataclass(slots=True)
@@ -40,11 +42,11 @@ class Write:
     number: int
     database: str  # its name, with the id of its group
     id: str
-    instance: str  # that took it
+    instance: str  # the id of the database instance that accepted the write
     node: str
     at: float
     is_replicated: bool = False  # another instance had it as well, before the client was told
-    until: float = 0.0  # if it was stored at some time between `at` and this one
+    until: float = 0.0  # if set, the write was stored at an unknown time between `at` and this one
 
 
 @dataclass
@@ -54,20 +56,21 @@ class Work:
     history: list[Operation] = field(default_factory=list)  # of compare-exchange values
     writes: list[Write] = field(default_factory=list)
     attempted: set[int] = field(default_factory=set)
-    resolved_away: set[int] = field(default_factory=set)  # by a rule, or by who resolved a conflict
-    deleted: set[int] = field(default_factory=set)  # by a client that had seen them
+    resolved_away: set[int] = field(default_factory=set)  # numbers that a conflict resolution discarded
+    deleted: set[int] = field(default_factory=set)  # numbers in documents that a client read and then deleted
     transacted: dict[str, set[int]] = field(default_factory=dict)  # acknowledged, by database
     carried: list[Write] = field(default_factory=list)  # acknowledged changes of what CARRIER carries
     deletions: list[tuple[Write, str]] = field(
         default_factory=list
     )  # acknowledged, with the vector that each has ended
-    forgotten: list[tuple[str, float, float]] = field(default_factory=list)  # a node was set back to a time, at a time
+    # (node, time of the old copy to which it was set back, time at which that happened)
+    forgotten: list[tuple[str, float, float]] = field(default_factory=list)
     deleted_instances: Counter[str] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
     numbers: Any = field(default_factory=lambda: itertools.count(1))
 
     def is_forgotten(self, write: Write) -> bool:
-        """Whether the disk that had it may have been set back before any other had it."""
+        """Return whether the write's node may have been set back to an old copy before the write was replicated."""
         return not write.is_replicated and any(
             node == write.node and begin <= max(write.at, write.until) and write.at <= end
             for node, begin, end in self.forgotten
@@ -93,14 +96,17 @@ def numbers_of(database: Database, id: str) -> set[int]:
 
 
 class Clients:
-    """All clients. Each act goes to a node that is up, and ends when its process does."""
+    """All simulated clients.
+
+    An act is one operation, chosen by weight, that runs on a node and dies with its process.
+    """
 
     def __init__(self, world: World, chance: random.Random, weights: dict[str, float]) -> None:
         self.work = Work()
         self._world = world
         self._tasks: list[tuple[NodeLoop, asyncio.Task[None]]] = []
         self._chance = chance
-        self._known: dict[tuple[str, str], int] = {}  # indexes of values, as somebody saw them last
+        self._known: dict[tuple[str, str], int] = {}  # the last seen index of each (group, key)
         self._short_lived: list[str] = []
         self.acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {
             "write": self.write, "delete": self.delete, "read value": self.read_value, "write value": self.write_value,
@@ -108,7 +114,7 @@ class Clients:
             "delete instance": self.delete_instance, "add node": self.add_node, "remove node": self.remove_node,
             "carry": self.carry, "short life": self.short_life, "insert": self.insert,
         }  # fmt: skip
-        self.outside: NodeLoop  # of clients that outlive the process which they ask
+        self.outside: NodeLoop  # the loop of clients that outlive the node to which they send requests
         self.outside_acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {}
         self._names, self._weights = list(weights), list(weights.values())
 
@@ -124,6 +130,9 @@ class Clients:
         self.start(node, name, db)
 
     def start(self, node: Node, name: str, db: str) -> asyncio.Task[None]:
+        """Start the act with this name, on the outside loop if it is an outside act and otherwise on the node's
+        loop.
+        """
         if name not in self.outside_acts:
             return self.run(node, name, db, lambda: self.acts[name](node, db))
         with self.outside.running():
@@ -162,16 +171,20 @@ class Clients:
     # ---- documents
 
     async def write(self, node: Node, db: str) -> None:
+        """Add a new number to a random document, resolving its conflict first if it has one.
+
+        Sometimes wait for a replica.
+        """
         assert node.server is not None
-        found = node.server.databases.find(db)
-        database, id = found.database, f"docs/{self._chance.randrange(IDS)}"
+        opened = node.server.databases.find(db)
+        database, id = opened.database, f"docs/{self._chance.randrange(IDS)}"
         number = next(self.work.numbers)
-        group = f"{db}/{found.record['Topology']['DatabaseTopologyIdBase64']}"
+        group = f"{db}/{opened.record['Topology']['DatabaseTopologyIdBase64']}"
         self.work.attempted.add(number)
         try:
             document = database.get(id)
         except DocumentConflict:
-            # What ends a conflict counts nothing of its own: whoever sees the same must make the same of it.
+            # The resolution adds no number of its own, so that all who resolve the same versions get the same result.
             versions = database.conflicts(id)
             seen = set().union(*(seen_in(version.json) for version in versions))
             await database.resolve(id, body_of(seen), [version.change_vector for version in versions])
@@ -182,20 +195,20 @@ class Clients:
         self.work.writes.append(write)
         self._world.note(node.name, f"write {number} of {id} in {db} as {result.change_vector}")
         if self._chance.random() < 0.2:
-            confirmed = await found.replication.wait_for_replicas(
+            confirmed = await opened.replication.wait_for_replicas(
                 database.last_etag, None, REPLICAS_WAIT_MS, throw=True
             )
             write.is_replicated = confirmed > 0
             self._check_replicated(node, db, write)
 
     def _check_replicated(self, node: Node, db: str, write: Write) -> None:
-        """Who is told that another instance has it can find it there, unless that node is down by now."""
-        others = [each for each in self._world.nodes if each is not node]
-        found = [opened for each in others if (opened := each.find(db)) is not None]
+        """Check that another instance has a write that was confirmed as replicated, if all the others are open."""
+        others = [other for other in self._world.nodes if other is not node]
+        instances = [opened for other in others if (opened := other.find(db)) is not None]
         gone = self.work.deleted | self.work.resolved_away
-        if write.number in gone or len(found) < len(others) or not write.is_replicated or self.work.forgotten:
+        if write.number in gone or len(instances) < len(others) or not write.is_replicated or self.work.forgotten:
             return
-        if not any(write.number in numbers_of(opened.database, write.id) for opened in found):
+        if not any(write.number in numbers_of(opened.database, write.id) for opened in instances):
             self._world.watch.tell(f"{write} is told to be replicated, and no other instance has it")
 
     async def insert(self, node: Node, db: str) -> None:
@@ -221,9 +234,9 @@ class Clients:
         id = f"short/{number}"
         self._short_lived.append(id)
         if self._chance.random() < 0.3:
-            found, state = node.server.databases.find(db), node.server.state
+            opened, state = node.server.databases.find(db), node.server.state
             documents = [{"id": id, "document": body_of({number}).decode(), "guard": 0}]
-            await found.transactions.run(state.transactions.propose(db, [], documents, guarded=True))
+            await opened.transactions.run(state.transactions.propose(db, [], documents, guarded=True))
         else:
             batch = database.batch()
             batch.put(id, body_of({number}))
@@ -243,7 +256,9 @@ class Clients:
             self._world.note(node.name, f"deleted {id} in {db} as {deleted.change_vector}")
 
     async def carry(self, node: Node, db: str) -> None:
-        """Change what one document carries, whose content is the same everywhere, and count that in its counter."""
+        """Change a random extension of the document CARRIER, and increment its counter "acts" in the same
+        transaction.
+        """
         assert node.server is not None
         database, group = node.server.databases.find(db).database, self._group(node, db)
         if database.head(CARRIER) is None:
@@ -258,6 +273,7 @@ class Clients:
         return f"k{self._chance.randrange(KEYS)}"
 
     async def read_value(self, node: Node, db: str) -> None:
+        """Read a compare-exchange value, and add the read to the history that is checked for linearizability."""
         assert node.server is not None
         group = self._group(node, db)
         key, begin, state = self._key(), self._world.time.now, node.server.state
@@ -269,6 +285,10 @@ class Clients:
         self._note_value(node, Operation(0, "read", f"{group}/{key}", begin, self._world.time.now, value, index=index))
 
     async def write_value(self, node: Node, db: str) -> None:
+        """Write a compare-exchange value.
+
+        If the outcome is unknown, the write stays in the history without an end time.
+        """
         assert node.server is not None
         group = self._group(node, db)
         key, begin = self._key(), self._world.time.now
@@ -282,7 +302,7 @@ class Clients:
             self._known.pop((group, key), None)
             raise
         except Unavailable:
-            self.work.history.remove(operation)  # nothing of it shows up later
+            self.work.history.remove(operation)  # This refusal guarantees that the write never takes effect.
             raise
         self.work.history.remove(operation)
         self._known[group, key] = outcome.index
@@ -297,13 +317,16 @@ class Clients:
         self._world.note(node.name, f"{operation.kind} of {operation.key}: {operation.value} at {operation.index}")
 
     def _group(self, node: Node, db: str) -> str:
+        """Return the database's name with the id of its group, which tells it from a deleted database of the same
+        name.
+        """
         assert node.server is not None
         return f"{db}/{node.server.state.records.group_id(db)}"
 
     async def transact(self, node: Node, db: str) -> None:
-        """A list of numbers as a value and as a document, changed together."""
+        """Add a number to a compare-exchange value and to a document in one cluster-wide transaction."""
         assert node.server is not None
-        found, state = node.server.databases.find(db), node.server.state
+        opened, state = node.server.databases.find(db), node.server.state
         await state.driver.read_barrier()
         stored = state.compare_exchange.get(db, TRANSACTED)
         numbers = set() if stored is None else seen_in(stored.value)
@@ -313,7 +336,7 @@ class Clients:
         body = body_of(numbers).decode()
         changes = [{"key": TRANSACTED, "index": 0 if stored is None else stored.index, "value": body}]
         documents = [{"id": "tx/1", "document": body, "guard": 0}]
-        await found.transactions.run(state.transactions.propose(db, changes, documents, guarded=False))
+        await opened.transactions.run(state.transactions.propose(db, changes, documents, guarded=False))
         self.work.transacted.setdefault(group, set()).add(number)
         self._world.note(node.name, f"transacted {number} in {db}")
 
@@ -342,7 +365,9 @@ class Clients:
 
     async def add_node(self, node: Node, db: str) -> None:
         assert node.server is not None
-        spare = [each for each in self._world.nodes if each.server is not None and not each.is_member]
+        spare = [
+            candidate for candidate in self._world.nodes if candidate.server is not None and not candidate.is_member
+        ]
         if spare:
             await node.server.nodes.add(self._chance.choice(spare).url, is_watcher=self._chance.random() < 0.2)
 

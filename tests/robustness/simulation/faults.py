@@ -1,4 +1,9 @@
-"""The faults of a run. Some overlap; `mend_all` ends them all."""
+"""Injects random faults into the network, processes, clocks and disks of the simulated cluster.
+
+`strike` begins one of the kinds that the run's plan has armed. Most kinds return a `mend` function that ends the
+fault, which is called after a random time. Faults may overlap, and `mend_all` ends them all. A "way" is one
+direction between two machines.
+"""
 
 from __future__ import annotations
 
@@ -12,28 +17,32 @@ if TYPE_CHECKING:
     from tests.robustness.simulation.storage import Copy
     from tests.robustness.simulation.world import World
 
+# These are the speeds of a drifting clock, and the jumps of a time of day.
 RATES = (0.9, 0.97, 1.03, 1.1)
 JUMPS_S = (-86_400.0, -60.0, -1.0, 0.5, 60.0, 86_400.0)
 YEAR_S = 365 * 86_400.0
+# A fault lasts for one of these durations, times a random factor between 0.5 and 1.5.
 LASTS_S = (0.05, 0.5, 2.0, 5.0)
 SIDE_S = (4.0,)  # enough for an election and some writes
 BLOCKED_S = (3.0,)  # enough for a removal, or for a start
+# A delayed crash checks at this interval whether its node is writing.
 LOOK_S = 0.000_5
 
 
 class Faults:
-    """Of one run."""
+    """The faults of one run."""
 
     def __init__(self, world: World, chance: random.Random) -> None:
         self.counts: Counter[str] = Counter()
         self._world = world
         self._chance = chance
-        self._mends: dict[int, Callable[[], None]] = {}  # of what goes on now
+        self._mends: dict[int, Callable[[], None]] = {}  # the functions that end the current faults, by number
         self._number = 0
-        # Only one node of a run forgets: two that do may take with them what a majority had.
+        # Only one node of a run is set back to old copies, because two could lose what a majority had stored.
         self._forgetful = chance.choice(world.nodes[: world.plan.nodes])
-        self._untimely = chance.choice(world.nodes[: world.plan.nodes])  # a majority of wrong clocks is believed
-        self._copy: tuple[Copy, float] | None = None  # of its files, and when that was made
+        # Only one node gets a clock that is a year off, because a majority of wrong clocks is believed.
+        self._untimely = chance.choice(world.nodes[: world.plan.nodes])
+        self._copy: tuple[Copy, float] | None = None  # a copy of the forgetful node's files, and its time
         self._kinds: dict[str, Callable[[Node], Callable[[], None] | None]] = {
             "partition": self._partition, "one-way": self._one_way, "delay": self._delay,
             "kill": lambda node: self._crash([node], False), "power": lambda node: self._crash([node], True),
@@ -85,15 +94,16 @@ class Faults:
     # ---- kinds
 
     def _partition(self, node: Node) -> Callable[[], None]:
-        names = [each.name for each in self._world.nodes]
+        names = [machine.name for machine in self._world.nodes]
         return self._split({node.name, *self._chance.sample(names, self._chance.choice((1, 1, 2)))})
 
     def _split(self, apart: set[str]) -> Callable[[], None]:
-        names = [each.name for each in self._world.nodes]
+        """Cut the machines in `apart` off from all others, and return the function that reconnects them."""
+        names = [node.name for node in self._world.nodes]
         return self._cut({(a, b) for a in names for b in names if (a in apart) != (b in apart)})
 
     def _one_way(self, node: Node) -> Callable[[], None]:
-        others = [each.name for each in self._world.nodes if each is not node]
+        others = [peer.name for peer in self._world.nodes if peer is not node]
         others = self._chance.sample(others, self._chance.randrange(1, len(others) + 1))
         if self._chance.random() < 0.5:
             return self._cut({(node.name, other) for other in others})
@@ -132,11 +142,14 @@ class Faults:
 
     def _black_out(self, node: Node) -> None:
         """Several nodes lose their power at the same moment."""
-        others = [each for each in self._world.nodes if each is not node]
+        others = [peer for peer in self._world.nodes if peer is not node]
         self._crash([node, *self._chance.sample(others, self._chance.randrange(1, len(others) + 1))], True)
 
     def _set_back(self) -> Callable[[], None] | None:
-        """Copy the files of a running node; the next time, kill it and put them back. It may come up cut off."""
+        """Copy the files of the forgetful node, or if a copy exists, kill the node and restore it.
+
+        It may restart cut off.
+        """
         node, world = self._forgetful, self._world
         if not node.is_member:
             return None
@@ -164,7 +177,7 @@ class Faults:
     def _change_sides(self) -> None:
         """The forgetful node makes a majority with one half of the others, is set back, and meets the other half."""
         node, copy = self._forgetful, self._copy
-        others = [each.name for each in self._world.nodes if each is not node and each.is_member]
+        others = [peer.name for peer in self._world.nodes if peer is not node and peer.is_member]
         left_out = set(self._chance.sample(others, len(others) // 2))
         mend = self._split(left_out)
 
@@ -232,6 +245,7 @@ class Faults:
         return lambda: set_full(False)
 
     def _break(self, hangs: bool) -> None:
+        """Reset a random connection, or with `hangs` make it stop delivering without telling either side."""
         what = self._world.network.break_one(hangs)
         self._world.note("network", f"{'hangs' if hangs else 'breaks'}: {what}")
 

@@ -1,4 +1,8 @@
-"""Judges a cluster after its faults: whether it is in order again, and has lost nothing."""
+"""Judges a cluster after its faults: whether it is in order again, and has lost nothing.
+
+`not_well` lists what the cluster may still repair, so the run polls it until it is empty. `problems` then lists what
+is wrong for good, such as a lost write. Each write has a number that its document keeps; see clients.py.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ TASKS = ("promotion of nodes", "DatabaseService", "Supervision", "DiskWatch")
 
 
 def not_well(world: World) -> list[str]:
-    """Why the cluster is not in order yet; empty: it is."""
+    """Return the reasons why the cluster has not recovered yet, or an empty list if it has."""
     if world.clients.pending:
         return [f"no end of {world.clients.pending}"]
     down = [node.name for node in world.nodes if node.server is None]
@@ -34,11 +38,11 @@ def not_well(world: World) -> list[str]:
     waiting = [node.name for node in world.nodes if node.waits]
     if not members or waiting:
         return [f"of {len(members)} nodes there is a cluster, {waiting} wait for it"]
-    found = [*_unlike_states(members), *(world.operator.undone() if world.plan.is_operated else ())]
-    if not found:
+    reasons = [*_unlike_states(members), *(world.operator.undone() if world.plan.is_operated else ())]
+    if not reasons:
         for name in _state(members[0]).records.names():
-            found += _unlike_instances(world, members, name)
-    return found
+            reasons += _unlike_instances(world, members, name)
+    return reasons
 
 
 def _members(world: World) -> list[Node]:
@@ -51,12 +55,12 @@ def _state(node: Node) -> Any:
 
 
 def _unlike_states(members: list[Node]) -> Iterator[str]:
-    """All nodes of the cluster know each other, the leader, and the same state."""
+    """Yield a message for each way in which the nodes disagree about the members, the leader or the Raft index."""
     first = _state(members[0])
     known = topology.nodes(first.topology)
-    if sorted(each["url"] for each in known.values()) != sorted(node.url for node in members):
-        yield f"{members[0].name} knows {[each['url'] for each in known.values()]} of {[node.name for node in members]}"
-    if any(each["role"] == topology.PROMOTABLE for each in known.values()):
+    if sorted(peer["url"] for peer in known.values()) != sorted(node.url for node in members):
+        yield f"{members[0].name} knows {[peer['url'] for peer in known.values()]} of {[node.name for node in members]}"
+    if any(peer["role"] == topology.PROMOTABLE for peer in known.values()):
         yield f"somebody is not promoted: {known}"
     for node in members:
         state = _state(node)
@@ -69,45 +73,48 @@ def _unlike_states(members: list[Node]) -> Iterator[str]:
 
 
 def _unlike_instances(world: World, members: list[Node], name: str) -> Iterator[str]:
-    """The instances of a database are all Members, open, linked, and hold the same."""
+    """Yield a message for each way in which a database's instances are not all Members, open, linked and equal."""
     state = _state(members[0])
     known = state.records.get(name)["Topology"]
     if known["Promotables"] or known["Rehabs"]:
         yield f"{name} is not in order: Members {known['Members']}, {known['Promotables']}, {known['Rehabs']}"
         return
     holders = [(node, node.find(name)) for node in members if node.tag in known["Members"]]
-    opened = [(node, each) for node, each in holders if each is not None]
+    opened = [(node, instance) for node, instance in holders if instance is not None]
     if len(opened) < len(known["Members"]):
         yield f"{name} is open at {[node.name for node, _ in opened]} of {known['Members']}"
         return
-    for node, each in opened:
-        apart = [link.destination.name for link in each.replication.outgoing if not link.is_connected]
-        if apart or len(each.replication.outgoing) != len(opened) - 1:
-            yield f"{name} at {node.name} has no link to {apart} of {len(opened) - 1}"
-        if each.replication.lineage.is_recovering or _state(node).driver.guard.is_active:
+    for node, instance in opened:
+        disconnected = [link.destination.name for link in instance.replication.outgoing if not link.is_connected]
+        if disconnected or len(instance.replication.outgoing) != len(opened) - 1:
+            yield f"{name} at {node.name} has no link to {disconnected} of {len(opened) - 1}"
+        if instance.replication.lineage.is_recovering or _state(node).driver.guard.is_active:
             yield f"{name} at {node.name} has not recovered from an old copy"
         # Copies that are missing after the removal of a node wait for an operator.
-        errors = [problem for problem in each.problems() if problem.severity is not Severity.HINT]
+        errors = [problem for problem in instance.problems() if problem.severity is not Severity.HINT]
         if left := [problem.text for problem in errors if problem.kind != "copies"]:
             yield f"{name} at {node.name} still reports {left}"
-        if each.database.conflict_count and world.plan.rule != "none":
-            yield f"{name} at {node.name} has {each.database.conflict_count} conflicts left"
-    contents = [content(each) | values_of(each.database.snapshot()) for _, each in opened]
-    for (node, _), one in zip(opened[1:], contents[1:], strict=True):
-        for id in sorted(one.keys() | contents[0].keys()):
-            if one.get(id) != contents[0].get(id):
-                yield f"{name} {id}: {opened[0][0].name} has {contents[0].get(id)}, {node.name} has {one.get(id)}"
+        if instance.database.conflict_count and world.plan.rule != "none":
+            yield f"{name} at {node.name} has {instance.database.conflict_count} conflicts left"
+    contents = [content(instance) | values_of(instance.database.snapshot()) for _, instance in opened]
+    for (node, _), theirs in zip(opened[1:], contents[1:], strict=True):
+        for id in sorted(theirs.keys() | contents[0].keys()):
+            if theirs.get(id) != contents[0].get(id):
+                yield f"{name} {id}: {opened[0][0].name} has {contents[0].get(id)}, {node.name} has {theirs.get(id)}"
 
 
 def content(opened: OpenDatabase) -> dict[str, list[tuple[str, tuple[int, ...] | None]]]:
-    """The versions of each document that is there: vector and numbers; None: a deletion in conflict."""
-    found: dict[str, list[tuple[str, tuple[int, ...] | None]]] = {}
+    """Return the versions of each document as (change vector, write numbers).
+
+    A deletion in conflict has None for numbers.
+    """
+    versions_by_id: dict[str, list[tuple[str, tuple[int, ...] | None]]] = {}
     for item in opened.database.items_since(0):
         if item.kind == "TOMBSTONE":
             continue
         numbers = tuple(sorted(seen_in(item.json))) if item.json else None
-        found.setdefault(item.id, []).append((item.change_vector, numbers))
-    return {id: sorted(versions) for id, versions in found.items()}
+        versions_by_id.setdefault(item.id, []).append((item.change_vector, numbers))
+    return {id: sorted(versions) for id, versions in versions_by_id.items()}
 
 
 def problems(world: World) -> list[str]:
@@ -123,20 +130,23 @@ def problems(world: World) -> list[str]:
 
 
 def _ended_tasks(world: World) -> Iterator[str]:
+    """Yield a message for each background task that should be running and is not."""
     for node in world.nodes:
         assert node.server is not None
         running = {task.get_name() for task in asyncio.all_tasks(node.loop)}
         wanted = list(TASKS)
-        for each in node.server.databases.open_databases():
-            wanted += [f"conflicts of {each.name}", f"tombstones of {each.name}"]
-            wanted += [f"replication to {link.destination.name} of {each.name}" for link in each.replication.outgoing]
+        for opened in node.server.databases.open_databases():
+            wanted += [f"conflicts of {opened.name}", f"tombstones of {opened.name}"]
+            wanted += [
+                f"replication to {link.destination.name} of {opened.name}" for link in opened.replication.outgoing
+            ]
         for name in wanted:
             if name not in running:
                 yield f"{node.name} runs no task '{name}' any more"
 
 
 def _unlike_values(members: list[Node]) -> Iterator[str]:
-    """Compare-exchange values are the same on all nodes."""
+    """Yield a message for each node whose compare-exchange values differ from those of the first node."""
     first = dict(_state(members[0]).store.scan(VALUES, ""))
     for node in members[1:]:
         if dict(_state(node).store.scan(VALUES, "")) != first:
@@ -144,18 +154,18 @@ def _unlike_values(members: list[Node]) -> Iterator[str]:
 
 
 def _lost(world: World, members: list[Node]) -> Iterator[str]:
-    """Every acknowledged write is part of what is there, or there is a known reason why not."""
+    """Yield a message for each acknowledged change that is missing without a known, legitimate reason."""
     work = world.clients.work
     state = _state(members[0])
     for name in state.records.names():
         group = f"{name}/{state.records.group_id(name)}"
-        opened = [found for node in members if (found := node.find(name)) is not None]
-        there = content(opened[0])
+        opened = [instance for node in members if (instance := node.find(name)) is not None]
+        versions_by_id = content(opened[0])
         instances = _ids(opened)
         for write in work.writes:
             if write.database != group:
                 continue
-            versions = there.get(write.id, [])
+            versions = versions_by_id.get(write.id, [])
             if any(numbers is not None and write.number in numbers for _, numbers in versions):
                 continue
             if write.number in work.deleted or write.number in work.resolved_away or work.is_forgotten(write):
@@ -168,10 +178,13 @@ def _lost(world: World, members: list[Node]) -> Iterator[str]:
                 continue  # the instance that took it was deleted, and its files kept if others lacked what they hold
             yield f"{write} is part of none of {versions}"
         for write, vector in work.deletions:
-            is_back = any(vector == each and numbers is not None for each, numbers in there.get(write.id, []))
+            is_back = any(
+                vector == stored_vector and numbers is not None
+                for stored_vector, numbers in versions_by_id.get(write.id, [])
+            )
             if is_back and write.database == group and write.instance in instances and not work.is_forgotten(write):
                 yield f"{write} has deleted {vector}, which is back"
-        yield from _unlike_transacted(world, state, name, group, there)
+        yield from _unlike_transacted(world, state, name, group, versions_by_id)
         yield from _lost_extensions(world, group, opened)
         if name == world.db:
             yield from world.stories.problems(opened[0].database, instances)
@@ -179,25 +192,25 @@ def _lost(world: World, members: list[Node]) -> Iterator[str]:
 
 def _ids(opened: list[OpenDatabase]) -> set[str]:
     """The ids of these instances, and those that they had before."""
-    return {id for each in opened for id in each.replication.lineage.ids}
+    return {id for instance in opened for id in instance.replication.lineage.ids}
 
 
 def _lost_extensions(world: World, group: str, opened: list[OpenDatabase]) -> Iterator[str]:
-    """Each increment counts once, and each instance has the content of each attachment."""
+    """Yield a message if increments were lost or counted twice, or if an instance lacks an attachment's content."""
     work, instances = world.clients.work, _ids(opened)
-    told = sum(
+    acknowledged = sum(
         each.database == group and each.instance in instances and not work.is_forgotten(each) for each in work.carried
     )
     counted = values_of(opened[0].database.snapshot()).get(f"COUNTER {CARRIER}", {}).get("acts", 0)
-    if not told <= counted <= work.counts["carry tried"]:
-        yield f"{group} counts {counted} of {told} acknowledged increments"
+    if not acknowledged <= counted <= work.counts["carry tried"]:
+        yield f"{group} counts {counted} of {acknowledged} acknowledged increments"
     for each in opened:
         with closing(each.database.snapshot()) as snapshot:
             yield from check_attachments(snapshot)
 
 
 def _unlike_transacted(world: World, state: Any, name: str, group: str, there: dict[str, Any]) -> Iterator[str]:
-    """The value and the document that change together have changed together, and hold what was acknowledged."""
+    """Yield a message if the value and the document of the transactions differ, or lack an acknowledged number."""
     stored = state.compare_exchange.get(name, TRANSACTED)
     value = set() if stored is None else seen_in(stored.value)
     document = {number for _, numbers in there.get("tx/1", []) for number in numbers or ()}

@@ -1,6 +1,7 @@
-"""What befalls the machines while an operator works: a run has at most one mishap, which begins after a second.
+"""Accidents that happen to machines in simulations with an operator, such as a hanging disk or a cloned node.
 
-Unlike a fault, a mishap lasts until the cluster has done what it promises, and is a finding if that takes too long.
+A run has at most one such mishap, which begins after a second. A fault of faults.py ends after a random time, but a
+mishap lasts until the cluster has reacted as it promises. If that takes too long, the run fails.
 """
 
 from __future__ import annotations
@@ -66,12 +67,14 @@ class Mishaps:
         await self._kinds[world.plan.mishap](node)
 
     async def _comes_true(self, condition: Callable[[], bool], within_s: float) -> bool:
+        """Poll a condition for up to `within_s` virtual seconds, and return whether it holds."""
         end = self._world.time.now + within_s
         while not condition() and self._world.time.now < end:
             await asyncio.sleep(LOOK_S)
         return condition()
 
     async def _hang_disk(self, node: Node) -> None:
+        """Hang a node's disk. The node must stop reporting ready, and give up the lead if another node can take it."""
         world = self._world
         if self._chance.random() < 0.5:  # only a leader has a lead to give up
             node = next((other for other in world.nodes if other.server and other.server.state.driver.is_leader), node)
@@ -101,13 +104,17 @@ class Mishaps:
         return clone
 
     async def _start_clone(self, original: Node) -> None:
+        """Start a copy of a running node, which must refuse to start."""
         clone = await self._cloned(original)
         if not isinstance(clone.start_error, CannotStart):
             self._world.watch.tell(f"a clone of {original.name} has not refused to start: {clone.start_error!r}")
         clone.crash(False)
 
     async def _run_clone_behind_firewall(self, original: Node) -> None:
-        """The clone cannot ask its original, so it starts. The other nodes must refuse it and its deletion."""
+        """Start a copy of a node that cannot reach its original, and therefore does not refuse to start.
+
+        The other nodes must reject the clone, and also the deletion of a document that is made on it.
+        """
         world = self._world
         mend = world.faults.separate({CLONE}, {original.name})
         clone = await self._cloned(original)
@@ -124,7 +131,7 @@ class Mishaps:
         mend()
 
     async def _empty_node(self, node: Node) -> None:
-        """The node starts without its disk, and the operator replaces it by itself in the end."""
+        """Restart a node without its files. At the end of the run, the operator adds it in place of its former self."""
         world = self._world
         assert node.server is not None
         world.operator.emptied[node.server.state.driver.node_id] = node
@@ -134,6 +141,7 @@ class Mishaps:
         node.want_up()
 
     async def _reboot_without(self, missing: Node) -> None:
+        """Cut the power of all nodes and restart all but `missing`. They must elect a leader without it."""
         world = self._world
         rebooted = [node for node in world.nodes if node is not missing]
         for node in world.nodes:

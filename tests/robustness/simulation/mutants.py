@@ -207,7 +207,7 @@ MUTANTS |= GUARDS
 
 
 def hunt(package: str, mutant: Mutant, seeds: int) -> str:
-    """Plant a bug in this process; what found it, and after how many seeds."""
+    """Plant a bug in this process, and run seeds until one fails. Return the count and the failure as table cells."""
     plant(mutant)
     world = importlib.import_module(f"{package}.world")
     first_seed = world.OPERATED_FROM if mutant in GUARDS.values() else FIRST_SEED
@@ -219,23 +219,26 @@ def hunt(package: str, mutant: Mutant, seeds: int) -> str:
 
 
 def main(package: str, mutants: dict[str, Mutant], description: str | None) -> int:
-    """package: has the `world` to run, and the `mutants` that calls this."""
+    """Hunt each mutant in a process of its own, and return 1 if one survives that should have been found.
+
+    `package` names the simulation. It has a module `world` to run, and a module `mutants` that calls this function.
+    """
     arguments = argparse.ArgumentParser(description=description)
     arguments.add_argument("--seeds", type=int, default=SEEDS_MAX)
     arguments.add_argument("--hunt", action="store_true", help="in this process, and only the outcome")
     arguments.add_argument("names", nargs="*")
-    given = arguments.parse_args()
-    if given.hunt:
-        print(hunt(package, mutants[given.names[0]], given.seeds))
+    options = arguments.parse_args()
+    if options.hunt:
+        print(hunt(package, mutants[options.names[0]], options.seeds))
         return 0
     survivors = 0
     print("| planted bug | seeds | found by |\n| --- | --- | --- |")
-    for name in given.names or mutants:
-        words = ("--hunt", "--seeds", str(given.seeds), name)
-        found = ask(f"{package}.mutants", *words, seconds=SECONDS_MAX)
-        found = found or f"- | not found within {SECONDS_MAX} s"
-        survivors += found.startswith("-") and not mutants[name].missed
-        print(f"| {name} | {found} |", flush=True)
+    for name in options.names or mutants:
+        words = ("--hunt", "--seeds", str(options.seeds), name)
+        outcome = ask(f"{package}.mutants", *words, seconds=SECONDS_MAX)
+        outcome = outcome or f"- | not found within {SECONDS_MAX} s"
+        survivors += outcome.startswith("-") and not mutants[name].missed
+        print(f"| {name} | {outcome} |", flush=True)
     return int(survivors > 0)
 
 

@@ -18,7 +18,7 @@ from tests.robustness.simulation.loop import NodeLoop, Time
 
 CONNECT_AGAIN_S = 1.0  # after a request for a connection that got no answer
 RETRANSMIT_S = 0.3  # at most, until what waited is sent again after the way is free
-_END, _RESET = "end", "reset"  # instead of bytes
+_END, _RESET = "end", "reset"  # markers that a connection delivers like data
 _REPLICATION = b"\r\nPynori-Operation: replication\r\n"  # in the request that opens such a link
 
 
@@ -26,8 +26,8 @@ class Network:
     """All connections of the world."""
 
     def __init__(self, time: Time, chance: random.Random, note: Callable[[str], None]) -> None:
-        self.delay_s = 0.001  # of most messages, at most
-        self.late_s = 0.05  # of some, at most
+        self.delay_s = 0.001  # the longest delay of an ordinary message
+        self.late_s = 0.05  # the longest delay of a late message
         self.late_share = 0.02
         self.cuts: set[tuple[str, str]] = set()  # ways from one host to another on which nothing passes
         self.dark: set[str] = set()  # hosts without power
@@ -74,6 +74,7 @@ class Network:
         self, loop: NodeLoop, factory: Callable[[], asyncio.Protocol], peer: NodeLoop,
         accept: Callable[[], asyncio.Protocol],
     ) -> tuple[Connection, asyncio.Protocol]:  # fmt: skip
+        """Create both sides of a connection, and return the connecting side with its protocol."""
         near, far = Connection(self, loop, peer.name), Connection(self, peer, loop.name)
         near.peer, far.peer = far, near
         self.connections += (near, far)
@@ -90,31 +91,31 @@ class Network:
     # ---- faults
 
     def lose(self, loop: NodeLoop, is_told: bool) -> None:
-        """The process of this loop is gone; is_told: its machine still says so to the others."""
+        """Drop the listener and connections of a dead process. With `is_told`, its machine is up and resets them."""
         if loop.name in self._listeners and self._listeners[loop.name][0] is loop:
             del self._listeners[loop.name]
-        for each in [each for each in self.connections if each.loop is loop]:
-            self.connections.remove(each)
-            each.is_lost = True
-            each.queue.clear()
+        for connection in [connection for connection in self.connections if connection.loop is loop]:
+            self.connections.remove(connection)
+            connection.is_lost = True
+            connection.queue.clear()
             if is_told:
-                each.send(_RESET)
+                connection.send(_RESET)
 
     def wake(self) -> None:
         """Send what has waited for a way or a host."""
-        for each in [*self.connections, *(each.peer for each in self.connections)]:
-            if each.is_waiting and not self.is_cut(each.loop.name, each.host):
-                each.is_waiting = False
-                self.time.after(self._chance.random() * RETRANSMIT_S, each.pump)
+        for connection in [*self.connections, *(connection.peer for connection in self.connections)]:
+            if connection.is_waiting and not self.is_cut(connection.loop.name, connection.host):
+                connection.is_waiting = False
+                self.time.after(self._chance.random() * RETRANSMIT_S, connection.pump)
 
     def break_one(self, hangs: bool) -> str:
         """Break a connection for both sides, or let it hang without telling them."""
-        found = [each for each in self.connections if not each.is_lost and not each.peer.is_lost]
-        if not found:
+        live = [connection for connection in self.connections if not connection.is_lost and not connection.peer.is_lost]
+        if not live:
             return "nothing"
-        one = self._chance.choice(found)
-        one.interrupt(hangs)
-        return f"{one.loop.name} to {one.host}"
+        chosen = self._chance.choice(live)
+        chosen.interrupt(hangs)
+        return f"{chosen.loop.name} to {chosen.host}"
 
     def note(self, text: str) -> None:
         self._note(text)
@@ -131,8 +132,8 @@ class Connection(asyncio.Transport):
         self.loop = loop
         self.host = host  # of the other side
         self.queue: deque[bytes | str] = deque()  # sent and not arrived
-        self.is_lost = False  # this side's process knows it no more
-        self.is_waiting = False  # for the way to be free
+        self.is_lost = False  # whether this side's process has ended or dropped the connection
+        self.is_waiting = False  # whether delivery waits for a cut to end
         self.is_hanging = False
         self._is_replication = False  # this side has opened it as a replication link
         self._network = network
@@ -252,6 +253,7 @@ class Connection(asyncio.Transport):
             network.time.after(network.delay() * 0.1, self.pump)
 
     def take(self, what: bytes | str) -> None:
+        """Receive data or a marker from the peer. A side that has lost the connection responds with a reset."""
         if self.is_lost:
             if what != _RESET:
                 self.send(_RESET)

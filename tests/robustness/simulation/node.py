@@ -57,12 +57,12 @@ class Node:
     ) -> None:  # fmt: skip
         self.name = name
         self.server: Server | None = None  # while one runs
-        self.jump_s = 0.0  # by which its time of day is off
-        self.rate = 1.0  # of its clocks
+        self.jump_s = 0.0  # the error of its time of day
+        self.rate = 1.0  # the speed of its clocks
         self.starts = self.stops = self.crashes = 0
-        self.failures: list[str] = []  # of its processes so far
+        self.failures: list[str] = []  # the errors of its ended processes
         self.is_paused = False
-        self._is_wanted = False  # by somebody who waits for its stop
+        self._is_wanted = False  # whether to restart as soon as the current stop has finished
         self._time = time
         self._network = network
         self._chance = chance
@@ -227,6 +227,7 @@ class Node:
         return task.exception() if task is not None and task.done() and not task.cancelled() else None
 
     def _end_of_start(self) -> None:
+        """Record the error of a failed start before its task is dropped."""
         if self.start_error is not None:
             self.failures.append(f"the start failed: {self.start_error!r}")
 

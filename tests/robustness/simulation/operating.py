@@ -25,9 +25,10 @@ if TYPE_CHECKING:
 
 RESPONSE_S = 45.0
 BUSY_WRITES_MAX = 40
-BUSY_PAUSE_S = 0.01  # between two of them, at most
-LAST_WRITE_SHARE = 0.3  # of the deletions of instances, which meet a write at the worst time
+BUSY_PAUSE_S = 0.01  # the longest pause between two writes to a busy node
+LAST_WRITE_SHARE = 0.3  # the share of instance deletions that meet a write at the worst time
 FIRST_DOCUMENT = "first"  # every instance has it before the first command, so no override can name it
+# Each command has a weight, which says how often it is chosen.
 COMMANDS = {
     "remove instance": 5.0, "remove instances at once": 2.0, "add instance again": 6.0, "repair": 2.0,
     "repair everywhere": 1.0, "promote instance": 1.0, "pause": 1.5, "resume": 1.5, "drain": 0.7, "undrain": 1.0,
@@ -126,9 +127,11 @@ class Operator:
         return self._chance.choice([node.tag for node in self._world.nodes if node.is_member] + ["A", "B", "C"])
 
     def _forces(self) -> bool:
+        """Decide at random whether a command uses `--force`, if the plan allows that."""
         return self._world.plan.may_force and self._chance.random() < 0.5
 
     async def _of_database(self, asked: Node, method: str, route: str, **query: str) -> None:
+        """Send a request to one of the routes below /admin/databases/ for the run's main database."""
         words = "".join(f"&{name}={value}" for name, value in query.items())
         await self._send(asked, method, f"/admin/databases/{route}?name={self._world.db}{words}")
 
@@ -145,7 +148,7 @@ class Operator:
         await self._remove_instance(node, node.tag)
 
     async def _remove_paused_instance(self, node: Node) -> None:
-        """Clients have a second to write what the instance cannot send."""
+        """Pause an instance's replication, give clients a second to write to it, and then remove it."""
         tag = node.tag
         await self._pause(node, f"node={tag}")
         await asyncio.sleep(1)
@@ -261,6 +264,9 @@ class Operator:
     # ---- the end
 
     def _left_to_do(self) -> Iterator[tuple[str, Callable[[], Awaitable[Any]]]]:
+        """Yield what the operator must still undo after the faults, each as a description and the command that does
+        it.
+        """
         world, asked = self._world, self._leader()
         if asked is None or asked.server is None or not asked.server.state.records.has(world.db):
             return
@@ -299,7 +305,7 @@ class Operator:
         self._is_tidying = False
 
     def problems(self) -> Iterator[str]:
-        """Name what no command may have done, whatever it was given."""
-        opened = [found for node in self._world.nodes if (found := node.find(self._world.db)) is not None]
+        """Yield a message if the first document is gone, which no sequence of commands may cause."""
+        opened = [database for node in self._world.nodes if (database := node.find(self._world.db)) is not None]
         if not opened or any(numbers_of(instance.database, FIRST_DOCUMENT) != {0} for instance in opened):
             yield f"the last complete copy is gone: {len(opened)} instances are left, not all with its first document"

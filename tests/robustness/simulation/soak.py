@@ -1,4 +1,4 @@
-"""Histories of whole nodes for as long as is asked: `ci/soak nodes [MINUTES] [--seed N]`.
+"""Runs the simulation of whole nodes with one seed after another: `ci/soak nodes [MINUTES] [--seed N]`.
 
 One process for each processor runs new seeds until the time is over, and prints what was wrong with each that fails.
 `--seed N` prints the history of one seed line by line.
@@ -37,7 +37,7 @@ def soak(kind: str, run: Callable[..., Result], minutes: float) -> int:
         while time.monotonic() - start < minutes * 60:
             jobs = [seed + number * SEEDS_PER_JOB for number in range(workers)]
             seed += workers * SEEDS_PER_JOB
-            for result in (each for job in pool.map(partial(run_job, run), jobs) for each in job):
+            for result in (seed_result for job in pool.map(partial(run_job, run), jobs) for seed_result in job):
                 counts += result.counts
                 virtual_s += result.virtual_s
                 slowest_s = max(slowest_s, result.healed_s)
@@ -54,6 +54,10 @@ def soak(kind: str, run: Callable[..., Result], minutes: float) -> int:
 
 
 def main(kind: str, run: Callable[..., Result], description: str | None) -> int:
+    """Run the soak, or trace the one seed on the command line.
+
+    `kind` is the name under which the next seed is saved.
+    """
     given = asked(description)
     if given.seed is None:
         return int(soak(kind, run, given.minutes) > 0)

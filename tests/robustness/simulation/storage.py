@@ -1,12 +1,14 @@
-"""What a node keeps: its folders for their names, and in each the simulated disk of the engine's environment there.
+"""Simulates the disks of a node, and the threads that write to them.
 
-Whatever production code hands to a thread, and every write of a database, happens at one moment that the seed chooses,
-and is told at a later one; between them a crash finds it done, or done in part, and not told. A crash leaves of each
-disk what was synced, and of the rest what the seed leaves. The names of folders, and of the few small files beside
-them, are those of a real file system and lasting at once.
+Each folder that holds an environment of the engine has a simulated disk. The folders themselves, and the few small
+files beside them, are in a real file system and are durable at once.
 
-The engine's own threads are not here: the writer's work is done by its synchronous face. How its threads share one
-commit, and every point at which a disk may stop, are explored by the engine's own tests.
+Work that production code hands to a thread, and every write to a database, is performed at a time that the seed
+chooses, and is reported ("told") to the event loop at a later time. A crash can therefore find work done, or partly
+done, but not reported. After a crash each disk has what was synced, and the seed decides what remains of the rest.
+
+The engine's own threads do not run here, because the writer is called through its synchronous interface. The
+engine's own tests explore how those threads share a commit, and every point at which a disk may stop.
 """
 
 from __future__ import annotations
@@ -32,12 +34,14 @@ from pynori.server.process.data_directory import DataDirectory
 from tests.robustness.simulation.loop import NodeLoop
 
 MARK = "disk"  # a file in a folder that says which simulated disk belongs there
+# These are the modes of SimDisk.crash that decide what a power cut leaves of unsynced writes.
 CUTS = ("none", "all", "prefix", "random", "garbage", "omit", "reversed")
 DISK_BYTES = 1 << 40
-STIR_SHARE = 0.5  # of the moments in which a writer that has something to write may do so while the loop is at work
-TORN_SHARE = 0.7  # of the crashes in which something was under way: how often it is cut in the middle
+# The probability that waiting writes commit just as the loop reads a database's etag or change vector.
+STIR_SHARE = 0.5
+TORN_SHARE = 0.7  # the probability that a crash cuts work that is under way in the middle
 
-installed: dict[str, Storage] = {}  # of the running world, by the folder of each node
+installed: dict[str, Storage] = {}  # the storage of each node of the running world, by its folder
 
 
 @dataclass(frozen=True)
@@ -57,7 +61,7 @@ class Storage:
         self.slow_factor = 1.0
         self.is_full = False  # for the watch of free space; the disks themselves refuse nothing
         self._stuck: list[Callable[[], None]] | None = None  # what waits for a disk that hangs; None: it responds
-        self.boots = 0  # of its machine
+        self.boots = 0  # how often the machine has rebooted
         self.files_number = 0  # in place of inodes: another one when the files were replaced by copies
         self.high_water: dict[tuple[int, Path, str], int] = {}  # by boot, folder and owner
         self._copies = 0
@@ -117,7 +121,7 @@ class Storage:
             hold_clock(0)
 
     def crash(self, under_way: Callable[[], object] | None, lost_power: bool) -> None:
-        """From now on the disks are what a crash leaves of them. under_way: what may have begun.
+        """Replace each disk with what a crash leaves of it. `under_way` performs work that may have begun.
 
         lost_power: what was not synced may be gone; else all is there that was written.
         """
@@ -140,7 +144,11 @@ class Storage:
         return Copy(folder, disks, self.files_number)
 
     def put_back(self, copy: Copy, kind: str) -> None:
-        """While no process runs. A snapshot of the "file system" or the "machine" has the very same files."""
+        """Restore a copy while no process runs.
+
+        With the kind "copy" the files get a new identity. A snapshot of the "file system" or the "machine" keeps
+        their identity, and "machine" also counts as a reboot.
+        """
         shutil.rmtree(self.directory)
         copy.folder.rename(self.directory)
         self._disks = copy.disks
@@ -154,6 +162,7 @@ class Storage:
         self.directory.mkdir()
 
     def _image(self, disk: SimDisk, point: int, lost_power: bool) -> SimDisk:
+        """Return the disk as a crash after `point` calls leaves it. Only a loss of power drops unsynced writes."""
         exists, _, _, units, _ = disk.at(point)
         if not exists:
             point = disk.calls
@@ -181,6 +190,7 @@ class Threads:
         storage.threads = self
 
     def hand_over(self, executor: Any, act: Callable[[], Any], future: asyncio.Future[Any]) -> None:
+        """Schedule `act` as if a thread ran it, and complete `future` with its outcome later."""
         delay = self.storage.delay()
         if executor is not None:
             # One after the other, in the order in which they came.
@@ -198,9 +208,9 @@ class Threads:
 
     def under_way(self) -> Callable[[], object] | None:
         """Something that has begun and may be done in part, or None."""
-        found: list[Callable[[], object]] = [each.act for each in self.waiting]
-        found += [writer.perform for writer in self.writers if writer.waiting]
-        return self.storage._chance.choice(found) if found else None
+        actions: list[Callable[[], object]] = [order.act for order in self.waiting]
+        actions += [writer.perform for writer in self.writers if writer.waiting]
+        return self.storage._chance.choice(actions) if actions else None
 
     def close(self) -> None:
         """Give back what is held for a process that is gone."""
@@ -208,9 +218,9 @@ class Threads:
             self.storage.held.release()
         for writer in self.writers:
             writer.real.close()
-        for each in (*self.stores, *self.environments):
+        for resource in (*self.stores, *self.environments):
             try:
-                each.close()
+                resource.close()
             except EngineError:
                 continue  # a snapshot is open: it goes with the last reference
 
@@ -279,7 +289,9 @@ class Writer:
             loop.later(storage.delay(), lambda: storage.when_responding(loop, self._happen))
 
     def stir(self) -> None:
-        """Commits come in the middle of whatever the loop does."""
+        """Sometimes commit the waiting writes right now, as a real writer thread may do in the middle of the loop's
+        work.
+        """
         if self.waiting and not self._threads.storage.hangs and self._threads.storage.toss(STIR_SHARE):
             self._write()
 
@@ -355,11 +367,11 @@ class Dispatcher:
 
     @staticmethod
     def acquire(loop: NodeLoop, make_exception: Callable[[EngineError], BaseException]) -> Dispatcher:
-        found = getattr(loop, "dispatcher", None)
-        if found is None:
-            found = loop.dispatcher = Dispatcher(make_exception)
-        assert isinstance(found, Dispatcher)
-        return found
+        dispatcher = getattr(loop, "dispatcher", None)
+        if dispatcher is None:
+            dispatcher = loop.dispatcher = Dispatcher(make_exception)
+        assert isinstance(dispatcher, Dispatcher)
+        return dispatcher
 
     def release(self) -> None:
         pass
@@ -368,12 +380,12 @@ class Dispatcher:
         self._listeners = (*self._listeners, listener)
 
     def unlisten(self, listener: Callable[[], None]) -> None:
-        self._listeners = tuple(each for each in self._listeners if each != listener)
+        self._listeners = tuple(other for other in self._listeners if other != listener)
 
     def drain(self) -> None:
         ended, self.ended = self.ended, []
-        for each in ended:
-            each()
+        for notify in ended:
+            notify()
         for listener in self._listeners:
             listener()
 
@@ -385,6 +397,7 @@ class Dispatcher:
 
 
 def _place(text: str) -> tuple[Storage, Path]:
+    """Return the storage of the node to which a path belongs, and the path."""
     folder = Path(text)
     for directory, storage in installed.items():
         if folder.is_relative_to(directory):
@@ -406,6 +419,8 @@ def _disk_usage(folder: Path) -> SimpleNamespace:
 
 
 class _HighWater:
+    """Replaces HighWater with a number in memory, which survives the process but not a reboot of the machine."""
+
     def __init__(self, folder: Path, owner: str) -> None:
         storage = _place(str(folder))[0]
         self._numbers, self._key = storage.high_water, (storage.boots, folder, owner)
@@ -473,7 +488,7 @@ class HeldDirectory(DataDirectory):
 
 
 def _stirred(plain: property) -> property:
-    """A property of Database, before which its writer may have come further."""
+    """Wrap a property of Database so that waiting writes may commit just before it is read."""
     read = plain.fget
     assert read is not None
 

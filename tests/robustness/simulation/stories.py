@@ -1,4 +1,6 @@
-"""Acts of clients that span several nodes, each on a document of its own; and what must have come of them in the end.
+"""Client operations that span several nodes, called stories, and the checks of their results at the end of a run.
+
+Each story works on a document of its own. There are four kinds:
 
 race     one member edits or deletes a document while another gives it its first counter, attachment or time series
 lease    a document with an expiration that is far away, or that another member moves far away
@@ -28,7 +30,7 @@ from tests.robustness.simulation.node import BEGIN, Node
 if TYPE_CHECKING:
     from tests.robustness.simulation.world import World
 
-FAR_S = 200 * 86_400.0  # beyond the jumps of a run, and within those of a wrong clock
+FAR_S = 200 * 86_400.0  # an expiration that ordinary clock jumps do not reach, but a clock that is a year off does
 RESPONSE_S = 8.0
 TRIES = 4
 
@@ -61,7 +63,7 @@ class Exchange(asyncio.Protocol):
 
 
 class Stories:
-    """Those of one run. Their documents are in the database that is always there."""
+    """The stories of one run. Their documents are in the main database, which is never deleted."""
 
     def __init__(self, world: World, chance: random.Random) -> None:
         self.loop = NodeLoop(world.time, "client", 1.0, lambda loop: None)  # of the clients that use HTTP
@@ -69,11 +71,13 @@ class Stories:
         self._world = world
         self._chance = chance
         self._work = world.clients.work
-        self._fresh: dict[str, list[tuple[str, Node]]] = {"race": [], "lease": []}  # with who has made each
+        # (id, node that created it) of documents that wait for their story's second step
+        self._fresh: dict[str, list[tuple[str, Node]]] = {"race": [], "lease": []}
         self._edited: list[tuple[Write, set[int]]] = []  # with the numbers that the document must hold
         self._leased: list[Write] = []
         self._payments: dict[str, Write | None] = {}  # None: the client has not learnt that it is stored
-        self._unanswered: list[str] = []  # by a node that was asked to stop, and met no other fault
+        # saves that got no response from a node that was asked to stop, and met no other fault
+        self._unanswered: list[str] = []
         world.clients.acts |= {"race": self.race, "lease": self.lease}
         world.clients.outside_acts |= {"pay": self.pay, "save": self.save}
         world.clients.outside = self.loop
@@ -86,23 +90,27 @@ class Stories:
         return node.server.databases.find(self._world.db).database
 
     def _told(self, node: Node, database: Database, id: str) -> Write:
+        """Return the record of a write that this node has just acknowledged."""
         return Write(0, "", id, database.id, node.name, self._world.time.now)
 
     def _take_fresh(self, kind: str, node: Node) -> tuple[str, Node] | None:
-        """A document that has come here from another node."""
+        """Remove and return a waiting (id, creator) whose document has been replicated to this node, if there is
+        one.
+        """
         database, fresh = self._database(node), self._fresh[kind]
-        found = next((each for each in fresh if each[1] is not node and database.head(each[0])), None)
-        if found is not None:
-            fresh.remove(found)
-        return found
+        taken = next((entry for entry in fresh if entry[1] is not node and database.head(entry[0])), None)
+        if taken is not None:
+            fresh.remove(taken)
+        return taken
 
     async def race(self, node: Node, db: str) -> None:
+        """Create a document, or give one from another node an extension while that node edits or deletes it."""
         database, number = self._database(node), next(self._work.numbers)
-        if (found := self._take_fresh("race", node)) is None:
+        if (waiting := self._take_fresh("race", node)) is None:
             await database.put(f"race/{number}", body_of({0}))
             self._fresh["race"].append((f"race/{number}", node))
             return
-        id, maker = found
+        id, maker = waiting
         if maker.is_up:
             self._world.clients.run(maker, "edit", db, lambda: self._edit(maker, id, number))
         await database.extend(self._chance.choice((increment(id, "n"), attach(id, "n", b"n"), append(id, "n", 1))))
@@ -114,10 +122,11 @@ class Stories:
             self._edited.append((self._told(node, database, id), numbers))
 
     async def lease(self, node: Node, db: str) -> None:
+        """Create a document that expires, or move the expiration of one from another node far into the future."""
         database, number = self._database(node), next(self._work.numbers)
-        found = self._take_fresh("lease", node)
-        id = f"lease/{number}" if found is None else found[0]
-        lasts_s = FAR_S if found or self._chance.random() < 0.3 else self._chance.choice((0.5, 1.5, 3.0))
+        waiting = self._take_fresh("lease", node)
+        id = f"lease/{number}" if waiting is None else waiting[0]
+        lasts_s = FAR_S if waiting or self._chance.random() < 0.3 else self._chance.choice((0.5, 1.5, 3.0))
         expires = f"{BEGIN + timedelta(seconds=self._world.time.now + lasts_s):%Y-%m-%dT%H:%M:%S.%f}0Z"
         body = json.dumps({"n": [number], "@metadata": {"@collection": "Leases", "@expires": expires}}).encode()
         head = database.head(id)
@@ -132,7 +141,10 @@ class Stories:
     async def _ask(
         self, node: Node, method: str, path: str, body: Any = None, is_reset: bool = False
     ) -> Response | None:
-        """None: there is no response. is_reset: the connection is reset, before or after the commit."""
+        """Send a request, and return its response or None.
+
+        With `is_reset`, reset the connection before or after the commit.
+        """
         data = b"" if body is None else json.dumps(body).encode()
         head = f"{method} /databases/{self._world.db}{path} HTTP/1.1\r\nHost: {node.name}:8080\r\n"
         transport = None
@@ -153,6 +165,10 @@ class Stories:
         return None
 
     async def pay(self, node: Node, db: str) -> None:
+        """Increment a counter with a request id, and retry.
+
+        A new id is taken only if the old one is reported as not stored.
+        """
         id = f"pay/{next(self._work.numbers)}"
         operation = {"Type": "Increment", "CounterName": "paid", "Delta": 1}
         count = {"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": [operation]}}
@@ -178,6 +194,10 @@ class Stories:
                 request_id = ""
 
     async def save(self, node: Node, db: str) -> None:
+        """Store a document and wait for replicas.
+
+        Record it if a clean stop of the node has left it without a response.
+        """
         id, faults = f"save/{next(self._work.numbers)}", self._world.faults.counts
         batch = {"Commands": [{"Type": "PUT", "Id": id, "Document": {}}]}
         path = "/bulk_docs?waitForReplicasTimeout=00:00:05&numberOfReplicasToWaitFor=2"
@@ -193,7 +213,10 @@ class Stories:
     # ---- the end
 
     def problems(self, database: Database, ids: set[str]) -> Iterator[str]:
-        """database: one of the instances, which are equal. ids: those that they have and had."""
+        """Yield a message for each story with a wrong result.
+
+        `database` is any of the instances, which are equal by now. `ids` are their current and former ids.
+        """
 
         def holds(write: Write) -> bool:
             return write.instance in ids and not self._work.is_forgotten(write)
@@ -206,7 +229,7 @@ class Stories:
                 yield f"{write} has expired before its time"
         with closing(database.snapshot()) as snapshot:
             for id, told in self._payments.items():
-                paid = sum(each.value for each in counters_of(snapshot, id))
+                paid = sum(counter.value for counter in counters_of(snapshot, id))
                 if paid > 1 or (not paid and told is not None and holds(told)):
                     yield f"{id} was paid {paid} times"
         yield from (

@@ -1,4 +1,4 @@
-"""Whole nodes under faults lose nothing, do not contradict each other, and are in order again afterwards."""
+"""Runs a few seeds of the cluster simulation in world.py, and checks that it is deterministic and able to fail."""
 
 import os
 import subprocess

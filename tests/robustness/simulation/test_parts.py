@@ -14,12 +14,13 @@ from tests.robustness.simulation.storage import Storage, Threads, simulated_engi
 
 
 def loops(*names: str) -> tuple[Time, list[NodeLoop], Network]:
+    """Return a virtual clock, one event loop for each host name, and the network between them."""
     time = Time(random.Random(1))
     network = Network(time, random.Random(2), lambda text: None)
-    made = [NodeLoop(time, name, 1.0, lambda loop: None) for name in names]
-    for loop in made:
+    node_loops = [NodeLoop(time, name, 1.0, lambda loop: None) for name in names]
+    for loop in node_loops:
         loop.network = network
-    return time, made, network
+    return time, node_loops, network
 
 
 def spawn(loop: NodeLoop, coroutine: Any) -> asyncio.Task[Any]:
@@ -63,6 +64,7 @@ class Ears(asyncio.Protocol):
 
 
 def linked() -> tuple[Time, Network, list[NodeLoop], Ears, Ears]:
+    """Connect host a to host b. Return the clock, the network, both loops, and the protocols of caller and callee."""
     time, (near, far), network = loops("a", "b")
     caller, called = Ears(), Ears()
 
@@ -105,7 +107,7 @@ def test_a_peer_that_lost_its_power_is_silent_and_refuses_what_is_sent_when_it_i
 
 
 def documents_after_a_crash(directory: Path, seed: int) -> int:
-    """How many there are when the power was lost while the last two of three were being written."""
+    """Return how many documents survive a power cut during a transaction of two, which follows one acknowledged put."""
     crashed: list[int] = []
     time, (loop,), _ = loops("a")
     storage = Storage(directory, random.Random(seed), lambda text: None)

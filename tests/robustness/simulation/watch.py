@@ -1,4 +1,8 @@
-"""Checks what must hold at every moment, after each turn of a node's loop."""
+"""Checks what must hold at every moment, after each turn of a node's loop.
+
+A term has one leader, all nodes have the same state at the same Raft index, every database group has a Member, and
+no node logs an unexpected error.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ import msgspec
 if TYPE_CHECKING:
     from tests.robustness.simulation.node import Node
 
-# Errors that say what they are to say, in a world where nodes are cut off, crash and are removed.
+# These parts of error messages are legitimate when nodes are cut off, crash and are removed.
 EXPECTED = (
     "has changes that others lack: its files stay",  # an instance that was deleted while it had more
     "cannot be applied: the cluster",  # a transaction, while there is no leader
@@ -26,14 +30,15 @@ class Broken(AssertionError):
 
 
 class Watch:
-    """Of one run."""
+    """Checks the invariants of one run, and collects the violations in `broken`."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self.broken: list[str] = []
         self._now = now
         self._leaders: dict[tuple[str, int], str] = {}  # by cluster and term: who led
         self._states: dict[tuple[str, int], tuple[str, str]] = {}  # by cluster and raft index: digest, and whose it is
-        self._seen: dict[str, tuple[int, int, bool]] = {}  # of each node: start, index, leads
+        # by node, at its last check: number of starts, applied index, whether it led
+        self._seen: dict[str, tuple[int, int, bool]] = {}
 
     def look(self, node: Node) -> None:
         """Check after a turn of the node's loop."""

@@ -1,6 +1,8 @@
-"""A cluster of whole nodes in virtual time: clients use it under faults, then it rests and is judged.
+"""Simulates a cluster of real servers in one process, in virtual time and on a simulated network and disks.
 
-A seed is a history: two runs of it are equal event for event, which `digest` shows.
+A run draws a `Plan` from its seed and forms the cluster. Clients then work while faults strike. After that all
+faults end, the cluster must recover by itself, and judge.py checks that nothing was lost. Two runs of one seed are
+equal event for event, which their `digest` shows.
 """
 
 from __future__ import annotations
@@ -43,7 +45,7 @@ OPERATED_FROM = 2**40  # the runs of these seeds have an operator
 
 @dataclass
 class Result:
-    """What a seed came to."""
+    """The outcome of one run. `failure` is empty if the run passed."""
 
     seed: int
     plan: Plan
@@ -56,7 +58,7 @@ class Result:
 
 
 class World:
-    """One run."""
+    """One run, with its nodes, network, clients and faults."""
 
     def __init__(self, seed: int, directory: Path, plan: Plan | None = None, is_traced: bool = False) -> None:
         chance = random.Random(seed)
@@ -158,6 +160,8 @@ class World:
         self._go_on(end)
 
     def _again(self, per_s: float, end: float, act: Callable[[], None]) -> None:
+        """Call `act` at random intervals, on average `per_s` times a second, until the virtual time `end`."""
+
         def happen() -> None:
             if self.time.now < end:
                 act()
@@ -166,7 +170,10 @@ class World:
         self.time.after(self._chance.expovariate(per_s), happen)
 
     def _quieten(self) -> None:
-        """End all faults; the cluster must then be in order by itself, work, and be in order again."""
+        """End all faults.
+
+        The cluster must then recover by itself, accept new writes, and be in order again after them.
+        """
         self._until("the mishap is over", lambda: not self.mishaps.is_under_way, QUIET_S)
         self.note("", "quiet")
         self.is_quiet = True
@@ -220,6 +227,7 @@ class World:
             self.clients.invite_again(members[0], guests[0])
 
     def _go_on(self, until: float) -> None:
+        """Advance virtual time to `until`, checking the invariants on the way."""
         while self.time.now < until:
             self.time.run(min(until, self.time.now + LOOK_S))
             self._check()
@@ -227,6 +235,7 @@ class World:
     def _until(
         self, what: str, done: Callable[[], bool], within_s: float, why: Callable[[], Sequence[str]] = lambda: ()
     ) -> None:
+        """Advance virtual time until `done()` holds, or raise Broken with the reasons from `why()` after `within_s`."""
         end = self.time.now + within_s
         while not done():
             if self.time.now >= end:
@@ -235,23 +244,24 @@ class World:
             self._check()
 
     def _check(self) -> None:
-        """What must hold at any moment."""
-        found = list(self.watch.broken)
+        """Raise Broken if an invariant was violated or a node has failed."""
+        failures = list(self.watch.broken)
         for node in self.nodes:
-            found += node.failures
+            failures += node.failures
             if node.is_started:
-                found += node.loop.failures
+                failures += node.loop.failures
                 node.check_start()
-        if found:
-            raise Broken("; ".join(found[:4]))
+        if failures:
+            raise Broken("; ".join(failures[:4]))
 
 
 def _child(chance: random.Random) -> random.Random:
+    """Return an independent random generator, so that the draws of one component do not shift those of another."""
     return random.Random(chance.randrange(2**60))
 
 
 class _Lines(logging.Handler):
-    """Log lines of all nodes: part of the history, and errors are findings unless they are known to be none."""
+    """Passes the errors that nodes log to the watch, and adds all log lines to the trace of a traced run."""
 
     def __init__(self, world: World) -> None:
         super().__init__(logging.INFO if world._is_traced else logging.ERROR)
@@ -293,7 +303,7 @@ def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Result:
 
 
 def _told_resolve(world: World) -> Any:
-    """`Database.resolve`, with a note of the writes that the end of a conflict leaves out."""
+    """Return a replacement for `Database.resolve` that records which writes the resolution discards."""
     plain = Database.resolve
 
     def resolve(self: Database, id: str, body: bytes | None, versions: Sequence[str]) -> Any:

@@ -29,12 +29,14 @@ KEYS = {b"key-%d" % number: b"value-%d" % number for number in range(100)}
 
 
 async def outcome_of(begin: Callable[[Outcome[Any]], object]) -> Any:
-    """What a call of the host gives to its callback."""
+    """Call `begin` with a callback, and return the result that the callback receives."""
     begin(done := Outcome())
     return await done.next()
 
 
 class Node(cluster_of_nodes.Node):
+    """A server in this process that also listens for gRPC, on the same port after each restart."""
+
     rpc_port = 0
     rpc = None
 
@@ -62,23 +64,25 @@ class Node(cluster_of_nodes.Node):
         await asyncio.gather(*puts)
 
     async def get(self, keys: Collection[bytes]) -> dict[bytes, bytes]:
-        """The keys that exist."""
+        """Return the values of those keys that exist."""
         store = self.kv.store
-        found = await asyncio.gather(*(outcome_of(lambda done, key=key: store.get(key, done, 30_000)) for key in keys))
-        return {key: each.value for key, each in zip(keys, found, strict=True) if each.found}
+        results = await asyncio.gather(
+            *(outcome_of(lambda done, key=key: store.get(key, done, 30_000)) for key in keys)
+        )
+        return {key: result.value for key, result in zip(keys, results, strict=True) if result.found}
 
     def replicas(self) -> set[int]:
-        """The shards of which its host has files."""
-        return {each.shard for each in self.kv.hosting().host.status()}
+        """Return the shards of which this node has a replica."""
+        return {status.shard for status in self.kv.hosting().host.status()}
 
     def statuses(self) -> list[ShardStatus]:
         return self.kv.hosting().host.status()
 
     def problems(self) -> dict[str, str]:
-        return {each.key: str(each) for each in self.server.problems()}
+        return {problem.key: str(problem) for problem in self.server.problems()}
 
     async def ask(self, method: str, path: str, body: Any = None) -> Any:
-        """The JSON or the text of a response. Raises: Refused."""
+        """Send an HTTP request, and return the JSON or the text of the response. An error status raises Refused."""
         request = urllib.request.Request(self.server.url + path, body and json.dumps(body).encode(), method=method)
 
         def send() -> Any:
@@ -93,7 +97,7 @@ class Node(cluster_of_nodes.Node):
         return await asyncio.to_thread(send)
 
     async def operate(self, action: str, **body: Any) -> dict[str, Any]:
-        """The result of an operation on shards. Raises: Refused."""
+        """Start an operation on shards, wait for it, and return its result. A failed one raises Refused."""
         id = (await self.ask("POST", f"/admin/shards/{action}", {"LocalSettings": None, **body}))["OperationId"]
         await until(lambda: self.server.operations.state(id)["Status"] != "InProgress")
         state = self.server.operations.state(id)
@@ -120,22 +124,24 @@ class Cluster(cluster_of_nodes.Cluster):
         return node
 
     async def join(self, seed: Node, **settings: Any) -> Node:
+        """Start a node with `seed` as its seed, and wait until it is ready and votes."""
         node = await self.add(seed_nodes=(seed.listener.address.host_and_port,), **settings)
         await until(lambda: all(service.is_ready() for service in node.server.services))
         await until(lambda: node.state.driver.node_id in seed.state.driver.membership.voters)
         return node
 
     async def of(self, count: int) -> list[Node]:
+        """Start a cluster of `count` nodes, and return them."""
         first = await self.add()
         return [first, *[await self.join(first) for _ in range(count - 1)]]
 
 
 async def settled(node: Node) -> None:
-    """Until the plan is for the present nodes, and every shard is where it says."""
+    """Wait until the placement plan covers exactly the nodes that stay, and every shard is where the plan says."""
     table = node.kv.table
 
     def is_settled() -> bool:
-        staying = {id for id, each in table.nodes.items() if each["state"] != "lost" and not each["leaving"]}
+        staying = {id for id, entry in table.nodes.items() if entry["state"] != "lost" and not entry["leaving"]}
         return {id for id, _ in table.plan["nodes"]} == staying and not table.misplaced()
 
     await node.state.driver.read_barrier()
@@ -143,6 +149,8 @@ async def settled(node: Node) -> None:
 
 
 def run(directory: Path, steps: Callable[[Cluster], Awaitable[None]], **settings: Any) -> None:
+    """Run the coroutine function `steps` with an empty cluster, and stop all of its nodes afterwards."""
+
     async def main() -> None:
         cluster = Cluster(directory, SETTINGS | settings)
         try:

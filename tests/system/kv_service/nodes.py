@@ -1,4 +1,4 @@
-"""Server processes with the key-value service, which find each other by their seeds.
+"""Runs server processes with the key-value service, which find each other through their seed nodes.
 
 Nodes reach each other through relays in this process, so a cut needs no rights. Clients reach the nodes directly.
 """
@@ -32,11 +32,14 @@ CALLERS = 32
 
 
 class KeyValueScenario(Scenario):
-    """Node n is called `node<n>`, and has the first nodes, so many `founders`, as its seeds."""
+    """A scenario in which node n is called `node<n>`, and the first `founders` nodes are everybody's seeds.
+
+    With `has_relays`, adding a pair of node numbers to `cuts` cuts that direction between them.
+    """
 
     def __init__(self, name: str, quiet: bool = False, founders: int = 3, has_relays: bool = False) -> None:
         super().__init__(name, quiet)
-        self.words: dict[int, tuple[str, ...]] = {}  # further settings by node; 0: for all
+        self.words: dict[int, tuple[str, ...]] = {}  # further options by node; those of the key 0 go to all nodes
         self._relays = Relays()
         self.cuts = self._relays.cuts  # to be changed in place
         self._founders = range(1, founders + 1)
@@ -64,8 +67,10 @@ class KeyValueScenario(Scenario):
         self.start(*nodes)
 
         def is_formed() -> bool:
-            found = [self.shards(node)["Nodes"] for node in self.running]
-            known = all(sum(each["State"] == "alive" for each in some) == len(found) for some in found)
+            node_lists = [self.shards(node)["Nodes"] for node in self.running]
+            known = all(
+                sum(entry["State"] == "alive" for entry in entries) == len(node_lists) for entries in node_lists
+            )
             return known and all(self.status(node, "/health/quick") == 200 for node in self.running)
 
         return self.wait(f"nodes {self.running} form a cluster", is_formed, 60)
@@ -79,8 +84,8 @@ class KeyValueScenario(Scenario):
         self.loop.close()
 
     async def _close(self) -> None:
-        for each in (*self._channels.values(), self._relays):
-            each.close()
+        for connection in (*self._channels.values(), self._relays):
+            connection.close()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()
@@ -121,11 +126,11 @@ class KeyValueScenario(Scenario):
         return self._channels.setdefault(node, Channel(Address("http", f"127.0.0.{node}", self._rpc_port)))
 
     def call(self, node: int, method: Method[Any, Any], request: Any, timeout_s: float = 30) -> Any:
-        """Raises: RpcError."""
+        """Make one gRPC call to a node and return its response, or raise RpcError."""
         return self.run(self.channel(node).call(method, request, timeout_s))
 
     def call_all(self, nodes: Collection[int], method: Method[Any, Any], requests: list[Any]) -> list[Any]:
-        """The responses, from these nodes in turn. Raises: RpcError."""
+        """Send the requests concurrently, to these nodes in turn. Return the responses in order, or raise RpcError."""
         responses, waiting, order = [None] * len(requests), iter(enumerate(requests)), list(nodes)
 
         async def caller() -> None:
@@ -142,12 +147,14 @@ class KeyValueScenario(Scenario):
         self.call_all(nodes, methods.PUT, [PutRequest(key, value) for key, value in values.items()])
 
     def get_all(self, nodes: Collection[int], keys: Collection[bytes]) -> dict[bytes, bytes]:
-        """The keys that exist."""
-        found = self.call_all(nodes, methods.GET, list(map(GetRequest, keys)))
-        return {key: each.value for key, each in zip(keys, found, strict=True) if each.version is not None}
+        """Return the values of those keys that exist."""
+        responses = self.call_all(nodes, methods.GET, list(map(GetRequest, keys)))
+        return {
+            key: response.value for key, response in zip(keys, responses, strict=True) if response.version is not None
+        }
 
     def watch_cluster(self, node: int) -> list[ClusterView]:
-        """A list that grows by each view which the node sends."""
+        """Watch the cluster through a node, and return a list to which each view that it sends is appended."""
         views: list[ClusterView] = []
 
         async def follow() -> None:
@@ -160,7 +167,7 @@ class KeyValueScenario(Scenario):
         return views
 
     async def send(self, node: int, request: Request, timeout_s: float) -> Reply | None:
-        """One try of the clients whose histories are checked."""
+        """Send one attempt of a request for the clients whose histories are checked."""
         return await send(self.channel(node), request, timeout_s)
 
     # ---- the relays
@@ -171,7 +178,7 @@ class KeyValueScenario(Scenario):
 
 @contextlib.contextmanager
 def working(scenario: KeyValueScenario, nodes: Collection[int], seed: int, pause_s: float = 0.01) -> Iterator[Clients]:
-    """Six clients that call these nodes during the block."""
+    """Run six clients against these nodes during the block, and yield the object that has their history."""
     chance = random.Random(seed)
     clients = Clients(
         lambda request: scenario.send(chance.choice(list(nodes)), request, 1.5), time.monotonic, chance, 12
@@ -181,5 +188,5 @@ def working(scenario: KeyValueScenario, nodes: Collection[int], seed: int, pause
         yield clients
     finally:
         clients.is_stopping = True
-        for each in running:
-            each.result()
+        for future in running:
+            future.result()

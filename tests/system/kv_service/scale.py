@@ -31,6 +31,7 @@ class Rates(NamedTuple):
 
 
 def measure(nodes: int, shards: int) -> Rates:
+    """Simulate a cluster with every shard in use, and return its message rates when idle and under load."""
     with made(nodes, Plan(nodes, nodes, shards)) as world, contextlib.closing(world):
         world.watch.look = lambda node: None  # it compares whole states, which takes long with so many shards
         world.set_up()
@@ -57,6 +58,8 @@ def measure(nodes: int, shards: int) -> Rates:
 
 
 def _rates(world: World) -> list[float]:
+    """Advance the simulation by MEASURE_S, and return the frames and the gossip messages per node and second."""
+
     def sent() -> tuple[int, int]:
         frames = sum(node.host.counters()["frames_sent"] for node in world.nodes)
         return frames, sum(node.server.state.gossip.sent for node in world.nodes)
@@ -67,19 +70,22 @@ def _rates(world: World) -> list[float]:
 
 
 def is_flat(small: Rates, large: Rates) -> bool:
-    """In a larger cluster more calls are forwarded, up to all of them, and fewer share a frame."""
+    """Return whether the rates stay nearly the same in the larger cluster.
+
+    Some growth is allowed, because there more calls are forwarded, up to all of them, and fewer share a frame.
+    """
     return (
         large.idle_frames < 1 and large.loaded_frames < 1.6 * small.loaded_frames and large.probes < 1.3 * small.probes
     )
 
 
 def main() -> int:
-    found = []
+    rates_by_size = []
     print(f"| nodes | frames a second, idle | with {PUTS_PER_S} puts a second at each node | probes |\n|{' --- |' * 4}")
     for nodes in (10, 50):
-        found.append(measure(nodes, 1_024))
-        print(f"| {nodes} |", *(f"{rate:.1f} |" for rate in found[-1]), flush=True)
-    return int(not is_flat(*found))
+        rates_by_size.append(measure(nodes, 1_024))
+        print(f"| {nodes} |", *(f"{rate:.1f} |" for rate in rates_by_size[-1]), flush=True)
+    return int(not is_flat(*rates_by_size))
 
 
 if __name__ == "__main__":

@@ -52,6 +52,7 @@ class _Storage(storage.Storage):
         self._copied: dict[Path, dict[str, MemoryDisk]] = {}
 
     def open(self, folder: Path) -> MemoryDisk:
+        """Return the disk for a folder of shards, with the content that an earlier process has left there."""
         disk, earlier = _Disk(self.threads.loop, self.delay), self.shard_disks.get(folder.name)
         if earlier is not None and folder.exists():
             left = earlier.crash(ALL_BATCHES)
@@ -62,6 +63,7 @@ class _Storage(storage.Storage):
         return disk
 
     def _images(self) -> dict[str, MemoryDisk]:
+        """Return each shard disk as a crash leaves it, with up to three of its unsynced batches."""
         return {name: disk.crash(self._chance.choice((0, 0, 1, 3))) for name, disk in self.shard_disks.items()}
 
     def crash(self, under_way: Any, lost_power: bool) -> None:
@@ -69,9 +71,9 @@ class _Storage(storage.Storage):
         self.shard_disks = self._images()
 
     def copy(self) -> storage.Copy:
-        made = super().copy()
-        self._copied[made.folder] = self._images()
-        return made
+        files_copy = super().copy()
+        self._copied[files_copy.folder] = self._images()
+        return files_copy
 
     def put_back(self, copy: storage.Copy, kind: str) -> None:
         self.shard_disks = self._copied.pop(copy.folder)
@@ -79,6 +81,8 @@ class _Storage(storage.Storage):
 
 
 class KeyValueNode(Node):
+    """A simulated node with the key-value service turned on. Clients call it through `take`, without gRPC."""
+
     def __init__(self, name: str, *arguments: Any, **settings: Any) -> None:
         with mock.patch("tests.robustness.simulation.node.Storage", _Storage):
             super().__init__(name, *arguments)
@@ -98,7 +102,10 @@ class KeyValueNode(Node):
         return self.server.kv.hosting().host
 
     def take(self, request: Request, timeout_ms: float, reply: Any, stale: bool = False) -> None:
-        """A client's call arrives, as the handlers of gRPC pass it on."""
+        """Perform a client's request as the gRPC handlers would.
+
+        `reply` gets a Reply, or None if the outcome is unknown.
+        """
         if not self.serves:
             reply(None)
             return
@@ -130,7 +137,10 @@ class _Disks:
 
 @contextmanager
 def simulated_shards(chance: random.Random) -> Iterator[None]:
-    """In half of the runs the logs are short, so that replicas which were away need snapshots."""
+    """Put the shards on simulated disks during the block.
+
+    In half of the runs the Raft logs are short, so that replicas which were away need snapshots.
+    """
     options = {"log_size_bytes": 2_000, "log_entries_min": 4} if chance.random() < 0.5 else {}
     with (
         storage.simulated_engine(),

@@ -1,4 +1,4 @@
-"""Histories of the key-value service in virtual time: `ci/soak shards [MINUTES] [--seed N]`.
+"""Runs the simulation of the key-value service with one seed after another: `ci/soak shards [MINUTES] [--seed N]`.
 
 One process for each processor runs new seeds until the time is over. `--seed N` prints one history line by line.
 """

@@ -1,4 +1,6 @@
-"""The key-value service on whole nodes in virtual time: clients use it under faults, then it rests and is judged.
+"""Simulates the key-value service on real servers in virtual time, and checks that it is linearizable.
+
+Clients work while faults strike. Then all faults end, the cluster must recover, and the clients' history is checked.
 
 The nodes form their cluster by seeds. Faults are those of `tests/robustness/simulation`; beside them nodes join and
 leave, shards are transferred, and snapshots taken, which count as reads. A seed is a history: two runs of it have the
@@ -39,12 +41,14 @@ from tests.system.kv_service.simulated_node import KeyValueNode, simulated_shard
 
 @dataclass(frozen=True)
 class Plan:
+    """The parameters of one run, which `draw` chooses at random. `armed` lists the kinds of faults that may strike."""
+
     machines: int
-    nodes: int  # at the begin
+    nodes: int  # how many machines are in the cluster at first; the others are spares
     shards: int
     factor: int = 3
     armed: tuple[str, ...] = ()
-    acts: tuple[str, ...] = ()  # of operators
+    acts: tuple[str, ...] = ()  # the kinds of administrative operations
     active_s: float = 0.0
     faults_per_s: float = 1.0
 
@@ -54,7 +58,8 @@ class Plan:
         armed = tuple(kind for kind in (*FAULTS, "sleep", "sleep") if chance.random() < 0.3) or ("pause", "partition")
         acts = tuple(act for act in ("resize", "transfer", "snapshot") if chance.random() < 0.6)
         if "old copy" in armed:
-            armed += ("old copy",) * (1 + len(armed) // 3)  # it takes two strikes
+            # One strike makes the copy and another restores it, so this kind must be drawn more often.
+            armed += ("old copy",) * (1 + len(armed) // 3)
         factor = 3 if "old copy" in armed else chance.choice((1, 2, 3, 3, 3, 5))
         nodes, shards = chance.choice((3, machines)), chance.choice((1, 4, 16))
         return cls(
@@ -68,7 +73,10 @@ class _Faults(Faults):
         self._kinds["sleep"] = self._sleep
 
     def _sleep(self, node: KeyValueNode) -> None:
-        """A node stands still while others may take its leads. It wakes to reads, before it hears from anybody."""
+        """Pause and isolate a node, so that others may take over its shards.
+
+        It gets reads before it hears from them.
+        """
         free, resume = self._split({node.name}), self._pause(node)
 
         def wake() -> None:
@@ -91,7 +99,8 @@ class World(world.World):
         self._is_traced, self._hash, self._directory = is_traced, hashlib.blake2b(digest_size=16), directory
         self.network = Network(self.time, world._child(chance), lambda text: self.note("", text))
         self.watch = Watch(lambda: self.time.now)
-        self._epochs: dict[str, tuple[int, int]] = {}  # of each node: its raft id and the epoch of its view
+        # by node: (number of starts, Raft id), and the last epoch of its view
+        self._epochs: dict[str, tuple[int, int]] = {}
         self.is_quiet = False
         self.nodes = [
             KeyValueNode(
@@ -109,10 +118,11 @@ class World(world.World):
         self._leaves_until = 0.0
 
     def members(self) -> list[KeyValueNode]:
-        """Those that run. A spare node is a cluster by itself, which no client knows."""
+        """Return the running nodes of the cluster. A spare node is a cluster by itself, which no client knows."""
         return [node for node in self.nodes if node.is_up and node.server.state.topology_id == self.cluster]
 
     def _look(self, node: KeyValueNode) -> None:
+        """Check the shared invariants, and that the epoch of a node's view never falls while it runs."""
         self.watch.look(node)
         if node.serves:
             seen = (node.starts, node.server.state.driver.node_id), node.server.kv.table.epoch
@@ -123,6 +133,11 @@ class World(world.World):
     # ---- clients and operators
 
     async def _send(self, request: Request, node: KeyValueNode | None = None, stale: bool = False) -> Reply | None:
+        """Send a request with simulated delays, and return the reply, or None if none comes in time.
+
+        A request to a given `node` has a long timeout. Otherwise a random member gets it, with a short timeout, and
+        the reply is sometimes lost.
+        """
         timeout_s = 10.0 if node else self._chance.choice((0.1, 0.5, 2.0))
         if not (node.is_started if node else self.members()):
             return None
@@ -156,32 +171,42 @@ class World(world.World):
             node.run(act, self._try(act, node))
 
     async def _try(self, act: str, node: KeyValueNode) -> None:
+        """Run the method `_resize`, `_transfer` or `_snapshot` on a node, ignoring a refusal."""
         self.note(node.name, f"is asked to {act}")
         with contextlib.suppress(PynoriError):
             if node.serves and await getattr(self, f"_{act}")(node.server) is not False:
                 self.users.counts[act] += act != "snapshot"
 
     async def _resize(self, server: Any) -> bool:
-        """A spare node joins, or one leaves. Three stay, since with fewer an old copy may take a write with it."""
+        """Add a spare node or remove a node, and return whether that was done.
+
+        Three nodes always stay, since with fewer an old copy may take a write with it.
+        """
         await server.state.driver.read_barrier()
         nodes = list(server.kv.table.nodes.values())
-        if len(nodes) > 3 and not any(each["leaving"] for each in nodes) and self.time.now > self._leaves_until:
+        if (
+            len(nodes) > 3
+            and not any(candidate["leaving"] for candidate in nodes)
+            and self.time.now > self._leaves_until
+        ):
             self._leaves_until = self.time.now + 6  # by then the proposal is applied, or given up
             await server.nodes.remove(self._chance.choice(nodes)["tag"])
             return True
-        spare = [each for each in self.nodes if each.is_up and each not in self.members()]
+        spare = [candidate for candidate in self.nodes if candidate.is_up and candidate not in self.members()]
         return bool(spare) and bool(await server.nodes.add(self._chance.choice(spare).url))
 
     async def _transfer(self, server: Any) -> None:
         shard = self._chance.choice(server.kv.view().shards)
-        nodes = [each.id for each in server.kv.view().nodes]
+        nodes = [target.id for target in server.kv.view().nodes]
         chosen = self._chance.sample(nodes, min(len(nodes), self._chance.choice((1, self.plan.factor))))
-        await server.kv.transfer_shard(ShardInfo(shard.id, [ShardReplica(each, each == chosen[0]) for each in chosen]))
+        await server.kv.transfer_shard(
+            ShardInfo(shard.id, [ShardReplica(target, target == chosen[0]) for target in chosen])
+        )
 
     async def _snapshot(self, server: Any) -> None:
         begin, folder = self.time.now, Path(tempfile.mkdtemp(dir=self._directory))
-        made = await server.kv.snapshots.take(Folder(folder), None, None)
-        self.users.note_snapshot(begin, contents_of(Path(made.address)))
+        snapshot = await server.kv.snapshots.take(Folder(folder), None, None)
+        self.users.note_snapshot(begin, contents_of(Path(snapshot.address)))
 
     # ---- the run
 
@@ -191,8 +216,8 @@ class World(world.World):
             self.set_up()
             self._work()
             self._quieten()
-            if found := violations(self.users.history):
-                raise Broken(f"not linearizable: {'; '.join(found[:3])}")
+            if messages := violations(self.users.history):
+                raise Broken(f"not linearizable: {'; '.join(messages[:3])}")
         except (Broken, Stuck) as error:
             result.failure = f"{type(error).__name__}: {error}"
             for text in violations(self.users.history)[:1] if "not linearizable" not in result.failure else ():
@@ -223,13 +248,18 @@ class World(world.World):
         self.note("", f"work begins: {self.plan}")
         end = self.time.now + self.plan.active_s
         self._working = [self.start(self.users.work(0.08)) for _ in range(5)]
-        self._again(2.0, end, lambda: self.read_all(self._chance.choice(self.nodes)))  # they wait for no write
+        # Unlike the clients' reads, these are never held up behind a write.
+        self._again(2.0, end, lambda: self.read_all(self._chance.choice(self.nodes)))
         self._again(self.plan.faults_per_s, end, self.faults.strike)
         if self.plan.acts:
             self._again(0.7, end, self._operate)
         self._go_on(end)
 
     def _quieten(self) -> None:
+        """End all faults and wait for recovery.
+
+        Then every member must serve every key, and its own replica must agree.
+        """
         self.note("", "quiet")
         self.is_quiet = self.users.is_stopping = True
         self.faults.mend_all()
@@ -258,6 +288,7 @@ class World(world.World):
         return [task.result() for task in tasks]
 
     def _not_well(self) -> Iterator[str]:
+        """Yield the reasons why the cluster has not recovered yet."""
         members = self.members()
         if down := [node.name for node in self.nodes if not node.is_up or (node in members and not node.serves)]:
             yield f"{down} do not serve"
@@ -282,16 +313,16 @@ class World(world.World):
 
 @contextlib.contextmanager
 def made(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Iterator[World]:
-    """A world that has not begun. Errors that its nodes log are findings."""
+    """Yield a world that has not started yet. Unexpected errors that its nodes log fail the run."""
     directory = Path(tempfile.mkdtemp(prefix="pynori-shards-", dir="/dev/shm" if Path("/dev/shm").is_dir() else None))
     logger = logging.getLogger("pynori")
     level = logger.level
     with simulated_shards(random.Random(-seed)):
-        found = World(seed, directory, plan, is_traced)
-        logger.addHandler(lines := world._Lines(found))
+        simulation = World(seed, directory, plan, is_traced)
+        logger.addHandler(lines := world._Lines(simulation))
         logger.setLevel(logging.INFO if is_traced else logging.ERROR)
         try:
-            yield found
+            yield simulation
         finally:
             logger.removeHandler(lines)
             logger.setLevel(level)
@@ -300,5 +331,5 @@ def made(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Iterat
 
 def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> world.Result:
     """The history of a seed."""
-    with made(seed, plan, is_traced) as found:
-        return found.run()
+    with made(seed, plan, is_traced) as simulation:
+        return simulation.run()

@@ -31,23 +31,29 @@ This page is generated from the server's metrics (`python -m tests.system.monito
 
 
 async def families(folder):
+    """Return all metric families: those of a started server, and those of the memory budget and of system pressure."""
     settings = {"data_dir": folder / "data", "rpc_addr": "tcp://127.0.0.1:0"}
     async with secured_server(Certificates(folder), **settings) as node:
         with closing(await listen_for_rpc(node.listener, Address.parse(settings["rpc_addr"], "tcp"))):
-            found = list(node.server.metrics.collect())
+            server_families = list(node.server.metrics.collect())
     memory = MemoryBudget.__new__(MemoryBudget)  # without setting the budget of this process
     memory._size_bytes = 0
-    signs = (each for each in vars(pressure).values() if isinstance(each, pressure.Sign))
-    return [*found, *memory.families(), *(GaugeMetricFamily(f"pynori_{each.metric}", each.sentence) for each in signs)]
+    signs = (sign for sign in vars(pressure).values() if isinstance(sign, pressure.Sign))
+    return [
+        *server_families,
+        *memory.families(),
+        *(GaugeMetricFamily(f"pynori_{sign.metric}", sign.sentence) for sign in signs),
+    ]
 
 
 def page():
+    """Return the text of the page, with one table row for each metric."""
     with tempfile.TemporaryDirectory() as folder:
-        found = asyncio.run(families(Path(folder)))
+        all_families = asyncio.run(families(Path(folder)))
     rows = [
-        f"| `{each.name}{'_total' if each.type == 'counter' else ''}` | {each.type} | "
-        f"{', '.join(f'`{label}`' for label in each._labelnames)} | {each.documentation} |\n"
-        for each in found
+        f"| `{family.name}{'_total' if family.type == 'counter' else ''}` | {family.type} | "
+        f"{', '.join(f'`{label}`' for label in family._labelnames)} | {family.documentation} |\n"
+        for family in all_families
     ]
     return HEAD + "".join(sorted(rows))
 

@@ -20,7 +20,7 @@ HERE = Path(__file__).resolve().parent
 
 
 def why_not() -> str:
-    """Why the Node client cannot be used here; "" when it can."""
+    """Return the reason why the Node client cannot be used here, or "" if it can."""
     folder = os.environ.get("PYNORI_NODE_MODULES", "")
     if shutil.which("node") is None:
         return "node is not installed"
@@ -30,7 +30,7 @@ def why_not() -> str:
 
 
 class Client:
-    """One store in the process that a command starts."""
+    """Drives a document store in another process, which reads one JSON command per line and responds to each."""
 
     def __init__(self, command: list[str | Path], urls: list[str], database: str) -> None:
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
@@ -58,7 +58,7 @@ class Client:
 
 
 def node_client(urls: list[str], database: str) -> Client:
-    """Raises: RuntimeError where the client cannot be used, with the reason."""
+    """Start the Node client, or raise RuntimeError with the reason why it cannot be used."""
     if reason := why_not():
         raise RuntimeError(f"this needs the official Node client: {reason}")
     return Client(["node", HERE / "client.cjs"], urls, database)

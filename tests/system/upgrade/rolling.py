@@ -61,7 +61,9 @@ class MixedScenario(KeyValueScenario):
 
 
 class Load:
-    """Clients with their usual failover, and without retries of their own."""
+    """Threads that keep saving, querying, reading and subscribing, with the clients' own failover and no other
+    retries.
+    """
 
     def __init__(self, scenario: MixedScenario) -> None:
         self.written: list[str] = []
@@ -75,9 +77,9 @@ class Load:
         # Threads that share a store may be sent to a dead node twice in a row, and fail: see docs/clients.md.
         self._saving_store, self._querying_store = self._open_store(), self._open_store()
         calls = (self._save, self._query, self._put, self._get, self._put_key, self._subscribe)
-        self._threads = [threading.Thread(target=self._repeat, args=(each,)) for each in calls]
-        for each in self._threads:
-            each.start()
+        self._threads = [threading.Thread(target=self._repeat, args=(worker,)) for worker in calls]
+        for worker in self._threads:
+            worker.start()
 
     def _open_store(self) -> DocumentStore:
         store = DocumentStore([self._scenario.url(node) for node in NODES], DB)
@@ -114,7 +116,7 @@ class Load:
         assert self._db.get("orders/first") is not None
 
     def _put_key(self, number: int) -> None:
-        """A node that is down refuses the call, and one of the others must take it."""
+        """Put a key, trying the nodes in turn. A node that is down refuses the call, and another must take it."""
         request = PutRequest(b"key-%d" % number, b"%d" % number)
         for node in itertools.islice(itertools.cycle(NODES), number % len(NODES), 12):
             with contextlib.suppress(RpcError):
@@ -135,6 +137,7 @@ class Load:
         return set(self.written) - self.delivered
 
     def go_on(self, scenario: Scenario) -> None:
+        """Wait until each kind of request has succeeded more than 30 further times."""
         before = self.counts.copy()
         scenario.wait(
             "all clients are served",
@@ -144,11 +147,12 @@ class Load:
 
     def stop(self) -> None:
         self._stop.set()
-        for each in self._threads:
-            each.join()
+        for thread in self._threads:
+            thread.join()
 
 
 def prepare(scenario: MixedScenario) -> None:
+    """Start a cluster of the old release, with three databases, an index, an ETL task and a subscription."""
     scenario.start(*NODES)
     scenario.expect("the nodes run an older version", False, any(map(scenario.is_new, NODES)))
     scenario.expect("they form a cluster", True, scenario.form())
@@ -174,6 +178,9 @@ def prepare(scenario: MixedScenario) -> None:
 
 
 def upgrade_all(scenario: MixedScenario, load: Load) -> None:
+    """Drain, upgrade and undrain each node in turn, and check after each that the mixed cluster can still be
+    changed.
+    """
     load.go_on(scenario)
     index = 0
     for node in NODES:
@@ -185,9 +192,9 @@ def upgrade_all(scenario: MixedScenario, load: Load) -> None:
         scenario.wait(f"node {node} is ready", lambda node=node: scenario.status(node, "/readyz") == 200, WAIT_S)
         scenario.wait("it is a member again", lambda node=node: len(scenario.group(node, DB)["Member"]) == 3, WAIT_S)
         load.go_on(scenario)
-        for each in NODES:
-            changed = scenario.ask(each, "PUT", f"{PATH}/cmpxchg?key=step&index={index}", {"Object": node})
-            scenario.expect(f"node {each} changes a compare-exchange value", True, changed["Successful"])
+        for asked_node in NODES:
+            changed = scenario.ask(asked_node, "PUT", f"{PATH}/cmpxchg?key=step&index={index}", {"Object": node})
+            scenario.expect(f"node {asked_node} changes a compare-exchange value", True, changed["Successful"])
             index = changed["Index"]
         remove_and_add(scenario, node, NODES[-1] if node == NODES[0] else NODES[0])
 
@@ -209,12 +216,13 @@ def remove_and_add(scenario: MixedScenario, asked: int, holder: int) -> None:
 
 
 def check(scenario: MixedScenario, load: Load) -> None:
+    """Check that no request has failed, and that every write is on every node and has been delivered."""
     scenario.expect(f"failed requests, beside {dict(load.counts)}", [], load.failures)
     scenario.expect("the nodes run this version", True, all(map(scenario.is_new, NODES)))
 
     def lacks(node: int, db: str = DB) -> set[str]:
-        found = scenario.ask(node, "GET", f"/databases/{db}/docs?startsWith=orders/&pageSize=1000000")["Results"]
-        return set(load.written) - {each["@metadata"]["@id"] for each in found}
+        documents = scenario.ask(node, "GET", f"/databases/{db}/docs?startsWith=orders/&pageSize=1000000")["Results"]
+        return set(load.written) - {document["@metadata"]["@id"] for document in documents}
 
     for node in NODES:
         scenario.wait(f"node {node} has all {len(load.written)} writes", lambda node=node: not lacks(node), WAIT_S)
