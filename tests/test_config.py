@@ -34,9 +34,9 @@ def test_table_and_settings_agree() -> None:
 
 
 def test_times_of_databases_may_be_without_limit() -> None:
-    """A settings file that says -1 or 0 starts the server."""
-    found = settings("--Databases.QueryTimeoutInSec=-1", "--Databases.MaxIdleTimeInSec=0")
-    assert found.query_timeout_seconds == found.database_idle_seconds == 2**31 - 1
+    """The values -1 and 0 are accepted, and mean no limit."""
+    parsed = settings("--Databases.QueryTimeoutInSec=-1", "--Databases.MaxIdleTimeInSec=0")
+    assert parsed.query_timeout_seconds == parsed.database_idle_seconds == 2**31 - 1
 
 
 SOURCES = {
@@ -98,7 +98,7 @@ def test_precedence(strongest: str, tmp_path: Path) -> None:
     ],
 )
 def test_spellings_of_the_command_line(arguments: list[str], field: str, value: object) -> None:
-    """All parents' spellings mean the same, in any case; the last one of several counts."""
+    """The spellings of RavenDB, NoriKV and Pynori are all accepted, case-insensitively. The last of several wins."""
     assert getattr(settings(*arguments), field) == value
 
 
@@ -181,9 +181,9 @@ def test_files_nested_or_flat_json_or_toml(tmp_path: Path) -> None:
     files.append(tmp_path / "pynori.toml")
     files[-1].write_text('ServerUrl = "http://127.0.0.1:1"\nRunInMemory = true\n[Setup]\nMode = "None"\n')
     for file in files:
-        found = settings("--config-path", str(file))
-        assert (found.server_url, found.run_in_memory) == ("http://127.0.0.1:1", True), file
-        assert settings(env={"PYNORI_SETTINGS": str(file)}) == found
+        parsed = settings("--config-path", str(file))
+        assert (parsed.server_url, parsed.run_in_memory) == ("http://127.0.0.1:1", True), file
+        assert settings(env={"PYNORI_SETTINGS": str(file)}) == parsed
 
 
 @pytest.mark.parametrize(

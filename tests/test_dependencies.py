@@ -20,7 +20,8 @@ PACKAGES = {
     "confluent_kafka": "confluent-kafka", "pytest_benchmark": "pytest-benchmark", "bson": "pymongo",
     "yaml": "pyyaml",
 }  # fmt: skip
-# Whoever uses the fixtures, a backend for a framework, or these libraries' types has them.
+# These need no requirement: only users who already have them use the fixtures, framework backends and types that import
+# them.
 OF_USERS = {"pytest", "ravendb", "asgiref", "django", "langchain_core", "pandas", "pydantic_core"}
 STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
 

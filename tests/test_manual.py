@@ -1,4 +1,4 @@
-"""The pages lead somewhere: links to files and headings, and the places that EXTENDING.md names."""
+"""Checks the manual's links, its index, its search terms, and the files and names that EXTENDING.md mentions."""
 
 import re
 import subprocess
@@ -24,7 +24,7 @@ SEARCHED = {
 
 
 def anchors(text: str) -> set[str]:
-    """What links may name behind #: the headings in lower case, with dashes for blanks."""
+    """Return the anchors of a page: its headings in lower case, without punctuation and with dashes for spaces."""
     headings = re.findall(r"^#+ (.+)$", text, re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 

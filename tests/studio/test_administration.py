@@ -1,4 +1,4 @@
-"""The Studio's pages for tasks and operations, by mouse, before one server process."""
+"""Drives the Studio's pages for tasks, settings and server operations in a browser, against one server process."""
 
 import re
 import sqlite3
@@ -24,6 +24,8 @@ MARKUP = "<b>Tom & Jerry</b>"
 
 
 class OneNode(Scenario):
+    """A scenario whose node runs the key-value service, and counts queries of 100 ms as slow."""
+
     def serve_command(self, node: int) -> list[str]:
         key_value = ("--rpc-addr", f"127.0.0.1:{free_port()}", "--total-shards", "16")
         return [*super().serve_command(node), "--slow-query-ms", "100", *key_value]
@@ -39,7 +41,7 @@ def scenario() -> Iterator[Scenario]:
 
 @pytest.fixture
 def database(scenario: Scenario, request: pytest.FixtureRequest) -> str:
-    """Three users with an address, and one without."""
+    """Create a database with three users that have an address and one that has none, and return its name."""
     name = request.node.name.removeprefix("test_")
     scenario.create(1, name)
     for number, city in enumerate(("Oslo", "Oslo", MARKUP, None), 1):
@@ -172,7 +174,7 @@ def test_tasks(page: Page, scenario: Scenario, database: str, tmp_path: Path) ->
 
 
 def test_other_etl(page: Page, scenario: Scenario, database: str, tmp_path: Path, dead_url: str, kafka: str) -> None:  # noqa: F811
-    """Each other type tests its connection. Its example script passes its test, and can be saved."""
+    """The other types of ETL can test their connection, and their example scripts can be tested and saved."""
     visit(page, scenario.url(1), "databases/tasks", database=database)
     for kind, string in {
         "ETL to a database": {"URLs": dead_url, "Database": "copy"},

@@ -1,4 +1,4 @@
-"""A cluster of three, run from one Studio: behind a proxy, by keyboard, and in few clicks."""
+"""Administers a cluster of three from the Studio of one node: behind a proxy, by keyboard, and in few clicks."""
 
 import http.client
 import re
@@ -23,6 +23,7 @@ TAB_STOPS_MAX = 150
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Scenario]:
+    """Yield a cluster of nodes 1 to 3, with a running node 4 that has not joined."""
     running = Nodes("studio-cluster", quiet=True)
     try:
         running.start(1, 2, 3, 4)
@@ -34,7 +35,7 @@ def cluster() -> Iterator[Scenario]:
 
 @pytest.fixture
 def database(cluster: Scenario, request: pytest.FixtureRequest) -> Iterator[str]:
-    """On A and B, with one document."""
+    """Yield the name of a database on nodes A and B that has one document."""
     name = request.node.name.removeprefix("test_")[:20]
     cluster.create(1, name, members=["A", "B"])
     cluster.put(1, name, "users/1", {"Name": "Ada"})
@@ -55,7 +56,7 @@ def outsider(cluster: Scenario) -> Iterator[str]:
 
 @pytest.fixture
 def proxy(cluster: Scenario) -> Iterator[str]:
-    """It serves node C below a path, and nothing else."""
+    """Yield the URL of a proxy that serves node C below PREFIX. A request outside PREFIX fails the test."""
 
     class Forwarder(BaseHTTPRequestHandler):
         def forward(self) -> None:
@@ -89,6 +90,7 @@ def run_slow_query(cluster: Scenario, node: int, database: str) -> None:
 
 
 def make_conflict(cluster: Scenario, database: str) -> None:
+    """Put users/1 into conflict by changing it on both nodes while replication is paused."""
     pause = f"/databases/{database}/admin/replication/pause"
     cluster.ask(1, "POST", pause)
     for node in (1, 2):
@@ -148,7 +150,7 @@ def test_behind_a_proxy(page: Page, cluster: Scenario, database: str, proxy: str
 
 
 def test_a_backup_of_a_new_database(cluster: Scenario, tmp_path: Path) -> None:
-    """Its responsible node learns of the database together with the request, and is still opening it."""
+    """A backup can be started on a node that has only just learned of the database and is still opening it."""
     task = {"FullBackupFrequency": "0 0 1 1 *", "MentorNode": "B", "LocalSettings": {"FolderPath": str(tmp_path)}}
     names = [f"New{number}" for number in range(4)]
     for name in names:
@@ -169,7 +171,7 @@ def test_a_backup_of_a_new_database(cluster: Scenario, tmp_path: Path) -> None:
 
 
 class Keyboard:
-    """Reaches each control with Tab, and counts how many it has used."""
+    """Operates a page with Tab and Enter, and counts in `uses` the links and buttons that it has activated."""
 
     def __init__(self, page: Page) -> None:
         self.page = page

@@ -1,6 +1,7 @@
 """An operator resolves conflicts in the Studio: by hand, by a script and by rules.
 
-Stopping and starting both nodes takes long, so one split serves several documents.
+Conflicts are made by writing to each node while the other is down. That takes long, so each such step changes
+several documents.
 """
 
 import json
@@ -43,11 +44,13 @@ def on_both(holds: Callable[[int], object]) -> None:
 
 
 def name(scenario: Scenario, node: int, text: str, *ids: str, **more: object) -> None:
+    """Store documents with these ids and the name `text` on a node. The prefix of an id gives its collection."""
     for id in ids:
         scenario.put(node, TRIAL, id, {"Name": text, **more, "@metadata": {"@collection": id.split("/")[0].title()}})
 
 
 def has_name(scenario: Scenario, id: str, text: str | None) -> None:
+    """Wait until a document has this name on both nodes. None stands for a deleted document."""
     on_both(lambda node: scenario.field(node, TRIAL, id, "Name") == text)
 
 

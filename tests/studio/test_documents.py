@@ -1,4 +1,4 @@
-"""The Studio's tables of documents, their editor and its tabs, in a real browser before a real server process."""
+"""Drives the Studio's document tables, its editor and the editor's tabs in a browser, against a real server."""
 
 import csv
 import json
@@ -40,7 +40,7 @@ IDS = [
 
 
 def test_browsing(page: Page, scenario: Scenario, shop: str, refusals: set[int]) -> None:
-    """From a collection to its last row, its schema, chosen columns, a document and the one that it names."""
+    """A user opens a collection, chooses columns, sees the schema, follows a reference and searches for ids."""
     visit(page, scenario.url(1), "databases/documents", database=shop)
     expect(page.get_by_role("columnheader", name="@content")).to_be_visible()
     check_accessibility(page, "all-documents")
@@ -253,7 +253,7 @@ def test_what_users_wrote(page: Page, scenario: Scenario, db: str) -> None:
 
 
 def test_awkward_ids(page: Page, scenario: Scenario, db: str) -> None:
-    """Each is opened from its row, survives a reload, and is saved. A CSV export has no formula."""
+    """A document with an unusual id can be opened, reloaded and saved. A CSV export contains no formula."""
     put_notes(scenario, db, [(id, {"Text": "=cmd|' /C calc'!A0"}) for id in IDS])
     visit(page, scenario.url(1), "databases/documents", database=db, collection="notes")
     with page.expect_download() as download:

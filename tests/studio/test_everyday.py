@@ -19,7 +19,7 @@ TABS_MAX = 60
 
 
 def prepare(scenario: Scenario, db: str) -> None:
-    """A document with revisions, and an index that is paused and behind."""
+    """Turn revisions on, and store a document after pausing the index that should have it."""
     scenario.ask(1, "POST", f"/databases/{db}/admin/revisions/config", {"Default": {"Disabled": False}})
     index = {"Name": "Names", "Maps": ["map('Notes', note => ({ Name: note.Name }))"]}
     scenario.ask(1, "PUT", f"/databases/{db}/admin/indexes", {"Indexes": [index]})

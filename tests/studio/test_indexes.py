@@ -1,4 +1,4 @@
-"""The Studio's pages of indexes in a real browser, before a real server process."""
+"""Drives the Studio's index pages in a browser, against a real server."""
 
 import json
 

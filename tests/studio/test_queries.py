@@ -1,4 +1,4 @@
-"""The Studio's query page in a real browser, before a real server process."""
+"""Drives the Studio's query page in a browser, against a real server."""
 
 import re
 from typing import Any

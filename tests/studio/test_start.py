@@ -1,4 +1,4 @@
-"""The start page, imports and exports of the Studio in a real browser, before a real server process."""
+"""Drives the Studio's start page, imports and exports in a browser, against a real server."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The frame of the Studio and the places from which it is served."""
+"""Tests the Studio when its server goes away, behind a proxy and for an embedded database, and cross-site requests."""
 
 import json
 import re

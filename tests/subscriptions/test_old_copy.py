@@ -1,4 +1,8 @@
-"""Subscriptions, ETL tasks and indexes miss nothing after their database's folder was put back on a single server."""
+"""Subscriptions, ETL tasks and indexes miss nothing after their database's folder was put back on a single server.
+
+A restored folder has lower etags than the positions that these readers have stored. New writes must get etags above
+those positions, or the readers would skip them.
+"""
 
 import contextlib
 import shutil
@@ -13,6 +17,7 @@ def write(db, numbers):
 
 
 def delivered(db):
+    """Consume the subscription "s" until it has nothing more, and return the ids that it delivered."""
     with pynori.open(db.url) as opened:
         return [item.id for batch in opened.subscribe("s", "Orders", timeout=0) for item in batch.items]
 

@@ -1,4 +1,4 @@
-"""Texts become vectors: by a service beside a real server process, and by a function."""
+"""Tests how texts are turned into vectors, by an HTTP embedding service and by a Python function."""
 
 from __future__ import annotations
 
@@ -25,11 +25,15 @@ NEAREST = "from Notes where vector.search(embedding.text(Text), $text, null, 1)"
 
 
 def letter_counts(texts: list[str]) -> list[list[int]]:
+    """Embed each text as the counts of its 26 letters, which stands in for a model."""
     return [[text.count(letter) for letter in ascii_lowercase] for text in texts]
 
 
 class Service(ThreadingHTTPServer):
-    """Answers as /v1/embeddings does, last text first. It refuses texts of more than `length_max` characters."""
+    """A fake of the API /v1/embeddings, which lists its results in reverse order and records the embedded `texts`.
+
+    It fails the next `outages` requests with 503, and refuses texts of more than `length_max` characters.
+    """
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -59,8 +63,10 @@ class Handler(BaseHTTPRequestHandler):
         if max(map(len, texts)) > self.server.length_max:
             return 400, "too long"
         self.server.texts += texts
-        made = [{"index": n, "embedding": list(map(float, it))} for n, it in enumerate(self.server.embed(texts))]
-        return 200, {"data": made[::-1]}
+        embeddings = [
+            {"index": n, "embedding": list(map(float, vector))} for n, vector in enumerate(self.server.embed(texts))
+        ]
+        return 200, {"data": embeddings[::-1]}
 
 
 @pytest.fixture
@@ -165,7 +171,7 @@ def test_a_service_that_refuses_everything_leaves_no_document_out(service: Servi
 
 
 def test_the_key_is_sent_and_never_quoted(service: Service, tmp_path: Path) -> None:
-    """The file is read for each request."""
+    """The key file is read for each request, and no error message contains the key."""
     service.authorization, file = "Bearer right", tmp_path / "key"
     embed = EmbeddingService(service.url, key_file=file)
     for content in ("secret", "secret\nlines"):

@@ -25,7 +25,8 @@ PYNORI = [sys.executable, "-m", "pynori"]
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
 IMAGE_ENVIRONMENT = dict(re.findall(r"^ENV (PYNORI_\w+)=(.*)", DOCKERFILE, re.MULTILINE))
 IMAGE_ARGUMENTS = json.loads(re.findall(r"^CMD (.*)", DOCKERFILE, re.MULTILINE)[0])
-# Its own names of hosts, a read-only root with one writable folder, and a user without capabilities.
+# This script imitates a container: its own /etc/hosts, a read-only root with the writable folder $1, and a user without
+# capabilities. It then runs the remaining arguments.
 CONTAINED = """mount --bind "$1/hosts" /etc/hosts && mount --bind "$1" "$1" && mount -o remount,bind,ro / && shift &&
 exec unshare --user --map-user=10001 "$@" """
 
@@ -44,10 +45,10 @@ def started(command, **options):
 
 
 def fetch(url, body=None, method=None, **options):
-    """The body of the response; None while there is none, or an error."""
+    """Return the body of the response, or None after any error. An empty body is returned as a space, which is true."""
     try:
-        with urllib.request.urlopen(urllib.request.Request(url, body, method=method), **options) as found:
-            return found.read() or b" "
+        with urllib.request.urlopen(urllib.request.Request(url, body, method=method), **options) as response:
+            return response.read() or b" "
     except OSError as error:
         print(url, error, error.read() if isinstance(error, urllib.error.HTTPError) else "")
         return None
@@ -60,11 +61,13 @@ def test_a_blueprint_checks_itself(name):
 
 
 def compose_nodes():
+    """Return the arguments and the environment of each node in compose.yaml, by host name."""
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     return {name: (IMAGE_ARGUMENTS, each["environment"]) for name, each in services.items()}
 
 
 def kubernetes_nodes():
+    """Return the arguments and the environment of each pod by host name, with variables expanded as Kubernetes does."""
     *_, stateful_set = yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
     (container,) = stateful_set["spec"]["template"]["spec"]["containers"]
     nodes = {}
@@ -81,7 +84,7 @@ def kubernetes_nodes():
 
 @pytest.mark.parametrize("nodes_of", [compose_nodes, kubernetes_nodes])
 def test_the_nodes_of_a_manifest_form_a_cluster(nodes_of, tmp_path):
-    """Each has a loopback address of its own in place of 0.0.0.0."""
+    """The nodes run as local processes, each with a loopback address of its own in place of 0.0.0.0."""
     if subprocess.run(["unshare", "--mount", "unshare", "--user", "true"]).returncode != 0:
         pytest.skip("needs mount and user namespaces")
     nodes, certificates = nodes_of(), tmp_path / "certificates"

@@ -1,4 +1,4 @@
-"""The first minute with a server: what README and the first page of the manual say works as it is told there."""
+"""Runs the first examples of README.md and of docs/documents.md as they are written."""
 
 import re
 import subprocess
@@ -27,8 +27,8 @@ def test_the_query_of_readme_has_the_answer_that_stands_there(serve, tmp_path: P
         health = server.call("GET", "/health")
         assert (health["status"], health["databases"], health["problems"]) == ("healthy", 1, [])
         assert server.text("/health/quick") == "OK"
-        code, talk = server.terminate()
-        assert code == 0 and "warn" not in talk and "error" not in talk
+        code, log = server.terminate()
+        assert code == 0 and "warn" not in log and "error" not in log
 
 
 def test_the_program_of_readme_needs_no_server(tmp_path: Path) -> None:

@@ -37,6 +37,7 @@ def command(url: str, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def group(node: RestartableServer, name: str) -> str:
+    """Return the tags of a database's nodes as "Members/Promotables/Rehabs", such as "AC//B"."""
     topology: dict[str, Any] = node.ask("GET", f"/admin/databases?name={name}")["Topology"]
     return "/".join("".join(topology[field]) for field in ("Members", "Promotables", "Rehabs"))
 
@@ -69,8 +70,8 @@ def test_from_one_node_to_a_group(nodes: list[RestartableServer]) -> None:
             session.store({"name": "bob"}, "users/2")
             session.save_changes()
     assert first.ask("GET", "/databases/Spade/docs?id=users/2")["Results"][0]["name"] == "bob"
-    told = command(third.url, "cluster", "decisions").stdout
-    assert "Rotate of node B" in told and "Demote of node B: its node has not responded for" in told
+    decisions = command(third.url, "cluster", "decisions").stdout
+    assert "Rotate of node B" in decisions and "Demote of node B: its node has not responded for" in decisions
     status = first.ask("GET", "/topology?name=Spade")["Nodes"]
     assert [(each["ClusterTag"], each["ServerRole"]) for each in status] == [
         ("A", "Member"), ("C", "Member"), ("B", "Rehab"),

@@ -28,14 +28,14 @@ def rows() -> list[dict[str, Any]]:
 
 
 def exported(text: str) -> dict[str, dict[str, Any]]:
-    """Documents of an export by id, without what every write changes."""
-    found = {}
+    """Parse an export into documents by id, without the change vector and the time of modification."""
+    documents = {}
     for line in text.splitlines():
         document = json.loads(line)
         metadata = document["@metadata"]
         assert metadata.pop("@change-vector") and metadata.pop("@last-modified")
-        found[metadata.pop("@id")] = document
-    return found
+        documents[metadata.pop("@id")] = document
+    return documents
 
 
 def expected(row: dict[str, Any], collection: str) -> dict[str, Any]:

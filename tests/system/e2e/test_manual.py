@@ -12,14 +12,16 @@ from tests.ports import free_port
 
 ROOT = Path(__file__).resolve().parents[3]
 DEFAULT_URL = "http://127.0.0.1:8080"
-# Commands, queries, and queries within a line, whose collections begin with a capital letter.
+# Matches a block of shell commands, a block of RQL, or a query in backticks within a line. The last kind counts only if
+# it names an index or a collection that begins with a capital letter or @.
 EXAMPLE = re.compile(r"```(sh|rql)\n(.*?)```|`(from (?:[A-Z@]|index )[^`]+)`", re.DOTALL)
 SAMPLE_PAGES = (
     "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "expiration",
     "time-series", "revisions", "concepts", "modelling",
 )  # fmt: skip
 SERVE = re.compile(r"^pynori serve --url (\S+)", re.MULTILINE)
-# What a reader has beside the page: an eye for errors, and patience until a server answers.
+# This precedes the commands of a page. It stops at the first error, ends background servers on exit, and defines
+# `ready`, which waits until a server responds.
 PRELUDE = """
 set -eu
 trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT

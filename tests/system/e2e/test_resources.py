@@ -35,7 +35,11 @@ def test_memory_is_bounded_and_comes_back(serve: Serve, tmp_path: Path) -> None:
 
 
 def test_more_databases_than_open_files(serve: Serve, tmp_path: Path) -> None:
-    """They take turns, and a restart loads none. When all must stay, the server says so and keeps taking clients."""
+    """Databases are unloaded to free files, and a restart loads none of them.
+
+    Stopping its indexes keeps a database loaded. When none can be unloaded, the server says so and keeps accepting
+    clients.
+    """
     names = [f"db{number}" for number in range(DATABASES_PRELOADED_MAX + 1)]
     with serve("--data-dir", str(tmp_path)) as server:
         resource.prlimit(server.process.pid, resource.RLIMIT_NOFILE, (120, 120))

@@ -17,6 +17,7 @@ from tests.waiting import until
 
 
 async def put(node: Node, value: bytes, **options) -> tuple[int, int]:
+    """Store a value under the key `cfg`, and return its version as (term, index)."""
     result = await outcome_of(lambda done: node.kv.store.put(b"cfg", value, done, 30_000, **options))
     return result.term, result.index
 

@@ -46,12 +46,16 @@ def test_norikv_s_file_flags_and_variables_are_settings(tmp_path: Path) -> None:
     file = tmp_path / "node.yaml"
     file.write_text(YAML.format(name="010", port=6000, folder="data", seeds='["[::1]:7", "db2:6000"]'))
     loaded = load([str(file), "--total-shards", "256"], {"NORIKV_NODE_ID": "007", "NORIKV_SERVER_PATH": "x"})
-    found = loaded.settings
-    assert (found.node_id, found.zone, found.rpc_addr) == ("007", "no", "tcp://127.0.0.1:6000")
-    assert (found.seed_nodes, found.total_shards, found.replication_factor) == (("[::1]:7", "db2:6000"), 256, 1)
+    settings = loaded.settings
+    assert (settings.node_id, settings.zone, settings.rpc_addr) == ("007", "no", "tcp://127.0.0.1:6000")
+    assert (settings.seed_nodes, settings.total_shards, settings.replication_factor) == (
+        ("[::1]:7", "db2:6000"),
+        256,
+        1,
+    )
     assert "telemetry.prometheus.enabled" in loaded.notes[0]
-    found = load(["--grpc-addr", "localhost:7", "--seed-nodes", "a:1, http://b:2,a:1"], {}, search=False).settings
-    assert (found.rpc_addr, found.seed_nodes) == ("tcp://localhost:7", ("a:1", "b:2"))
+    settings = load(["--grpc-addr", "localhost:7", "--seed-nodes", "a:1, http://b:2,a:1"], {}, search=False).settings
+    assert (settings.rpc_addr, settings.seed_nodes) == ("tcp://localhost:7", ("a:1", "b:2"))
 
 
 @pytest.mark.parametrize(
@@ -105,15 +109,15 @@ def test_a_node_without_the_service_imports_nothing_of_it() -> None:
 
 
 async def samples_of(node: Node) -> dict[str, float]:
-    """Sums by name."""
-    found: dict[str, float] = {}
+    """Return the sum of each metric's samples by name. A histogram is listed with 0."""
+    sums: dict[str, float] = {}
     families = list(text_string_to_metric_families(await node.ask("GET", "/metrics")))
     assert len({family.name for family in families}) == len(families)
     for family in families:
-        found.setdefault(family.name + "_total" * (family.type == "counter"), 0)
+        sums.setdefault(family.name + "_total" * (family.type == "counter"), 0)
         for sample in family.samples if family.type != "histogram" else ():
-            found[sample.name] = found.get(sample.name, 0) + sample.value
-    return found
+            sums[sample.name] = sums.get(sample.name, 0) + sample.value
+    return sums
 
 
 def test_health_and_metrics_follow_the_loss_of_nodes(tmp_path: Path) -> None:
@@ -225,7 +229,7 @@ def test_a_node_with_a_hanging_disk_steps_aside(tmp_path: Path, monkeypatch: pyt
 
 
 def test_a_hand_over_that_stands_still_does_not_hold_up_the_coordinator(tmp_path: Path) -> None:
-    """Its rounds go on, and end the removal when that is cancelled."""
+    """The coordinator keeps working while a removal hangs, and ends the removal when it is cancelled."""
     seen = []
 
     async def vacate_never(*arguments: object) -> None:
@@ -277,7 +281,7 @@ def test_damaged_shards_are_found_and_copied_again(tmp_path: Path) -> None:
 
 
 def test_an_old_copy_of_the_shards_makes_no_majority(tmp_path: Path) -> None:
-    """It meets only the node that has missed the same writes. The shards wait for the third one."""
+    """A node with restored shards and a node that missed the same writes must wait for the third node."""
 
     async def steps(cluster: Cluster) -> None:
         a, b, c = await cluster.of(3)

@@ -19,7 +19,7 @@ from tests.waiting import until
 
 @contextlib.asynccontextmanager
 async def writing(node: Node, keys: list[bytes]) -> AsyncIterator[None]:
-    """Puts and gets during the block, of which none may fail."""
+    """Keep putting and reading back these keys during the block. A failed call fails the test."""
 
     async def write() -> None:
         for number in count():
@@ -36,6 +36,7 @@ async def writing(node: Node, keys: list[bytes]) -> AsyncIterator[None]:
 
 
 def held_by(node: Node, name: str) -> set[int]:
+    """Return the shards that the placement, as `node` sees it, assigns to the node called `name`."""
     return {shard["Id"] for shard in node.kv.placement()["Shards"] if name in shard["Replicas"]}
 
 
@@ -72,7 +73,7 @@ def test_one_node_grows_to_four_and_the_first_one_leaves(tmp_path: Path) -> None
 
 
 def test_a_node_that_stays_dead_is_replaced(tmp_path: Path) -> None:
-    """It gets a share again when it comes back after all."""
+    """Its replicas are rebuilt on the others, and it gets a share again when it comes back after all."""
 
     async def steps(cluster: Cluster) -> None:
         *live, dead = await cluster.of(4)

@@ -1,4 +1,4 @@
-"""The key-value service on whole nodes under faults is linearizable, and in order again afterwards."""
+"""Runs a few seeds of the key-value simulation in world.py, and checks that it is deterministic and able to fail."""
 
 import contextlib
 import subprocess

@@ -20,6 +20,7 @@ LARGE = {b"large-%d" % number: hashlib.shake_128(b"%d" % number).digest(2**20) f
 
 
 def at(folder: Path) -> dict[str, Any]:
+    """Return the fields of a request that name a folder for snapshots."""
     return {"LocalSettings": {"FolderPath": str(folder)}}
 
 
@@ -35,10 +36,10 @@ def test_a_restore_brings_back_the_keys_of_the_snapshot_and_no_others(tmp_path: 
         kept = {key: value for key, value in (KEYS | LARGE).items() if shard_of(key, 16) != 3}
         await a.put(kept)
         await a.put({b"lease": b""}, ttl_ms=3_600_000)
-        made = await b.operate("snapshot", **at(tmp_path / "all"))
+        snapshot = await b.operate("snapshot", **at(tmp_path / "all"))
         listed = await a.ask("POST", "/admin/shards/snapshots", at(tmp_path / "all"))
         assert [(each["Name"], each["SizeBytes"]) for each in listed["Snapshots"]] == [
-            (Path(made["File"]).name, made["SizeBytes"])
+            (Path(snapshot["File"]).name, snapshot["SizeBytes"])
         ]
         await a.put(dict.fromkeys(KEYS, b"later"))
         with pytest.raises(Refused, match=r"409: shard 0 has keys.*--replace"):
@@ -47,7 +48,7 @@ def test_a_restore_brings_back_the_keys_of_the_snapshot_and_no_others(tmp_path: 
         assert await b.get(KEYS) == {key: KEYS[key] if shard_of(key, 16) == 7 else b"later" for key in KEYS}
         await a.operate("restore", Replace=True, **at(tmp_path / "all"))
         fresh = await cluster.add()
-        await fresh.operate("restore", Name=Path(made["File"]).name, **at(tmp_path / "all"))
+        await fresh.operate("restore", Name=Path(snapshot["File"]).name, **at(tmp_path / "all"))
         for node in (b, fresh):
             assert await node.get(KEYS | LARGE) == kept
             lease = await outcome_of(lambda done, node=node: node.kv.store.get(b"lease", done))
@@ -95,13 +96,13 @@ def test_the_admin_calls_use_the_default_folder(tmp_path: Path, certificates) ->
         node = await cluster.add(master_key_path=tmp_path / "master.key", **certificates.settings)
         key, secret = b"secret", hashlib.sha256().digest()
         await node.put({key: secret})
-        made = [(await node.kv.snapshot_shard(shard_of(key, 16), "")).snapshot for _ in range(5)]
+        paths = [(await node.kv.snapshot_shard(shard_of(key, 16), "")).snapshot for _ in range(5)]
         assert (
-            sorted(map(str, (node.directory / "KeyValueSnapshots").iterdir())) == made[-limits.SHARD_SNAPSHOTS_KEPT :]
+            sorted(map(str, (node.directory / "KeyValueSnapshots").iterdir())) == paths[-limits.SHARD_SNAPSHOTS_KEPT :]
         )
-        for source in ("", made[-2], Path(made[-2]).name):
+        for source in ("", paths[-2], Path(paths[-2]).name):
             await node.put({key: b"later"})
-            assert (await node.kv.restore_shard(shard_of(key, 16), source)).snapshot in made[-2:]
+            assert (await node.kv.restore_shard(shard_of(key, 16), source)).snapshot in paths[-2:]
             assert await node.get([key]) == {key: secret}
         with pytest.raises(ShardDoesNotExist):
             await node.kv.snapshot_shard(16, "")
@@ -173,6 +174,7 @@ def test_a_snapshot_of_format_1_restores(tmp_path: Path, name: str) -> None:
 
 
 async def take_golden(cluster: Cluster, folder: Path) -> None:
+    """Write the golden snapshots of the current format into a folder. No test calls this."""
     node = await cluster.add()
     await node.put(KEYS)
     await node.operate("snapshot", **at(folder / "plain"))

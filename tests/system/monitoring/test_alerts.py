@@ -1,4 +1,7 @@
-"""Each kind of trouble is provoked, gives one alert with what, where, since when and what to do, and is cleared."""
+"""Provokes each kind of problem, and checks that it raises one alert with a text, a place, a time and advice.
+
+Most tests then remove the cause, and check that the alert is resolved.
+"""
 
 import asyncio
 import contextlib
@@ -35,6 +38,7 @@ GOLDEN = Path(__file__).parents[2] / "compat/alerts/1.json"
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
+    """Give servers a clock that a test can set wrong, and shorten the delays before alerts start and end."""
     monkeypatch.setattr(server_module, "SystemClock", WrongClock)
     for name in (
         "ALERT_CLEAR_MS",
@@ -60,6 +64,8 @@ async def raised(node, kind, words, database=None):
 
 
 async def cleared(node, alert):
+    """Wait until an alert is resolved, and assert that it occurred once and has left the metrics."""
+
     async def is_gone():
         return not await alerts(node, alert["Kind"])
 
@@ -85,6 +91,7 @@ async def put(node, id, database=DB, **fields):
 
 
 async def define(node, body):
+    """Define the JavaScript index Users, with `body` as the body of its map function."""
     index = {"Name": "Users", "Maps": [f"map('Users', user => {{ {body} }})"]}
     await ask(node, "PUT", f"{DB}/admin/indexes", {"Indexes": [index]}, 201)
 
@@ -329,13 +336,14 @@ FULL = Problem("disk", "the disk is full")
 
 
 def new_alerts(folder, clock, key=None):
-    found = Alerts(folder, key, clock, lambda name: "group")
-    found.load(0)
-    return found
+    """Return a list of alerts that is loaded from `folder`, or that is kept only in memory if that is None."""
+    alert_list = Alerts(folder, key, clock, lambda name: "group")
+    alert_list.load(0)
+    return alert_list
 
 
 def look(found, clock, *problems, unloaded=()):
-    """A look after some time; the state of each alert."""
+    """Advance the clock by 60 ms, report the current problems, and return the state and the count of each alert."""
     clock.advance(60)
     found.follow(problems, unloaded.__contains__)
     return [(each.state, each.count) for each in found.all()]
@@ -343,39 +351,45 @@ def look(found, clock, *problems, unloaded=()):
 
 def test_a_dismissed_alert_stays_away_until_it_recurs_or_gets_worse(tmp_path):
     clock = ManualClock()
-    found = new_alerts(tmp_path, clock)
+    alert_list = new_alerts(tmp_path, clock)
     for problems in ([FULL], [], [FULL]):  # it flickers
-        assert look(found, clock, *problems) == [("active", 1)]
-    since = found.all()[0].since
-    found.dismiss(found.all()[0])
-    asyncio.run(found.save())
-    found = new_alerts(tmp_path, clock)
-    assert look(found, clock) == look(found, clock, FULL) == [("dismissed", 1)] and found.all()[0].since == since
-    assert [look(found, clock), look(found, clock)][-1] == [("resolved", 1)]
-    assert look(found, clock, FULL) == [("active", 2)] and found.all()[0].since > since
-    found.dismiss(found.all()[0])
-    assert look(found, clock, Problem("disk", "worse", severity=Severity.CRITICAL)) == [("active", 3)]
+        assert look(alert_list, clock, *problems) == [("active", 1)]
+    since = alert_list.all()[0].since
+    alert_list.dismiss(alert_list.all()[0])
+    asyncio.run(alert_list.save())
+    alert_list = new_alerts(tmp_path, clock)
+    assert (
+        look(alert_list, clock) == look(alert_list, clock, FULL) == [("dismissed", 1)]
+        and alert_list.all()[0].since == since
+    )
+    assert [look(alert_list, clock), look(alert_list, clock)][-1] == [("resolved", 1)]
+    assert look(alert_list, clock, FULL) == [("active", 2)] and alert_list.all()[0].since > since
+    alert_list.dismiss(alert_list.all()[0])
+    assert look(alert_list, clock, Problem("disk", "worse", severity=Severity.CRITICAL)) == [("active", 3)]
 
 
 def test_an_unloaded_database_keeps_its_alerts():
     clock = ManualClock()
-    found = new_alerts(None, clock)
-    look(found, clock, Problem("conflicts", "one").of("Shop"))
+    alert_list = new_alerts(None, clock)
+    look(alert_list, clock, Problem("conflicts", "one").of("Shop"))
     clock.advance(3_600_000)
-    assert look(found, clock, unloaded=("shop",)) == [("active", 1)]
-    assert look(found, clock) == [("resolved", 1)]
+    assert look(alert_list, clock, unloaded=("shop",)) == [("active", 1)]
+    assert look(alert_list, clock) == [("resolved", 1)]
     clock.advance(limits.ALERT_RESOLVED_KEPT_MS)
-    assert not look(found, clock)
+    assert not look(alert_list, clock)
 
 
 def test_the_file_is_read_in_every_format_and_gets_encrypted(tmp_path):
     install_cipher()
     clock, key, file = ManualClock(), Key(bytes(range(32))), tmp_path / FILE_NAME
     shutil.copy(GOLDEN, file)
-    found = new_alerts(tmp_path, clock, key)
-    assert [(each.key, each.state) for each in found.all()] == [("disk", "dismissed"), ("huge-documents", "active")]
-    asyncio.run(found.save())
-    assert b"novel" not in file.read_bytes() and new_alerts(tmp_path, clock, key).all() == found.all()
+    alert_list = new_alerts(tmp_path, clock, key)
+    assert [(each.key, each.state) for each in alert_list.all()] == [
+        ("disk", "dismissed"),
+        ("huge-documents", "active"),
+    ]
+    asyncio.run(alert_list.save())
+    assert b"novel" not in file.read_bytes() and new_alerts(tmp_path, clock, key).all() == alert_list.all()
     for damage in (file.read_bytes()[:-9], b"", GOLDEN.read_bytes()[:99], b'{"Format":2,"Alerts":[]}'):
         file.write_bytes(damage)
         assert not new_alerts(tmp_path, clock, key).all()

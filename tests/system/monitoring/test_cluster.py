@@ -31,6 +31,7 @@ VARIABLES = {"$cluster": "main", "$instance": ".*", "$database": ".*", "$__rate_
 
 @contextlib.contextmanager
 def started_prometheus(folder, settings):
+    """Run Prometheus with these settings and the shipped rules during the block, and yield its URL."""
     if shutil.which("prometheus") is None:
         pytest.skip("needs Prometheus: apt-get install prometheus")
     settings["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
@@ -52,7 +53,7 @@ def evaluate(url, expression):
 
 @pytest.fixture(scope="module")
 def prometheus(nodes, tmp_path_factory):
-    """With the shipped settings. The cluster has something for each panel."""
+    """Give the cluster data for every dashboard panel, and yield the URL of a Prometheus that scrapes all nodes."""
     first, folder = nodes[0], tmp_path_factory.mktemp("prometheus")
     call(first, "PUT", "/admin/databases?name=copy&replicationFactor=3", {"DatabaseName": "copy"})
     string = {"Type": "Raven", "Name": "copy", "Database": "copy", "TopologyDiscoveryUrls": [first.url]}
@@ -138,22 +139,24 @@ def test_a_scrape_is_what_the_library_would_write():
 
 
 def write_drill(path, days=0, **fields):
+    """Write the record of a drill that passed `days` ago, with `fields` overriding its content. Return the path."""
     finished = (datetime.now(UTC) - timedelta(days=days)).isoformat()
     path.write_text(json.dumps({"finished": finished, "passed": True, "faults": ["kill", "partition"]} | fields))
     return path
 
 
 def statuses(*words, code=None):
+    """Run `pynori checklist`, and return the status of each item by name."""
     return {each["name"]: each["status"] for each in command("checklist", "--json", *words, code=code)["items"]}
 
 
 @pytest.fixture(scope="module")
 def ready(nodes, prometheus, tmp_path_factory):
-    """The options for a checklist with everything done."""
+    """Complete the items that the checklist still misses, and return the options with which to run it."""
     folder, url = tmp_path_factory.mktemp("backups"), nodes[0].url
     words = ("--url", url, "--prometheus", prometheus, "--drill-record", folder / "drill.json")
-    found = statuses(*words, code=7)
-    assert {name for name, status in found.items() if status == "missing"} == {"balancer", "backups", "drill"}
+    item_statuses = statuses(*words, code=7)
+    assert {name for name, status in item_statuses.items() if status == "missing"} == {"balancer", "backups", "drill"}
     write_drill(folder / "drill.json")
     for node in nodes * 2:
         read(node.url + "/readyz")
@@ -232,8 +235,8 @@ def test_a_node_as_it_first_starts_lacks_nearly_everything(tmp_path, dead_url):
 def test_top_and_the_history_show_all_nodes_through_any(nodes):
     def requests_per_second():
         read(nodes[1].url + "/databases/shop/docs?id=users/1")
-        found = call(nodes[2], "GET", "/admin/monitoring/history")["Nodes"]
-        return all(each["Samples"] for each in found) and found[1]["Latest"]["ReadsPerSecond"]
+        histories = call(nodes[2], "GET", "/admin/monitoring/history")["Nodes"]
+        return all(each["Samples"] for each in histories) and histories[1]["Latest"]["ReadsPerSecond"]
 
     wait_until(requests_per_second)
     view = command("top", "--url", nodes[2].url)

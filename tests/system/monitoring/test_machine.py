@@ -62,8 +62,8 @@ def test_a_slow_disk_is_named(tmp_path, shim):
 
 
 def test_the_doctor_knows_memory_from_a_disk(tmp_path):
-    found = command("doctor", "--data-dir=/dev/shm", "--seconds=0.1", code=7)
-    assert "problem  file system: tmpfs" in found and "clock:" in found and "open files:" in found
+    output = command("doctor", "--data-dir=/dev/shm", "--seconds=0.1", code=7)
+    assert "problem  file system: tmpfs" in output and "clock:" in output and "open files:" in output
     mounts = tmp_path / "mounts"
     mounts.write_text("a / ext4 rw 0 0\nb /my\\040data xfs rw 0 0\nc /my\\040data nfs4 rw,soft 0 0\nd /my zfs rw 0 0\n")
     assert machine.file_system(Path("/my data/x"), mounts) == ("nfs4", {"rw", "soft"})

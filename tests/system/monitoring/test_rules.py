@@ -9,7 +9,8 @@ import yaml
 
 from tests.system.monitoring.test_cluster import RULES, SHIPPED
 
-# By rule: series with one sample a minute when all is well, the same in trouble, and the summary of the alert.
+# For each rule: its series, each with healthy and with troubled values, and the expected summary of the alert. Values
+# are in promtool's notation, one sample a minute: "1x90" repeats 1, and "0+6x90" grows by 6 each time.
 CASES = {
     "PynoriNodeDown": ({"up": ("1x90", "0x90")}, "db1 does not respond"),
     "PynoriCriticalAlert": (
@@ -74,7 +75,10 @@ TARGET = {"job": "pynori", "cluster": "main", "instance": "db1"}
 
 
 def case(rule):
-    """All series are sound but those of one rule. Without a rule, nothing fires."""
+    """Return a promtool test in which only the series of `rule` are in trouble, so that only it may fire.
+
+    With an empty `rule`, all series are healthy and nothing may fire.
+    """
     series = []
     for name, (own, _) in CASES.items():
         for selector, values in own.items():

@@ -46,7 +46,7 @@ def test_python(node: Node, certificates) -> None:  # noqa: F811
 
 @pytest.mark.skipif(os.environ.get("PYNORI_SKIP_NODE") == "1", reason="PYNORI_SKIP_NODE=1")
 def test_node(node: Node, certificates, node_modules: Path) -> None:  # noqa: F811
-    """The same, with a WebSocket."""
+    """The Node client manages and uses a certificate in the same way, and also opens a WebSocket."""
     tenant = certificates.path(certificates.client("node", key=rsa_key()))
     files = (certificates.authority_path, certificates.server_pfx_path, tenant)
     subprocess.run(["node", FOLDER / "node_certificates.cjs", node_modules, node.url, *files], check=True, timeout=120)

@@ -40,6 +40,9 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def client(program: Path, server_url: str) -> Iterator[Ask]:
+    """Start the C# program once, and yield a function that runs one subject's scenarios and returns the printed
+    lines.
+    """
     with answering(CSHARP, program, "-", os.environ.get("PYNORI_PEER_URL", server_url)) as ask:
         yield ask
 

@@ -31,7 +31,7 @@ WAIT_S = 90
 
 
 class Unseeded(KeyValueScenario):
-    """Its nodes join only when they are added."""
+    """A scenario whose nodes have no seeds, so that they join only when they are added. The cluster has 8 shards."""
 
     def serve_command(self, node: int) -> list[str]:
         words = super().serve_command(node)
@@ -42,6 +42,7 @@ class Unseeded(KeyValueScenario):
 
 @contextlib.contextmanager
 def shop(*nodes: int):
+    """Yield a running cluster whose database Shop is on A, B and C, with revisions on and DOCUMENTS orders."""
     scenario = Unseeded("disasters", quiet=True, founders=1)
     try:
         scenario.start(*nodes)
@@ -60,6 +61,8 @@ def shop(*nodes: int):
 
 
 def has_orders(scenario, *nodes, count=DOCUMENTS):
+    """Wait until each of these nodes has `count` orders."""
+
     def counted(node):
         return scenario.ask(node, "GET", "/databases/Shop/collections/stats")["Collections"].get("Orders", 0)
 
@@ -67,9 +70,11 @@ def has_orders(scenario, *nodes, count=DOCUMENTS):
 
 
 def shards_are_on(scenario, count):
+    """Wait until the key-value service has `count` nodes, and every shard has a replica on each."""
+
     def holds():
-        found = scenario.shards(1)
-        return not found["ShardsToMove"] and all(len(each["Replicas"]) == count for each in found["Shards"])
+        placement = scenario.shards(1)
+        return not placement["ShardsToMove"] and all(len(each["Replicas"]) == count for each in placement["Shards"])
 
     wait_until(lambda: len(scenario.shards(1)["Nodes"]) == count and holds(), WAIT_S)
 
@@ -226,7 +231,10 @@ def test_damage_is_repaired_and_a_deletion_is_undone(tmp_path: Path) -> None:
 
 
 def test_a_node_that_hears_of_a_repair_all_at_once_makes_the_new_copy() -> None:
-    """It never sees a state without its instance, and must still forget that the old files did not open."""
+    """A frozen node learns at once that its damaged instance was deleted and added again.
+
+    It never sees a state without its instance, and must still forget that the old files did not open.
+    """
     with shop(1, 2, 3) as scenario:
         scenario.stop(2)
         data = scenario.directory(2) / "Databases" / "Shop" / "data.pynori"

@@ -31,6 +31,7 @@ def test_a_drill_passes_and_leaves_only_its_record(tmp_path: Path) -> None:
 def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
     @contextlib.contextmanager
     def forget(self, fault):
+        """Replace the fault "kill": copy node 1's files, let clients write, and then restart the node on the copy."""
         nodes = self._nodes
         with self._freeze(fault):
             copy = shutil.copytree(nodes.directory(1), tmp_path / "copy")
@@ -53,5 +54,5 @@ def test_a_seed_decides_the_faults() -> None:
 
 def test_only_lasting_growth_of_memory_counts() -> None:
     warming, leaking = [50, 90, 120, 125, 300, 125, 130, 128, 131], range(100, 460, 40)
-    found = memory_growth({node: [each * MIB for each in sizes] for node, sizes in ((1, warming), (2, leaking))})
-    assert found == ["node 2 has grown from 260 MB to 380 MB"]
+    messages = memory_growth({node: [each * MIB for each in sizes] for node, sizes in ((1, warming), (2, leaking))})
+    assert messages == ["node 2 has grown from 260 MB to 380 MB"]

@@ -1,4 +1,8 @@
-"""A copy of a node does not take its place, a re-formed node does not end a live cluster, and nodes may move."""
+"""A copy of a node does not take its place, a re-formed node does not end a live cluster, and nodes may move.
+
+A clone is a server that starts on a copy of a node's data directory. `pynori cluster detach` makes it independent,
+and `pynori cluster reform` turns a stopped node into a cluster of its own.
+"""
 
 import asyncio
 import shutil
@@ -29,12 +33,14 @@ def quick(monkeypatch):
 
 
 async def offline(*words, code=0):
+    """Run a `pynori cluster` subcommand that works on a data directory. Assert its exit code and return its output."""
     result = await asyncio.to_thread(CliRunner().invoke, cli, ["cluster", *map(str, words)])
     assert result.exit_code == code, result.output or repr(result.exception)
     return result.output
 
 
 async def clone_of(node, nodes, directory):
+    """Copy a node's files into `directory` while it is briefly stopped, and return an unstarted node on the copy."""
     await node.stop()
     shutil.copytree(node.directory, directory)
     await node.start()
@@ -43,6 +49,7 @@ async def clone_of(node, nodes, directory):
 
 
 async def with_a_document(cluster):
+    """Start three nodes that all have the document "first" in the database `db`, and return them."""
     nodes = await cluster.of(3)
     await create(nodes[0], "ABC")
     await ask(nodes[0], "PUT", f"{DB}/docs?id=first", {}, 201)
@@ -51,6 +58,7 @@ async def with_a_document(cluster):
 
 
 def have_their_addresses(nodes):
+    """Return whether every node knows the current URLs of all and reaches them."""
     urls = {node.state.node_tag: node.server.url for node in nodes}
     return all(topology.urls(node.state.topology) == urls and not node.state.away() for node in nodes)
 
@@ -236,7 +244,7 @@ def test_a_detachment_that_is_interrupted_leaves_no_database_with_the_id_of_its_
 
 
 def test_a_removed_node_keeps_its_last_state(tmp_path, certificates):
-    """Its cluster can be made again from it, if the removal was the mistake."""
+    """If the removal was a mistake, the cluster can be re-formed from the folder System.removed."""
 
     async def steps(cluster):
         a, b = await cluster.of(2)

@@ -14,6 +14,7 @@ from tests.waiting import until
 
 
 async def with_keys(cluster):
+    """Start three nodes and store KEYS. Return the nodes once all have applied the same entries of all 16 shards."""
     nodes = await cluster.of(3)
     await nodes[0].put(KEYS)
     await settled(nodes[0])
@@ -24,6 +25,7 @@ async def with_keys(cluster):
 
 
 def move_shards_away(node):
+    """Move a stopped node's shard files out of its data directory, and return their new path."""
     return shutil.move(node.directory / "Shards", node.directory.with_suffix(".shards"))
 
 

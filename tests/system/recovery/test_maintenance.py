@@ -1,4 +1,7 @@
-"""Each command of docs/maintenance.md has its effect on a real cluster, and stands in the audit log."""
+"""Each command of docs/maintenance.md has its effect on a real cluster, and is recorded in the audit log.
+
+`follow` runs the shell examples of a section of that page. The tests of this module share one cluster.
+"""
 
 import asyncio
 import json
@@ -22,25 +25,27 @@ from tests.waiting import wait_until
 
 @pytest.fixture(scope="module")
 def scenario():
-    made = Unseeded("maintenance", quiet=True, founders=1)
-    made.words[1] = (f"--Security.AuditLog.FolderPath={made.backups.with_name('audit')}",)
+    cluster = Unseeded("maintenance", quiet=True, founders=1)
+    cluster.words[1] = (f"--Security.AuditLog.FolderPath={cluster.backups.with_name('audit')}",)
     try:
-        made.start(1, 2, 3)
-        made.join(1, 2, 3)
-        assert made.form()
-        made.create(1, "Shop", 3, ["A", "B", "C"])
-        yield made
+        cluster.start(1, 2, 3)
+        cluster.join(1, 2, 3)
+        assert cluster.form()
+        cluster.create(1, "Shop", 3, ["A", "B", "C"])
+        yield cluster
     finally:
-        made.end()
-    assert not made.failures
+        cluster.end()
+    assert not cluster.failures
 
 
 def is_audited(scenario, action):
+    """Return whether node 1's audit log has a successful action whose name ends with `action`."""
     lines = [json.loads(line) for each in scenario.backups.with_name("audit").glob("*.*l*") for line in each.open()]
     return any(each.get("action", "").endswith(action) and each["outcome"] == "done" for each in lines)
 
 
 def arrives(scenario, source, target, id, db="Shop"):
+    """Store a document on the node `source`, and wait until the node `target` has it."""
     scenario.put(source, db, id, {"n": id})
     wait_until(lambda: scenario.get(target, db, id), WAIT_S, (Refused,))
 

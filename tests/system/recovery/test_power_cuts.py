@@ -1,4 +1,8 @@
-"""After a power cut, two nodes of three serve documents and keys soon and rewrite nothing, but notice a rollback."""
+"""After a power cut, two nodes of three serve documents and keys soon and rewrite nothing, but notice a rollback.
+
+In a rollback, a node's files are replaced by an older copy. A database that notices this takes a new id, so an
+unchanged id shows that its files were trusted.
+"""
 
 import asyncio
 import math
@@ -31,11 +35,13 @@ def quick(monkeypatch):
 
 
 def reboot_machines(monkeypatch):
+    """Make nodes that start from now on see a reboot: a new boot id, and no high-water marks left in memory."""
     monkeypatch.setattr(folder_marks, "boot_id", lambda folder: "another boot")
     monkeypatch.setattr(HighWater, "read", lambda _: None)
 
 
 def id_at(node):
+    """Return the id of the node's instance of the database `db`."""
     return node.server.databases.find("db").database.id
 
 
@@ -75,7 +81,7 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
 
 
 def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, monkeypatch):
-    """The two that are up say that they wait, and that they agree once they have stopped waiting."""
+    """The missing node runs an older version, so the other two wait for it, and warn once they stop waiting."""
     hello = cluster_state.ClusterState._hello
     monkeypatch.setattr(
         cluster_state.ClusterState, "_hello", lambda state: hello(state) | {"level": 3 if state.node_tag == "C" else 4}

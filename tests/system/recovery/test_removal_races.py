@@ -24,7 +24,7 @@ def quick(monkeypatch):
 
 
 def test_a_node_that_responds_but_stores_nothing_counts_for_no_majority(tmp_path, monkeypatch):
-    """Also before it has noticed that its disk hangs."""
+    """This holds even before the node has noticed that its disk hangs."""
     monkeypatch.setattr(roll_call, "STORE_WAIT_MS", 200)
     responds, write = threading.Event(), Store.write
 

@@ -127,7 +127,7 @@ def test_a_database_whose_data_file_shrinks_refuses_writes(tmp_path):
 
 
 def test_a_repair_saves_the_unsent_writes_of_files_that_have_vanished(tmp_path):
-    """They exist only while the instance is open, and a rehab has not sent them."""
+    """Those writes exist only in the open instance, which is in rehabilitation and has not sent them."""
 
     async def steps(cluster):
         a, b = nodes = await cluster.of(2)

@@ -1,4 +1,8 @@
-"""Removals that come too early, at once or beside a dead node wait or refuse, and overrides name what they give up."""
+"""Tests that an operator's mistakes in removing nodes and instances lose nothing.
+
+A removal that comes too early, together with another or beside a dead node must wait or be refused, and `--force`
+must name what it gives up. A level is the version of the cluster's command set that a node understands.
+"""
 
 import asyncio
 import contextlib
@@ -46,12 +50,13 @@ async def write_apart(node, nodes, id):
 
 
 def keys_of_problems(node):
+    """Return the keys of the problems that a node currently reports, such as "unsent-writes"."""
     return {problem.key for problem in node.server.problems()}
 
 
 @pytest.mark.parametrize("level", [3, 4])
 def test_an_instance_under_writes_hands_over_all_of_them(tmp_path, monkeypatch, level):
-    """Also while the commands of level 4 cannot be used."""
+    """A removed instance first hands over every acknowledged write, also in a cluster that is still at level 3."""
     monkeypatch.setattr(cluster_state, "LEVEL", level)
     written = []
 
