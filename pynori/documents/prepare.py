@@ -24,7 +24,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
-from pynori.documents.patch import CheckCommand, PatchCommand
+from pynori.documents.patch import CheckCommand, DeleteCommand, PatchCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import Command, Patcher, PatchRequest, Results, append, batch_of, write
 from pynori.documents.view import PreparedDatabase, PreparedView
@@ -83,11 +83,11 @@ class Preparer:
         return self._patcher.long
 
     def submit(
-        self, commands: Sequence[Command], job: Job | None = None, tries_max: int | None = None
+        self, commands: Sequence[Command], job: Job | None = None, *, repeats: bool = True
     ) -> asyncio.Future[Results]:
         """Prepare and write the commands, all or nothing. Gives their results in order.
 
-        job: may end the scripts. tries_max: replaces PREPARE_TRIES_MAX.
+        job: may end the scripts. repeats: if False, a request that loses a race fails with ConcurrencyError at once.
         """
         if self._closed:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
@@ -95,7 +95,9 @@ class Preparer:
             raise Overloaded(
                 f"more patches are waiting than PREPARE_REQUESTS_WAITING_MAX ({PREPARE_REQUESTS_WAITING_MAX})"
             )
-        request = PatchRequest(commands, self._loop.create_future(), job=job, tries_left=tries_max or PREPARE_TRIES_MAX)
+        request = PatchRequest(
+            commands, self._loop.create_future(), job=job, tries_left=PREPARE_TRIES_MAX if repeats else 0
+        )
         self._waiting.append(request)
         if self._running is None:
             self._running = self._loop.create_task(self._run(), name=f"patches of {self._database.name}")
@@ -237,7 +239,7 @@ class Preparer:
         """
         began_ms = self._clock.monotonic_ms()
         try:
-            while request.tries_left:
+            while request.tries_left > 0 or refusal is None:
                 request.tries_left -= 1
                 if refusal is not None:
                     if not self._is_lost_race(request, refusal):
@@ -255,7 +257,7 @@ class Preparer:
                     return
                 except PynoriError as error:
                     refusal = error
-            if refusal is not None and not self._is_lost_race(request, refusal):
+            if not self._is_lost_race(request, refusal):
                 raise refusal
             raise ConcurrencyError(
                 f"a document of the patch was changed by other writers PREPARE_TRIES_MAX ({PREPARE_TRIES_MAX}) times "
@@ -301,7 +303,7 @@ class Preparer:
             if isinstance(command, PatchCommand):
                 with view.reading(self._database.snapshot()):
                     request.results.append(await self._patcher.run(request, view, command))
-            elif isinstance(command, ExtensionCommand):
+            elif isinstance(command, ExtensionCommand) or (view.seen_counters and isinstance(command, DeleteCommand)):
                 with view.reading(self._database.snapshot()):
                     request.results.append(write(request, view, command))
             elif isinstance(command, CheckCommand):

@@ -36,7 +36,7 @@ from pynori.documents.patch import (
 )
 from pynori.documents.receipts import Receipt
 from pynori.documents.script_extensions import ordered
-from pynori.documents.script_reads import ScriptReads
+from pynori.documents.script_reads import ScriptReads, counter_guards
 from pynori.documents.view import PreparedDatabase, PreparedView, ViewedDocument, can_be_stored, is_large_document, key
 from pynori.errors import ConcurrencyError, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
@@ -131,7 +131,6 @@ class Patcher:
         result = PatchResult(command.id if current is None else current.id, CREATED if current is None else PATCHED)
         result.original = None if current is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
-        reads = ScriptReads(view)
         if (
             isinstance(script, PatchScript)
             and current
@@ -140,7 +139,7 @@ class Patcher:
         ):
             result.document = stepped
         elif isinstance(script, PatchScript):
-            outcome = await self._call(script, before, command.id, view, reads.load, request.job)
+            outcome = await self._call(script, before, command.id, view, ScriptReads(view).load, request.job)
             is_large = is_large or len(outcome.document) > LOOP_BODY_SIZE_BYTES_MAX
             result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
@@ -154,7 +153,7 @@ class Patcher:
             result.status = NOT_MODIFIED
             result.change_vector = current.change_vector or ""
             result.last_modified, result.collection = current.last_modified, current.collection
-        return result if command.is_test else write_patched(request, view, command, result, reads)
+        return result if command.is_test else write_patched(request, view, command, result)
 
     async def _call(
         self, script: PatchScript, document: bytes, id: str, view: PreparedView, load: Load, job: Job | None
@@ -195,9 +194,7 @@ def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:
     return b"" if steps is None else steps.run(found.json, script.arguments)
 
 
-def write_patched(
-    request: PatchRequest, view: PreparedView, command: PatchCommand, result: PatchResult, reads: ScriptReads
-) -> PatchResult:
+def write_patched(request: PatchRequest, view: PreparedView, command: PatchCommand, result: PatchResult) -> PatchResult:
     """Add to a request the script's writes and extension commands, and then the put of the patched document."""
     own_key = key(command.id)
     extended = None  # the position of the last command on an extension of the patched document
@@ -210,17 +207,13 @@ def write_patched(
                 PutCommand(change.id, _unarchived(change.id, bytes(change.body)), change.expected_change_vector),
             )
         elif change.kind == "del":
-            for guard in reads.guards_of_deletion(change.id):
-                write(request, view, guard)
             write(request, view, DeleteCommand(change.id, change.expected_change_vector))
             if is_own:  # it is gone, whatever the script did to it besides
                 result.document = None
         else:
             if is_own and result.document is not None and view.find(change.id) is None:
                 write(request, view, PutCommand(result.id, result.document))  # it has to exist first
-            order = ordered(change)
-            for step in (*reads.guards(order), order):
-                position = write(request, view, step)
+            position = write(request, view, ordered(change))
             extended = position if is_own else extended
     if result.document is None:
         return result
@@ -247,6 +240,13 @@ def _unarchived(id: str, body: bytes) -> bytes:
 
 def write(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand | ExtensionCommand) -> int:
     """Add a simple command to a request; returns its position. It expects the change vector that was read."""
+    if not isinstance(command, PutCommand):
+        for guard in counter_guards(view, command):
+            _add(request, view, guard)
+    return _add(request, view, command)
+
+
+def _add(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand | ExtensionCommand) -> int:
     if isinstance(command, ExtensionCommand):
         check = view.extend(command)
         request.simple += [command] if check is None else [check, command]

@@ -59,7 +59,16 @@ class ViewedDocument:
 class PreparedView:
     """The database with changes that are not written yet."""
 
-    __slots__ = ("_below", "_changed", "_extensions", "_snapshot", "missed_unwritten", "rested_on", "saw_unwritten")
+    __slots__ = (
+        "_below",
+        "_changed",
+        "_extensions",
+        "_snapshot",
+        "missed_unwritten",
+        "rested_on",
+        "saw_unwritten",
+        "seen_counters",
+    )
 
     def __init__(self, below: PreparedView | None = None) -> None:
         self._snapshot: DocumentSnapshot | None = None
@@ -70,6 +79,8 @@ class PreparedView:
         # The id and the change vector of each document that was read from the database, by key. "" means it was
         # missing.
         self.rested_on: dict[bytes, tuple[str, str]] = {}
+        # By document key and lower-case name: the counter values that scripts have read, until they have a guard.
+        self.seen_counters: dict[bytes, dict[str, int | None]] = {}
         self.saw_unwritten = False  # a document was read with the unwritten changes of other requests
         # Extensions were read from the database although other requests have changed them.
         self.missed_unwritten = False

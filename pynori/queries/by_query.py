@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from pynori.runtime.clock import Clock
 
 # The .NET client makes an object of this class of each entry of `Details`.
+SHRINKING_AFTER_RACE = 8  # other patches wait during each lost attempt, so there must be few
 DETAILS_CLASS = "Raven.Client.Documents.Operations.BulkOperationResult+{}Details, Raven.Client"
 
 
@@ -207,6 +208,7 @@ class _Patching:
         self._ahead: PatchedPart | None = None
         self.following: list[str] = []
         self.processed = 0
+        self._transaction_size = BY_QUERY_BATCH  # of `_one_by_one`
 
     def __call__(self, ids: list[str]) -> Awaitable[list[dict[str, Any]]]:
         return self._work(ids, jobs.current())
@@ -248,15 +250,22 @@ class _Patching:
         return await self._one_by_one(part.ids, job)
 
     async def _one_by_one(self, ids: Sequence[str], job: jobs.Job | None) -> Sequence[object]:
-        """Patch documents in one transaction. Halve it if it is too large, or too slow to get between other writes."""
-        half = len(ids) // 2
-        commands = [PatchCommand(id, self._script) for id in ids]
-        try:
-            results = await self._database.patches.submit(commands, job, tries_max=1 if half else None)
-        except (LimitExceeded, ConcurrencyError):
-            if not half:
-                raise
-        else:
-            self.processed += len(ids)
-            return results
-        return [*await self._one_by_one(ids[:half], job), *await self._one_by_one(ids[half:], job)]
+        """Patch documents with one command each, in transactions that are as large as possible.
+
+        A transaction shrinks if it exceeds a limit, or takes too long to get in between the writes of others.
+        """
+        results: list[object] = []
+        while len(results) < len(ids):
+            part = ids[len(results) : len(results) + self._transaction_size]
+            commands = [PatchCommand(id, self._script) for id in part]
+            try:
+                results += await self._database.patches.submit(commands, job, repeats=len(part) == 1)
+            except (LimitExceeded, ConcurrencyError) as error:
+                if len(part) == 1:
+                    raise
+                divisor = 2 if isinstance(error, LimitExceeded) else SHRINKING_AFTER_RACE
+                self._transaction_size = max(1, len(part) // divisor)
+            else:
+                self.processed += len(part)
+                self._transaction_size = min(2 * self._transaction_size, BY_QUERY_BATCH)
+        return results

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pynori.documents.counters import CounterAction, counter_command
-from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.patch import DeleteCommand, PatchCommand, PatchScript
 from pynori.documents.requests import Patcher
 from tests.http.test_attachments import DB, batch, metadata
 from tests.http.test_changes import watching
@@ -256,6 +256,25 @@ def test_a_script_sees_nothing_that_was_committed_after_its_document_was_read(po
         (result,) = await database.prepare([PatchCommand("a", script)])
         assert result.status == "NotModified"
         assert database.get("b") is None
+
+    posts(steps)
+
+
+def test_a_batch_that_reads_a_counter_and_then_deletes_its_document_misses_no_increment(posts, monkeypatch) -> None:
+    async def steps(api: Any) -> None:
+        database = api.server.databases.find("db").database
+        call = Patcher._call
+
+        async def call_before_an_increment(*arguments: Any) -> Any:
+            monkeypatch.setattr(Patcher, "_call", call)
+            outcome = await call(*arguments)
+            await change(api, "a", ("Increment", "Likes", 1))
+            return outcome
+
+        monkeypatch.setattr(Patcher, "_call", call_before_an_increment)
+        archiving = PatchCommand("b", PatchScript("this.Likes = counter('a', 'Likes')"))
+        await database.prepare([archiving, DeleteCommand("a", None)])
+        assert (json.loads(database.get("b").json)["Likes"], database.get("a")) == (6, None)
 
     posts(steps)
 
