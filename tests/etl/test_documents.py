@@ -289,7 +289,7 @@ def test_a_filter_does_not_delete_the_originals_of_a_return_task(db, new_db):
     assert "sends the same collection back" in branch.error()
     assert list(db.documents()) == list(branch.documents()) == ["orders/1"]
 
-    keeping = script + "function deleteDocumentsBehavior(id, collection, deleted) { return deleted }"
+    keeping = script + "function deleteDocumentsBehavior() { return false }"
     string = {"Type": "Raven", "Database": db.name, "TopologyDiscoveryUrls": [db.server_url]}
     branch.define(string, keeping, name="keeping")
     branch.settle("keeping")

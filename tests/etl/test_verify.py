@@ -112,6 +112,17 @@ def verify_during(steps, db, name="task"):
     return reports
 
 
+def test_a_script_that_would_write_to_the_source_of_its_own_collection_is_stopped(db, sink, postgresql):
+    postgresql.execute("CREATE TABLE t (id int PRIMARY KEY, doc text, n int); INSERT INTO t VALUES (1, 'T/1', 1)")
+    sink.define(root("t", "id n"))
+    sink.becomes(lambda: list(sink.documents("T/")), ["1"])
+    tables = [{"TableName": "t", "DocumentIdColumn": "doc"}]
+    string = {"Type": "Sql", "ConnectionString": postgresql.url}
+    db.define(string, "if (this.edited) loadTot({ n: this.n })", ["T"], name="back", SqlTables=tables)
+    assert "each would overwrite the other's changes" in db.error("back")
+    assert postgresql.execute("SELECT n FROM t") == [(1,)]
+
+
 # ---- SQL targets
 
 

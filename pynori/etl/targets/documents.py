@@ -370,8 +370,8 @@ class DocumentTarget(HalvingTarget):
         if name is not None:
             raise InvalidArgument(
                 f"the task '{name}' of the target sends the same collection back, so a document that either script "
-                "filters out would be deleted where it came from. Add "
-                "`function deleteDocumentsBehavior(id, collection, deleted) { return deleted }` to both scripts."
+                "filters out would be deleted where it came from. Use replication, or add "
+                "`function deleteDocumentsBehavior() { return false }` to both scripts."
             )
 
     def _refuse_loop(self, instance: str) -> None:

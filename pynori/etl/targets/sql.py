@@ -104,6 +104,11 @@ class SqlTarget(HalvingTarget):
                 raise InvalidArgument(f"SQL ETL does not call {behaviors[0]}. To keep rows, use insert-only tables.")
 
     @classmethod
+    def parse_address(cls, string: Definition, task: Definition) -> SqlAddress:
+        """Return the address in a connection string. Raises: InvalidArgument."""
+        return _address_of(string, task)
+
+    @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:
         address = _address_of(string, task)
         return [address.database] if address.kind == "sqlite" else []

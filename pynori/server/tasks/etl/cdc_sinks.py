@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from datetime import datetime
@@ -175,6 +175,17 @@ class CdcSink(Pipeline):
 
     # ---- for a verification
 
+    def captures(self, address: SqlAddress, tables: Collection[str], reads: Callable[[str], bool]) -> bool:
+        try:
+            source = parse_address(self._string.get("ConnectionString") or "", self._string.get("FactoryName"))
+        except InvalidArgument:
+            return False
+        if _server_and_database(source) != _server_and_database(address):
+            return False
+        written = {name.lower() if "." in name else f"public.{name.lower()}" for name in tables}
+        roots = (root for root in parse_sink(self.task).enabled_tables if reads(root.collection_name))
+        return any(".".join(table.source).lower() in written for root in roots for table in root.walk())
+
     def source_address(self) -> SqlAddress:
         """Blocks. Raises: BadRequest."""
         return source_address(self._string, self.site.folders)
@@ -305,3 +316,8 @@ class CdcSink(Pipeline):
 def _failed_row(failure: Failure) -> FailedRow:
     collection, key = failure.origin
     return FailedRow(collection, key and tuple(key), failure.error)
+
+
+def _server_and_database(address: SqlAddress) -> tuple[str, str, str, str]:
+    host = "127.0.0.1" if address.host == "localhost" else address.host.lower()
+    return address.kind, host, address.port or "5432", address.database

@@ -10,7 +10,7 @@ reset gives it another generation, which voids its stored progress. A retry rais
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
@@ -30,6 +30,7 @@ from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
 if TYPE_CHECKING:
     from pynori.etl.targets.base import Neighbour
+    from pynori.sql.addresses import SqlAddress
 
 # Fields of a definition that the server sets: the generation of each pipeline, and how often a user has retried and
 # discarded the failures.
@@ -149,6 +150,13 @@ class Pipeline(Task):
     def reads(self, collection: str) -> bool:
         """Return whether it sends the documents of a collection to a target."""
         return False
+
+    def captures(self, address: SqlAddress, tables: Collection[str], reads: Callable[[str], bool]) -> bool:
+        """Return whether it copies one of these PostgreSQL tables into a collection for which `reads` is true."""
+        return False
+
+    def check_for_circle(self) -> None:
+        """Raise InvalidArgument if another task of the database would bring back what this one writes."""
 
     def neighbours(self) -> list[Neighbour]:
         """Return the other scripts of the database that write to the same target database."""

@@ -88,6 +88,17 @@ class ScriptPipeline(Pipeline):
     def reads(self, collection: str) -> bool:
         return self._source.has(collection)
 
+    def check_for_circle(self) -> None:
+        if self.target_class is not SqlTarget:
+            return
+        address = SqlTarget.parse_address(self.setting.string, self.task)
+        for other in self.site.pipelines.values():
+            if other.is_enabled and other.captures(address, self.setting.transform.loaded(), self.reads):
+                raise InvalidArgument(
+                    f"{other.title} fills the script's collection from a table that the script writes, so each would "
+                    "overwrite the other's changes. Write to another table."
+                )
+
     def neighbours(self) -> list[Neighbour]:
         scripts = (other for other in self.site.pipelines.values() if isinstance(other, ScriptPipeline))
         others = (other for other in scripts if other.key != self.key and other.destination == self.destination)
