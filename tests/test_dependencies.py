@@ -41,6 +41,6 @@ def imported(folder: Path) -> set[str]:
 )
 def test_what_is_imported_is_installed(folder: str, extras: list[str]) -> None:
     """The requirements of the package, with those of its extras, cover the imports of a folder."""
-    wanted = PROJECT["dependencies"] + [each for extra in extras for each in PROJECT["optional-dependencies"][extra]]
+    wanted = PROJECT["dependencies"] + [name for extra in extras for name in PROJECT["optional-dependencies"][extra]]
     names = {re.split(r"[^\w-]", requirement, maxsplit=1)[0] for requirement in wanted}
     assert imported(ROOT / folder) - OF_USERS <= names

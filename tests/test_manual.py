@@ -48,7 +48,7 @@ def test_what_the_guide_to_extending_names_is_there(heading: str) -> None:
     for row in section.partition("\n## ")[0].splitlines():
         for cell in row.split("|"):
             marked = re.findall(r"`([^`]+)`", cell)
-            files = [ROOT / each for each in marked if "/" in each and " " not in each]
+            files = [ROOT / name for name in marked if "/" in name and " " not in name]
             wrong += [f"{file.relative_to(ROOT)} is not there" for file in files if not file.exists()]
             text = "".join(file.read_text(encoding="utf-8") for file in files if file.is_file())
             wrong += [f"{name} is not in {cell.strip()}" for name in marked if name.isidentifier() and name not in text]

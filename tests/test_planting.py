@@ -19,7 +19,7 @@ TABLES = {
 
 @pytest.mark.parametrize(
     "mutant",
-    [pytest.param(each, id=f"{table}: {name}") for table, found in TABLES.items() for name, each in found.items()],
+    [pytest.param(mutant, id=f"{table}: {name}") for table, bugs in TABLES.items() for name, mutant in bugs.items()],
 )
 def test_each_edit_has_its_place(mutant: Mutant) -> None:
     """What a mutant replaces is in its module once, a Python module is Python still, and its test exists."""

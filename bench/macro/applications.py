@@ -83,9 +83,9 @@ def print_row(name: str, figures: list[Figures]) -> tuple[float, float]:
 def measure(name: str, servers: list[Server], load: Replay, options: argparse.Namespace) -> tuple[float, float]:
     """Print the medians of a workload over all rounds, after one round of warm-up, and return the ratios."""
     _, *rounds = [
-        [turn(servers, sample, load, options.seconds) for sample in servers] for _ in range(options.rounds + 1)
+        [turn(servers, server, load, options.seconds) for server in servers] for _ in range(options.rounds + 1)
     ]
-    medians = [Figures.median(sample) for sample in zip(*rounds, strict=True)]
+    medians = [Figures.median(samples) for samples in zip(*rounds, strict=True)]
     ratios = print_row(name, medians)
     if name == OPEN_LOOP:
         halves = [turn(servers, s, load, options.seconds, m.rate / 2) for s, m in zip(servers, medians, strict=True)]
@@ -103,7 +103,7 @@ def main() -> None:
     parser.add_argument("--packages", type=Path, default=ROOT / "build" / "macro", help="where npm installs")
     options = parser.parse_args()
     places = read_places(options.packages)
-    drawn = [each for each in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", each["name"])]
+    drawn = [place for place in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", place["name"])]
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         folder = Path(name)
         servers = [Server([sys.executable, "-m", "pynori", "serve", "--log-level=warn"], folder / "own", stack)]
@@ -117,10 +117,10 @@ def main() -> None:
             if any(word in name for word in options.words):
                 requests = recorded(f"http://{servers[0].address}", DATABASE, workload, drawn, options.requests)
                 require_equal_counts(servers, requests)
-                ratios.append(measure(name, servers, Replay(folder, ([each] for each in requests)), options))
+                ratios.append(measure(name, servers, Replay(folder, ([request] for request in requests)), options))
         if options.ravendb:
-            for what, each in zip(("throughput", "CPU time"), zip(*ratios, strict=True), strict=True):
-                print(f"{what}: {min(each):.1f} to {max(each):.1f}, median {statistics.median(each):.1f}")
+            for what, values in zip(("throughput", "CPU time"), zip(*ratios, strict=True), strict=True):
+                print(f"{what}: {min(values):.1f} to {max(values):.1f}, median {statistics.median(values):.1f}")
 
 
 if __name__ == "__main__":

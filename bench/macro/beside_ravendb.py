@@ -186,14 +186,14 @@ def time_steps(servers: list[Server], places: list[Place], rounds: int, is_chose
                 taken[index].append(time.perf_counter() - began)
                 server.wait_for_indexes()
     for name, taken in seconds.items():
-        medians = [statistics.median(each) for each in taken]
-        print_row(name, [f"{each:.3g} s" for each in medians], medians[-1] / medians[0])
+        medians = [statistics.median(times) for times in taken]
+        print_row(name, [f"{median:.3g} s" for median in medians], medians[-1] / medians[0])
 
 
 def loads(places: list[Place]) -> dict[str, list[Request]]:
     """Return the requests of each workload, by its name."""
     dice = random.Random(5)
-    plain = [each for each in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", each["name"])]
+    plain = [place for place in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", place["name"])]
     workloads: dict[str, list[Request]] = {}
     for name, (text, values) in QUERIES.items():
         parameters = (dict(zip("ab", values(*dice.sample(plain, 2)), strict=False)) for _ in range(REQUESTS))
@@ -202,10 +202,10 @@ def loads(places: list[Place]) -> dict[str, list[Request]]:
     puts = [f'{{"Id":"orders/{number}","Type":"PUT","Document":{order}}}' for number in range(REQUESTS)]
     workloads["GET"] = [("GET", f"/docs?id=orders/{number}", "") for number in range(REQUESTS)]
     everything = dice.sample(places, len(places))
-    workloads["GET, all places in turn"] = [("GET", f"/docs?id=cities/{each['number']}", "") for each in everything]
+    workloads["GET, all places in turn"] = [("GET", f"/docs?id=cities/{place['number']}", "") for place in everything]
     workloads["PUT"] = [("PUT", f"/docs?id=orders/{number}", order) for number in range(REQUESTS)]
     batches = (",".join(puts[start : start + 100]) for start in range(0, REQUESTS, 100))
-    workloads["batches of 100 PUTs"] = [("POST", "/bulk_docs", f'{{"Commands":[{each}]}}') for each in batches]
+    workloads["batches of 100 PUTs"] = [("POST", "/bulk_docs", f'{{"Commands":[{batch}]}}') for batch in batches]
     return workloads
 
 
@@ -223,7 +223,7 @@ def time_load(
         if len({server.count(json.loads(body)) for server in servers}) > 1:
             raise SystemExit(f"the servers count other results for {body}")
     (folder / "load.lua").write_text(SCRIPT)
-    (folder / "requests").write_text("".join(" ".join(each) + "\n" for each in requests))
+    (folder / "requests").write_text("".join(" ".join(request) + "\n" for request in requests))
 
     def turn(server: Server) -> tuple[float, float, float]:
         settle(servers)
@@ -232,7 +232,7 @@ def time_load(
     with contextlib.ExitStack() as stack:
         ceiling = [start_ceiling(len(servers[0].call(*requests[0])), folder, stack)] if name == "GET" else []
         _, *rounds = [[turn(server) for server in (*servers, *ceiling)] for _ in range(options.rounds + 1)]
-    medians = [[statistics.median(each) for each in zip(*own, strict=True)] for own in zip(*rounds, strict=True)]
+    medians = [[statistics.median(samples) for samples in zip(*own, strict=True)] for own in zip(*rounds, strict=True)]
     cells = [f"{rate:,.0f} | {late_ms:.1f} | {cost_us:,.0f}" for rate, late_ms, cost_us in medians]
     peer = len(servers) - 1
     print_row(name, cells[: peer + 1], medians[0][0] / medians[peer][0])
@@ -272,7 +272,7 @@ def main() -> None:
             time_load(servers, name, workloads[name], Path(folder), options)
         for name, key in (("memory in the end", "VmRSS"), ("the same without mapped files", "RssAnon")):
             sizes = [server.memory_mb(key) for server in servers]
-            print_row(name, [f"{each:,} MB" for each in sizes], sizes[-1] / sizes[0])
+            print_row(name, [f"{size:,} MB" for size in sizes], sizes[-1] / sizes[0])
 
 
 if __name__ == "__main__":

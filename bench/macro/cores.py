@@ -26,7 +26,7 @@ from sessions import POINT, READS, Workload, raw, recorded
 
 NEAREST = f"order by spatial.distance({POINT}, spatial.point($p0, $p1))"
 # fmt: off
-WORKLOADS: dict[str, Workload] = {name: each for name, each in READS.items() if name.startswith(("query", "facet"))} | {
+WORKLOADS: dict[str, Workload] = {name: read for name, read in READS.items() if name.startswith(("query", "facet"))} | {
     "brief, nested conditions": lambda s, p: list(raw(
         s, "from Cities where (country = $p0 and lat > $p1) or (name = $p2 and number < $p3) limit 10",
         p[0]["country"], p[0]["lat"], p[1]["name"], p[2]["number"])),
@@ -74,15 +74,17 @@ def main() -> None:
     parser.add_argument("--packages", type=Path, default=ROOT / "build" / "macro", help="where npm installs")
     options = parser.parse_args()
     places = read_places(options.packages)
-    drawn = [each for each in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", each["name"])]
-    chosen = {name: each for name, each in WORKLOADS.items() if any(word in name for word in options.words)}
+    drawn = [place for place in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", place["name"])]
+    chosen = {name: workload for name, workload in WORKLOADS.items() if any(word in name for word in options.words)}
     serve = [sys.executable, "-m", "pynori", "serve", "--log-level=warn"]
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         with contextlib.ExitStack() as stack:
             prepare(server := Server(serve, folder / "data", stack), places, drawn)
             url = f"http://{server.address}"
-            sent = {name: recorded(url, DATABASE, each, drawn, options.requests) for name, each in chosen.items()}
+            sent = {
+                name: recorded(url, DATABASE, workload, drawn, options.requests) for name, workload in chosen.items()
+            }
             on_all = {name: measure(server, Replay(folder, zip(sent[name])), options.seconds, True) for name in sent}
         with contextlib.ExitStack() as stack:
             server = Server(["taskset", "-c", str(min(os.sched_getaffinity(0))), *serve], folder / "data", stack)

@@ -65,7 +65,7 @@ class Documents(Server):
     protocol = "http"
 
     def fill(self, records: dict[str, Record]) -> None:
-        self.call("POST", "/bulk_docs", {"Commands": [self._put(id, each) for id, each in records.items()]})
+        self.call("POST", "/bulk_docs", {"Commands": [self._put(id, fields) for id, fields in records.items()]})
 
     def read(self, id: str) -> bytes:
         return http_request("GET", f"/databases/{self.database}/docs?id={id}", {})
@@ -103,7 +103,7 @@ class MongoDb:
         self.client: pymongo.MongoClient[Record] = stack.enter_context(pymongo.MongoClient(self.address))
 
     def fill(self, records: dict[str, Record]) -> None:
-        self.client.ycsb.users.insert_many({"_id": id} | each for id, each in records.items())
+        self.client.ycsb.users.insert_many({"_id": id} | fields for id, fields in records.items())
 
     def read(self, id: str) -> bytes:
         return self._message({"find": "users", "filter": {"_id": id}, "limit": 1, "singleBatch": True})
@@ -152,15 +152,15 @@ def measure(servers: list[Any], letter: str, folder: Path, options: argparse.Nam
     """Run a workload on each server in turn, discard the first round as warm-up, and print the medians."""
     loads = {
         protocol: Replay(folder, operations(server, letter, options.records, options.operations), protocol)
-        for protocol, server in {each.protocol: each for each in servers}.items()
+        for protocol, server in {system.protocol: system for system in servers}.items()
     }
 
     def turn(server: Documents | MongoDb) -> Figures:
         settle(servers)
         return loads[server.protocol].run(server.address, server.process.pid, options.seconds)
 
-    _, *rounds = [[turn(each) for each in servers] for _ in range(options.rounds + 1)]
-    own, *peers = (Figures.median(each) for each in zip(*rounds, strict=True))
+    _, *rounds = [[turn(system) for system in servers] for _ in range(options.rounds + 1)]
+    own, *peers = (Figures.median(samples) for samples in zip(*rounds, strict=True))
     print("|", " | ".join([f"{letter}: {MIXES[letter][0]}", "Pynori", *own.cells(), ""]), "|", flush=True)
     for server, peer in zip(servers[1:], peers, strict=True):
         name = "MongoDB" if isinstance(server, MongoDb) else "RavenDB"
@@ -180,7 +180,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         folder, own = Path(name), [sys.executable, "-m", "pynori", "serve", "--log-level=warn"]
         commands = filter(None, (own, options.ravendb))
-        servers: list[Any] = [Documents(each, folder / str(index), stack) for index, each in enumerate(commands)]
+        servers: list[Any] = [Documents(command, folder / str(index), stack) for index, command in enumerate(commands)]
         for server in servers:
             server.begin_anew("ycsb")
         if options.mongod:

@@ -48,7 +48,7 @@ def test_someone_deleted_a_collection_at_10_42(serve, tmp_path: Path) -> None:  
         assert [shop.get("orders/1")["Total"], shop.get("orders/2")["Total"], shop.get("users/1")["Age"]] == [1, 2, 3]
         assert server.text("/databases/Shop/attachments?id=orders/2&name=bill") == '"paid"'
         assert "existing database" in run("restore", tmp_path / "b", f"{server.url}/Shop", code=6).stderr
-        assert [each["Name"] for each in server.call("GET", "/databases")["Databases"]] == ["Shop"]
+        assert [entry["Name"] for entry in server.call("GET", "/databases")["Databases"]] == ["Shop"]
 
 
 def test_a_folder_goes_to_a_server_and_back_through_a_bucket(serve, s3_settings, tmp_path: Path) -> None:  # noqa: F811
@@ -59,7 +59,7 @@ def test_a_folder_goes_to_a_server_and_back_through_a_bucket(serve, s3_settings,
         run("backup", tmp_path / "shop", bucket, "--incremental")
     with serve("--RunInMemory=true") as server:
         listed = json.loads(run("restore", bucket, "--url", server.url, "--json").stdout)["backups"]
-        assert [(each["FilesToRestore"], each["Documents"]) for each in listed] == [(2, 2), (1, 1)]
+        assert [(backup["FilesToRestore"], backup["Documents"]) for backup in listed] == [(2, 2), (1, 1)]
         run("restore", bucket, f"{server.url}/Served")
         file = run("backup", f"{server.url}/Served", bucket).stdout.strip()
     assert "Served, shop. Choose one" in run("restore", bucket, tmp_path / "again", code=1).stderr
@@ -80,10 +80,10 @@ def test_a_snapshot_of_a_folder_that_a_program_uses(command_line, tmp_path: Path
     run("restore", tmp_path / "b", tmp_path / "again")
     assert len(list(tmp_path.glob("again/Indexes/ByAge*"))) == 2 and not list(tmp_path.glob(".*"))
     # no used journals
-    assert all(each.name > f"journal.{1:016}" for each in tmp_path.glob("again/Indexes/*/journal.*"))
+    assert all(journal.name > f"journal.{1:016}" for journal in tmp_path.glob("again/Indexes/*/journal.*"))
     run("check", tmp_path / "again")
     with pynori.open(tmp_path / "again") as again:
-        assert [each["Age"] for each in again.query("from index ByAge")] == [1]
+        assert [user["Age"] for user in again.query("from index ByAge")] == [1]
         assert again.backend.new_ids("users/", 1) != ["users/1-A"]
     assert "already exists" in run("restore", tmp_path / "b", tmp_path / "again", code=6).stderr
     assert "no backup was made before" in run("restore", tmp_path / "b", "--before", "2020-01-01", code=5).stderr

@@ -46,7 +46,7 @@ def test_official_client(target):
         store.initialize()
         send = store.maintenance.send
         u = send(cdc_sink.GetCdcSinkSchemaOperation("pg")).tables[1].to_json()
-        assert [(each["NativeType"], each["SuggestedType"]) for each in u["Columns"]] == [
+        assert [(column["NativeType"], column["SuggestedType"]) for column in u["Columns"]] == [
             ("text", "Default"), ("integer", "Default"), ("jsonb", "Json"),
         ]  # fmt: skip
         assert u["PrimaryKeyColumns"] == ["id"] and u["ForeignKeys"] == [
@@ -203,9 +203,9 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
         scenario.start(2)
         scenario.wait("B has caught up", lambda: numbers(b) == {1: 6, 2: 5, 4: 4} or "is at" in str(b.statistics()), 90)
         scenario.start(1)
-        for each in (a, b):
-            each.becomes(lambda each=each: numbers(each), {1: 6, 2: 5, 4: 4}, 90)
-            each.becomes(lambda each=each: each.ask("GET", "~/stats")["CountOfConflicts"], 0)
+        for instance in (a, b):
+            instance.becomes(lambda instance=instance: numbers(instance), {1: 6, 2: 5, 4: 4}, 90)
+            instance.becomes(lambda instance=instance: instance.ask("GET", "~/stats")["CountOfConflicts"], 0)
         scenario.command(1, "backup", f"{scenario.url(1)}/Shop", scenario.backups)
         scenario.command(1, "restore", max(scenario.backups.rglob("*.*")), f"{scenario.url(1)}/Trial")
         assert not scenario.failures
@@ -215,8 +215,8 @@ def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
         a.sql("delete from t where id = 4")
         trial.task_id = task["TaskId"]
         trial.switch(True)
-        for each in (a, trial):
-            each.becomes(lambda each=each: numbers(each), {1: 6, 2: 5})
+        for instance in (a, trial):
+            instance.becomes(lambda instance=instance: numbers(instance), {1: 6, 2: 5})
         assert len(a.slots()) == 2
         trial.ask("DELETE", "/admin/databases", {"DatabaseNames": ["Trial"], "HardDelete": True})
         wait_until(lambda: len(a.slots()) == 1)

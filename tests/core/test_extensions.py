@@ -258,7 +258,7 @@ def test_instances_agree_on_all_that_documents_carry(seed: int) -> None:
                 one.run(any_command(dice, id))
         elif versions := one.versions(id):
             one.resolve(id, dice.choice((None, {"@metadata": {"@collection": "Users"}})),
-                        [each.change_vector for each in versions])  # fmt: skip
+                        [version.change_vector for version in versions])  # fmt: skip
     etags = []
     for _ in range(6):
         for one, other in itertools.permutations(instances, 2):
@@ -270,5 +270,7 @@ def test_instances_agree_on_all_that_documents_carry(seed: int) -> None:
     deleted = {item[0] for item in instances[0].items() if item[1] == "TOMBSTONE"}
     assert not [name for name in states[0][0] if name[-1] in deleted and "REVISION" not in name]
     for one in instances:
-        assert not [each for each in check_extensions(one.store) if "A1" not in each]  # frames carry no contents
+        assert not [
+            finding for finding in check_extensions(one.store) if "A1" not in finding
+        ]  # frames carry no contents
         one.close()

@@ -290,7 +290,7 @@ def test_failed_documents_are_named_and_a_refused_repair_does_not_stop_the_task(
     db.define_sql(postgresql.url, f"if (!this.n) throw new Error('no n'); {COPY}", "t")
     db.settle()
     report = verify(db)
-    assert {id: each["Kind"] for id, each in report["ById"].items()} == {
+    assert {id: difference["Kind"] for id, difference in report["ById"].items()} == {
         "a/1": "Failed",
         "a/2": "Missing",
         "a/3": "Failed",
@@ -581,7 +581,7 @@ def test_a_cdc_sink_with_scripts_and_keys_that_differ_in_case(db, sink):
     db.delete("Orders/1")
     patch(db, "Orders/2", "this.own = 1; this.lines.pop()")
     report = verify(db, "--repair", "--unknown=delete", name="legacy")
-    assert {id: each["Kind"] for id, each in report["ById"].items()} == {
+    assert {id: difference["Kind"] for id, difference in report["ById"].items()} == {
         "Orders/1": "Missing",
         "Orders/2": "Missing",
         "Tags/a": "Failed",
@@ -601,7 +601,7 @@ def test_keys_that_make_no_usual_id(db, sink):
         db.delete(f"T/{id}")
     db.put("T/a/never")
     report = verify(db, "--repair", name="legacy")
-    outcomes = {id[:4]: (each["Kind"], each["IsRepaired"]) for id, each in report["ById"].items()}
+    outcomes = {id[:4]: (difference["Kind"], difference["IsRepaired"]) for id, difference in report["ById"].items()}
     assert outcomes == {"T/a/": ("Unverified", False), "T/a\\": ("Missing", True), "T/xx": ("Failed", False)}
 
 

@@ -271,7 +271,7 @@ def test_pipes(shop: Shop) -> None:
     for name, content, code in (("-", table[:-6], 8), ("/dev/stdin", table, 0)):
         command = [*PROGRAM, "import", name, "--collection", "Rows", *shop.where]
         assert subprocess.run(command, cwd=ROOT, input=content).returncode == code
-    assert shop.numbers() == list(range(1_201)) and {each["zip"] for each in shop.documents().values()} == {"1", "01"}
+    assert shop.numbers() == list(range(1_201)) and {row["zip"] for row in shop.documents().values()} == {"1", "01"}
 
 
 def test_whatever_was_exported_comes_back(shop: Shop) -> None:

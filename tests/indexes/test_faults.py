@@ -53,7 +53,7 @@ def test_killed_while_indexing(tmp_path: Path) -> None:
 
         def is_done() -> bool:
             _, stats, _ = server.call("GET", f"/databases/{NAME}/stats")
-            return all(not each["IsStale"] for each in stats["Indexes"])
+            return all(not index["IsStale"] for index in stats["Indexes"])
 
         wait_until(is_done, 60.0)
         _, statistics, _ = server.call("GET", f"/databases/{NAME}/indexes/stats")

@@ -127,7 +127,7 @@ def test_like_a_document_without_analysed_fields() -> None:
     with staged() as scenario:
         options = {"MinimumTermFrequency": 1, "MinimumDocumentFrequency": 2}
         answer = scenario.ask("from index 'I' where moreLikeThis(id() = $id, $o)", id="orders/1", o=options)
-        assert [each["@metadata"]["@id"] for each in answer["Results"]] == ["orders/2"]
+        assert [result["@metadata"]["@id"] for result in answer["Results"]] == ["orders/2"]
         assert answer["Results"][0]["@metadata"]["@index-score"] > 0
 
 

@@ -357,7 +357,7 @@ def test_long_answers_take_the_general_way(desk):
         assert run_prepared(desk, text, age=3) is None
         share_all(desk)
         for age in [2] * 10 + [1]:
-            assert [each["Age"] for each in (await desk.ask(BY_AGE, p={"age": age}))["Results"]] == [age]
+            assert [user["Age"] for user in (await desk.ask(BY_AGE, p={"age": age}))["Results"]] == [age]
 
     desk(test)
 
@@ -408,13 +408,13 @@ def test_workers_serve_while_documents_change_and_the_database_goes(desk):
             futures = [queries.try_run(body, False, workers) for body in bodies]
             assert all(map(asyncio.isfuture, futures[1:]))
             for age, future in enumerate(futures[1:], 1):
-                assert [each["Age"] for each in json.loads((await future).body)["Results"]] == [age, age + 1, age + 2]
+                assert [user["Age"] for user in json.loads((await future).body)["Results"]] == [age, age + 1, age + 2]
             await writing
         queries.worker_ms_max = 0
         assert await desk.ids(text, p={"age": 7}) == ["users/7", "users/8", "users/9"]
         lazy = {"Url": "/databases/db/queries", "Method": "POST", "Content": json.loads(bodies[7])}
         (result,) = (await desk.api.json("POST", "/databases/db/multi_get", {"Requests": [lazy]}))["Results"]
-        assert [each["Age"] for each in result["Result"]["Results"]] == [7, 8, 9]
+        assert [user["Age"] for user in result["Result"]["Results"]] == [7, 8, 9]
         queries.worker_ms_max = 60_000
         futures = [queries.try_run(body, False, workers) for body in bodies]
         futures[0].cancel()
@@ -444,7 +444,7 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
         for age in ages:
             answer = await ask(age, "")
             found = json.loads(gzip.decompress(answer.body) if age > 4000 else answer.body)
-            assert [each["Age"] for each in found["Results"]] == [age]
+            assert [user["Age"] for user in found["Results"]] == [age]
             assert answer.fields["etag"] == f'"{found["ResultEtag"]}"'
         assert b'"Age"' not in (await ask(1, "&metadataOnly=true")).body
         for _ in range(4):

@@ -33,7 +33,7 @@ def test_a_query_is_listed_and_ended(desk: Run) -> None:
         results = execution.results()
         next(results)
         shown = (await desk.api.json("GET", f"{PLACE}/running"))["collection/Users"]
-        assert [(each["QueryInfo"]["Query"], each["IsStreaming"]) for each in shown] == [("from Users", True)]
+        assert [(query["QueryInfo"]["Query"], query["IsStreaming"]) for query in shown] == [("from Users", True)]
         id = shown[0]["QueryId"]
         assert (await desk.api.call("POST", f"{PLACE}/kill?indexName=Other&id={id}")).status == 404
         assert (await desk.api.call("POST", f"{PLACE}/kill?indexName=collection/Users&id={id}")).status == 204

@@ -50,7 +50,7 @@ def test_our_client(pynori_url: str, certificates: Certificates) -> None:
 def test_each_verb_that_asks_a_server_takes_a_certificate() -> None:
     """A verb that calls `server_at` or `database_at` has the options for TLS."""
     verbs = [cli.get_command(click.Context(cli), name) for name in VERBS]
-    for verb in [each for group in verbs for each in getattr(group, "commands", {"": group}).values()]:
+    for verb in [subcommand for group in verbs for subcommand in getattr(group, "commands", {"": group}).values()]:
         names = {parameter.name for parameter in verb.params}
         if {"url", "server_at", "database_at"} & {*names, *verb.callback.__code__.co_names}:
             assert {"certificate", "authority"} <= names, verb.callback.__module__

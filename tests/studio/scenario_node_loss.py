@@ -24,7 +24,7 @@ def test_the_garden_shed(person: Person) -> None:  # noqa: F811
 
     def recover(*lost: int) -> None:
         scenario.start(*lost)
-        until(lambda: all(is_green(node, item) for node in NODES for item in DATABASES))
+        until(lambda: all(is_green(node, name) for node in NODES for name in DATABASES))
         expect(page.locator(".databases").get_by_text("does not respond")).to_have_count(0, timeout=2 * WAIT_MS)
 
     person.form_cluster(*NODES)
@@ -65,4 +65,4 @@ def test_the_garden_shed(person: Person) -> None:  # noqa: F811
     expect(page.locator("td.id")).to_have_count(len(NODES))
     for database in DATABASES:
         for tag in scenario.group(3, database)["Member"]:
-            assert all(scenario.field("ABCDE".index(tag) + 1, database, f"x/{item}", "n") == 1 for item in NODES)
+            assert all(scenario.field("ABCDE".index(tag) + 1, database, f"x/{lost}", "n") == 1 for lost in NODES)

@@ -152,8 +152,8 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
     scenario.kill(lost)
     expect(row(page, f"on node {TAGS[lost - 1]}")).to_have_count(0)
     write_and_await_backup(left, 2)
-    assert [each.kind for each in task_failover.backup_files(scenario)] == ["full", "incremental", "full"]
-    until(lambda: [each["users/1"]["minute"] for each in seen] == [2, 2])
+    assert [file.kind for file in task_failover.backup_files(scenario)] == ["full", "incremental", "full"]
+    until(lambda: [delivered["users/1"]["minute"] for delivered in seen] == [2, 2])
     with closing(sqlite3.connect(table, timeout=30)) as sql:
         until(lambda: sql.execute("SELECT Minute FROM Users").fetchall() == [(2,)])
 

@@ -69,7 +69,7 @@ def test_backups(page: Page, scenario: Scenario, database: str, tmp_path: Path) 
     page.get_by_label("Incremental backups", exact=True).select_option("Never")
     press(page, "Test the destination")
     expect(main(page)).to_contain_text("The folder will be created")
-    assert [each.name for each in tmp_path.iterdir()] == ["file"]
+    assert [path.name for path in tmp_path.iterdir()] == ["file"]
     page.get_by_label("Encryption").select_option("With a key of its own")
     key = page.get_by_label("Key", exact=True).input_value()
     press(page, "Save")

@@ -259,7 +259,7 @@ def test_awkward_ids(page: Page, scenario: Scenario, db: str) -> None:
     with page.expect_download() as download:
         click(page, "Export CSV")
     cells = [cell for row in csv.reader(download.value.path().read_text("utf-8-sig").splitlines()[1:]) for cell in row]
-    assert len(cells) >= 2 * len(IDS) and not [each for each in cells if each.startswith("=")]
+    assert len(cells) >= 2 * len(IDS) and not [cell for cell in cells if cell.startswith("=")]
     check_accessibility(page, "awkward")
     for id in IDS:
         page.get_by_role("link", name=id, exact=True).click()

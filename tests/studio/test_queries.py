@@ -147,7 +147,7 @@ def test_patching(page: Page, scenario: Scenario, db: str) -> None:
 def test_the_mouse_on_results(page: Page, scenario: Scenario, db: str) -> None:
     """A column is resized; the map takes every form of location, and zooms; a query that takes long is cancelled."""
     places = [{"lat": "59.9", "lng": "10.7"}, {"type": "Point", "coordinates": [12.5, 41.9]}, "POINT (2.35 48.85)", "x"]
-    put_notes(scenario, db, [(f"notes/{number}", {"At": each}) for number, each in enumerate(places)])
+    put_notes(scenario, db, [(f"notes/{number}", {"At": place}) for number, place in enumerate(places)])
     visit(page, scenario.url(1), "databases/query", database=db, query="from Notes")
     title = page.get_by_role("columnheader", name="At", exact=True)
     title.locator(".grip").hover()

@@ -83,7 +83,7 @@ def put(server: ServerProcess, id: str, **fields: Any) -> None:
 
 def ask(server: ServerProcess, query: str, text: str = "") -> list[str]:
     body = {"Query": query, "QueryParameters": {"text": text}, "WaitForNonStaleResults": True}
-    return [each["@metadata"]["@id"] for each in server.call("POST", "/databases/Sample/queries", body)["Results"]]
+    return [result["@metadata"]["@id"] for result in server.call("POST", "/databases/Sample/queries", body)["Results"]]
 
 
 def test_a_text_is_embedded_once(serve, service: Service, tmp_path: Path) -> None:  # noqa: F811
@@ -96,7 +96,7 @@ def test_a_text_is_embedded_once(serve, service: Service, tmp_path: Path) -> Non
         service.outages = 1
         assert ask(server, NEAREST, "j") == ["j"]
         (index,) = server.call("GET", "/databases/Sample/indexes/errors")["Results"]
-        assert "too long" in next(each["Error"] for each in index["Errors"] if each["Document"] == "k")
+        assert "too long" in next(error["Error"] for error in index["Errors"] if error["Document"] == "k")
     service.texts.clear()
     with serve(*words, "first") as server:
         put(server, "a", Text="aa", Other=1)
@@ -142,7 +142,7 @@ def test_a_failing_function_is_named_and_loses_nothing(tmp_path: Path) -> None:
     with pynori.open(tmp_path / "db") as db:
         assert len(list(db.query("from Notes where Text = 'tea'"))) == 1
     with pynori.open(tmp_path / "db", embed=letter_counts) as db:
-        assert [each["Text"] for each in db.query(NEAREST, text="eat")] == ["tea"]
+        assert [note["Text"] for note in db.query(NEAREST, text="eat")] == ["tea"]
 
 
 def test_a_rate_limit_costs_no_text_twice() -> None:

@@ -199,13 +199,14 @@ def _lost_extensions(world: World, group: str, opened: list[OpenDatabase]) -> It
     """Yield a message if increments were lost or counted twice, or if an instance lacks an attachment's content."""
     work, instances = world.clients.work, _ids(opened)
     acknowledged = sum(
-        each.database == group and each.instance in instances and not work.is_forgotten(each) for each in work.carried
+        write.database == group and write.instance in instances and not work.is_forgotten(write)
+        for write in work.carried
     )
     counted = values_of(opened[0].database.snapshot()).get(f"COUNTER {CARRIER}", {}).get("acts", 0)
     if not acknowledged <= counted <= work.counts["carry tried"]:
         yield f"{group} counts {counted} of {acknowledged} acknowledged increments"
-    for each in opened:
-        with closing(each.database.snapshot()) as snapshot:
+    for instance in opened:
+        with closing(instance.database.snapshot()) as snapshot:
             yield from check_attachments(snapshot)
 
 

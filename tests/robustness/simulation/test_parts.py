@@ -103,7 +103,7 @@ def test_a_peer_that_lost_its_power_is_silent_and_refuses_what_is_sent_when_it_i
     network.dark.clear()
     network.wake()
     time.run(time.now + 5)
-    assert [type(each) for each in caller.lost] == [ConnectionResetError]
+    assert [type(error) for error in caller.lost] == [ConnectionResetError]
 
 
 def documents_after_a_crash(directory: Path, seed: int) -> int:

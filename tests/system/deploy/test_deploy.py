@@ -63,7 +63,7 @@ def test_a_blueprint_checks_itself(name):
 def compose_nodes():
     """Return the arguments and the environment of each node in compose.yaml, by host name."""
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
-    return {name: (IMAGE_ARGUMENTS, each["environment"]) for name, each in services.items()}
+    return {name: (IMAGE_ARGUMENTS, service["environment"]) for name, service in services.items()}
 
 
 def kubernetes_nodes():
@@ -73,11 +73,11 @@ def kubernetes_nodes():
     nodes = {}
     for pod in (f"pynori-{number}" for number in range(stateful_set["spec"]["replicas"])):
         fields, values = {"metadata.name": pod, "metadata.namespace": "default"}, {}
-        for each in container["env"]:
-            value = each.get("value") or fields[each["valueFrom"]["fieldRef"]["fieldPath"]]
+        for variable in container["env"]:
+            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             for name, known in values.items():
                 value = value.replace(f"$({name})", known)
-            values[each["name"]] = value
+            values[variable["name"]] = value
         nodes[f"{pod}.pynori.default.svc"] = container["args"], values
     return nodes
 
@@ -102,13 +102,13 @@ def test_the_nodes_of_a_manifest_form_a_cluster(nodes_of, tmp_path):
             variables = {key: local(value) for key, value in (IMAGE_ENVIRONMENT | environment).items()}
             command = ["unshare", "--mount", "sh", "-c", CONTAINED, "sh", folder, *PYNORI, *map(local, arguments)]
             stack.enter_context(started(command, env=os.environ | variables | {"TMPDIR": str(folder)}))
-        wait_until(lambda: all(fetch(f"http://{each}:8081/readyz") for each in addresses.values()), 120)
+        wait_until(lambda: all(fetch(f"http://{address}:8081/readyz") for address in addresses.values()), 120)
 
         context = ssl.create_default_context(cafile=certificates / "authority.crt")
         context.load_cert_chain(certificates / "admin.pem")
         context.check_hostname = False  # this process does not know the names
         scheme = "https" if nodes_of is kubernetes_nodes else "http"
-        first, *_, last = (f"{scheme}://{each}:8080" for each in addresses.values())
+        first, *_, last = (f"{scheme}://{address}:8080" for address in addresses.values())
 
         def members():
             return json.loads(fetch(f"{first}/cluster/topology", context=context))["Topology"]["Members"]
@@ -123,7 +123,7 @@ def test_a_server_works_behind_nginx(tmp_path):
     """Redirects, encoded slashes, large bodies, WebSockets and the node's own name pass."""
     inner, outer = free_port(), free_port()
     server = (DEPLOY / "nginx.conf").read_text().replace(":8080", f":{inner}").replace(":8000", f":{outer}")
-    folders = "".join(f"{each}_temp_path {tmp_path};" for each in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    folders = "".join(f"{kind}_temp_path {tmp_path};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     settings = f"daemon off; pid {tmp_path}/pid; events {{}} http {{ access_log off; {folders} {server} }}"
     (tmp_path / "nginx.conf").write_text(settings)
     url = f"http://localhost:{outer}/pynori"

@@ -62,11 +62,11 @@ def test_leaders_are_killed_under_load(nodes: list[RestartableServer]) -> None: 
             writer.join()
     assert len(confirmed) > 20
     wait_until(
-        lambda: len({each.ask("GET", "/health")["shards"][0]["applied_index"] for each in nodes}) == 1,
+        lambda: len({node.ask("GET", "/health")["shards"][0]["applied_index"] for node in nodes}) == 1,
         ignore=(OSError,),
     )
     listed = nodes[0].ask("GET", "/databases/db/cmpxchg?startsWith=&pageSize=100000")["Results"]
-    assert confirmed <= {each["Key"] for each in listed}
+    assert confirmed <= {entry["Key"] for entry in listed}
 
 
 def test_nodes_by_the_command_line(nodes: list[RestartableServer]) -> None:  # noqa: F811

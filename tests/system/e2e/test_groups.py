@@ -45,12 +45,12 @@ def group(node: RestartableServer, name: str) -> str:
 def test_from_one_node_to_a_group(nodes: list[RestartableServer]) -> None:
     """Passive nodes become a cluster, a database a group; a frozen member is set aside and comes back as the last."""
     first, second, third = nodes
-    assert [each.ask("GET", "/cluster/topology")["NodeTag"] for each in nodes] == ["?", "?", "?"]
+    assert [node.ask("GET", "/cluster/topology")["NodeTag"] for node in nodes] == ["?", "?", "?"]
     assert first.ask("GET", "/health")["status"] == "passive"
     assert command(first.url, "database", "create", "Spade").returncode == 0
     assert first.ask("GET", "/cluster/topology")["NodeTag"] == "A" and group(first, "Spade") == "A//"
-    for each in (second, third):
-        assert command(first.url, "cluster", "add", each.url).returncode == 0
+    for joining in (second, third):
+        assert command(first.url, "cluster", "add", joining.url).returncode == 0
     wait_until(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,))
     assert "offline (not on this node)" in command(second.url, "database", "list").stdout
     assert "quorum 2 of 3 members: 1 of them may fail" in command(second.url, "cluster", "status").stdout
@@ -73,7 +73,7 @@ def test_from_one_node_to_a_group(nodes: list[RestartableServer]) -> None:
     decisions = command(third.url, "cluster", "decisions").stdout
     assert "Rotate of node B" in decisions and "Demote of node B: its node has not responded for" in decisions
     status = first.ask("GET", "/topology?name=Spade")["Nodes"]
-    assert [(each["ClusterTag"], each["ServerRole"]) for each in status] == [
+    assert [(entry["ClusterTag"], entry["ServerRole"]) for entry in status] == [
         ("A", "Member"), ("C", "Member"), ("B", "Rehab"),
     ]  # fmt: skip
     second.process.send_signal(signal.SIGCONT)
@@ -83,8 +83,8 @@ def test_from_one_node_to_a_group(nodes: list[RestartableServer]) -> None:
 def test_a_database_outlives_its_nodes(nodes: list[RestartableServer]) -> None:
     """The leader and preferred node is killed: its group is reordered; back on another port it is found again."""
     first, second, third = nodes
-    for each in nodes[1:]:
-        first.ask("PUT", f"/admin/cluster/node?url={each.url}")
+    for joining in nodes[1:]:
+        first.ask("PUT", f"/admin/cluster/node?url={joining.url}")
     wait_until(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,))
     first.ask("PUT", "/admin/databases?name=db", {"DatabaseName": "db", "Topology": {"Members": ["A", "B", "C"]}})
     first.kill()

@@ -130,7 +130,7 @@ def test_health_and_metrics_follow_the_loss_of_nodes(tmp_path: Path) -> None:
         health, samples = await a.ask("GET", "/health"), await samples_of(a)
         assert (health["status"], health["total_shards"], health["active_shards"]) == ("healthy", 16, 16)
         assert health["leader_shards"] + health["follower_shards"] == 16 == len(health["shards"])
-        assert [each["shard_id"] for each in health["shard_samples"]] == list(range(10))
+        assert [sample["shard_id"] for sample in health["shard_samples"]] == list(range(10))
         assert samples["kv_shard_replicas"] == samples["kv_shards_started"] == 16 and samples["lsm_wal_syncs_total"]
         page = (ROOT / "docs" / "key-value-operations.md").read_text().partition("## Metrics")[2].partition("\n## ")[0]
         named = {name.removesuffix("_bucket") for name in re.findall(r"\b(?:kv|lsm|raft|pynori)_\w+", page)}
@@ -187,7 +187,7 @@ def test_a_node_with_a_nearly_full_disk_steps_aside(tmp_path: Path) -> None:
         for node in (b, c):
             await until(lambda node=node: len(node.replicas()) == 16)
         c.server.disk_watch.measure = lambda: DiskSpace(1, 1_000, 100, 100)
-        await until(lambda: "shards-disk" in c.problems() and not any(each.is_leader for each in c.statuses()))
+        await until(lambda: "shards-disk" in c.problems() and not any(status.is_leader for status in c.statuses()))
         await c.put(later := dict.fromkeys(KEYS, b"later"))
         assert await c.get(KEYS) == later
         with pytest.raises(Refused, match="503"):
@@ -199,7 +199,7 @@ def test_a_node_with_a_nearly_full_disk_steps_aside(tmp_path: Path) -> None:
         with pytest.raises(DiskFull, match=r"node n[23]"):
             await c.put({b"key-1": b"refused"})
         del b.server.disk_watch.measure, c.server.disk_watch.measure
-        await until(lambda: "shards-disk" not in c.problems() and any(each.is_leader for each in c.statuses()))
+        await until(lambda: "shards-disk" not in c.problems() and any(status.is_leader for status in c.statuses()))
 
     run(tmp_path, steps)
 
@@ -214,7 +214,7 @@ def test_a_node_with_a_hanging_disk_steps_aside(tmp_path: Path, monkeypatch: pyt
         await a.put(KEYS)
         with monkeypatch.context() as patch:
             patch.setattr(limits, "SHARD_SYNC_HANG_MS", 2_000)
-            await until(lambda: "shards-files" in c.problems() and not any(each.is_leader for each in c.statuses()))
+            await until(lambda: "shards-files" in c.problems() and not any(status.is_leader for status in c.statuses()))
             assert f"{hosting.folder} cannot be written: the disk of node n3" in c.problems()["shards-files"]
             with pytest.raises(Refused, match="503"):
                 await c.ask("GET", "/health/quick")

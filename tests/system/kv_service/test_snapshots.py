@@ -38,7 +38,7 @@ def test_a_restore_brings_back_the_keys_of_the_snapshot_and_no_others(tmp_path: 
         await a.put({b"lease": b""}, ttl_ms=3_600_000)
         snapshot = await b.operate("snapshot", **at(tmp_path / "all"))
         listed = await a.ask("POST", "/admin/shards/snapshots", at(tmp_path / "all"))
-        assert [(each["Name"], each["SizeBytes"]) for each in listed["Snapshots"]] == [
+        assert [(entry["Name"], entry["SizeBytes"]) for entry in listed["Snapshots"]] == [
             (Path(snapshot["File"]).name, snapshot["SizeBytes"])
         ]
         await a.put(dict.fromkeys(KEYS, b"later"))

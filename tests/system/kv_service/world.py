@@ -294,21 +294,21 @@ class World(world.World):
             yield f"{down} do not serve"
             return
         view = members[0].server.kv.view()
-        if [(each.id, each.role) for each in sorted(view.nodes, key=lambda each: each.id)] != [
-            (each.name, "follower") for each in members
+        if [(entry.id, entry.role) for entry in sorted(view.nodes, key=lambda entry: entry.id)] != [
+            (member.name, "follower") for member in members
         ]:
             yield f"the view has {view.nodes}"
         for node in members:
             kv, statuses = node.server.kv, node.host.status()
             if kv.view() != view or kv.table.misplaced() or not kv.is_ready():
                 yield f"{node.name} has epoch {kv.table.epoch} of {view.epoch}, and {kv.table.misplaced()} to move"
-            for each in statuses:
-                entry = kv.table.started.get(each.shard, {"replicas": ()})
-                is_placed = set(each.voters) == set(entry["replicas"]) and kv.hosting().node_id in each.voters
-                if not is_placed or each.learners or each.is_in_doubt or not each.has_quorum:
-                    yield f"{node.name} has {each}, and the table {entry}"
-                elif each.is_leader and entry["leader"] != each.leader and each.term >= entry["term"]:
-                    yield f"the view does not know that {node.name} leads shard {each.shard}"
+            for status in statuses:
+                entry = kv.table.started.get(status.shard, {"replicas": ()})
+                is_placed = set(status.voters) == set(entry["replicas"]) and kv.hosting().node_id in status.voters
+                if not is_placed or status.learners or status.is_in_doubt or not status.has_quorum:
+                    yield f"{node.name} has {status}, and the table {entry}"
+                elif status.is_leader and entry["leader"] != status.leader and status.term >= entry["term"]:
+                    yield f"the view does not know that {node.name} leads shard {status.shard}"
 
 
 @contextlib.contextmanager

@@ -51,7 +51,7 @@ def quick(monkeypatch):
 
 
 async def alerts(node, kind, query=""):
-    return [each for each in (await ask(node, "GET", f"/alerts{query}"))["Alerts"] if each["Kind"] == kind]
+    return [alert for alert in (await ask(node, "GET", f"/alerts{query}"))["Alerts"] if alert["Kind"] == kind]
 
 
 async def raised(node, kind, words, database=None):
@@ -70,7 +70,7 @@ async def cleared(node, alert):
         return not await alerts(node, alert["Kind"])
 
     await until(is_gone)
-    (ended,) = (each for each in await alerts(node, alert["Kind"], "?all") if each["Id"] == alert["Id"])
+    (ended,) = (entry for entry in await alerts(node, alert["Kind"], "?all") if entry["Id"] == alert["Id"])
     assert (ended["State"], ended["Count"]) == ("resolved", 1)
     assert f'pynori_alerts{{database="{alert["Database"] or ""}",kind="{alert["Kind"]}"' not in scrape(node)
 
@@ -218,13 +218,13 @@ def test_replication_that_is_connected_and_behind(tmp_path):
 def test_a_cluster_reports_once_what_all_its_nodes_see(tmp_path):
     async def steps(cluster):
         first, second, third = await with_database(cluster, 3)
-        await until(lambda: not any(each.state.gossip.clock_watch.doubt() for each in cluster.nodes))
+        await until(lambda: not any(node.state.gossip.clock_watch.doubt() for node in cluster.nodes))
         third.server.clock.error = timedelta(hours=2)
         await until(lambda: alerts(first, "clock", "?node=A"))
         (alert,) = await alerts(first, "clock", "?node=A")
         assert "node C" in alert["Text"] and alert["Nodes"] == ["A"]
         await until(lambda: alerts(first, "clock", "?node=B"))
-        assert [each["Nodes"] for each in await alerts(first, "clock") if each["Key"] == "clock/C"] == [["A", "B"]]
+        assert [entry["Nodes"] for entry in await alerts(first, "clock") if entry["Key"] == "clock/C"] == [["A", "B"]]
         third.server.clock.error = timedelta()
 
         async def is_right():
@@ -235,24 +235,24 @@ def test_a_cluster_reports_once_what_all_its_nodes_see(tmp_path):
         await cluster.stop(third)
 
         async def is_seen_by_both():
-            return [each["Nodes"] for each in await alerts(first, "node")] == [["A", "B"]]
+            return [entry["Nodes"] for entry in await alerts(first, "node")] == [["A", "B"]]
 
         await until(is_seen_by_both)
         alert = await raised(second, "node", "node C does not respond")
-        await until(lambda: any(each.key == "link/C" for each in first.server.monitor.problems_of_node()))
+        await until(lambda: any(problem.key == "link/C" for problem in first.server.monitor.problems_of_node()))
 
         async def is_only_alert():
             return not await alerts(first, "link")
 
         await until(is_only_alert)
         nodes = (await ask(first, "GET", "/alerts"))["Nodes"]
-        assert [bool(each["Error"]) for each in nodes] == [False, False, True]
+        assert [bool(entry["Error"]) for entry in nodes] == [False, False, True]
         await ask(first, "POST", f"/admin/alerts/dismiss?id={alert['Id']}", status=204)
         assert not await alerts(second, "node")
         cluster.nodes.append(await third.start())
 
         async def is_resolved():
-            return [each["State"] for each in await alerts(first, "node", "?all")] == ["resolved"]
+            return [entry["State"] for entry in await alerts(first, "node", "?all")] == ["resolved"]
 
         await until(is_resolved)
 
@@ -281,10 +281,10 @@ def test_an_expiring_certificate(certificates):
             left = node.server.tls.credential.certificate.not_after - datetime.now(UTC)
             node.server.clock.error = left - timedelta(days=3)
             monitor.look()
-            (alert,) = (each for each in monitor.alerts.active() if each.kind == "certificate")
+            (alert,) = (entry for entry in monitor.alerts.active() if entry.kind == "certificate")
             assert "expires on" in alert.text and "Replace" in alert.advice
             node.server.clock.error = timedelta()
-            await until(lambda: monitor.look() or all(each.kind != "certificate" for each in monitor.alerts.active()))
+            await until(lambda: monitor.look() or all(entry.kind != "certificate" for entry in monitor.alerts.active()))
 
     asyncio.run(steps())
 
@@ -346,7 +346,7 @@ def look(found, clock, *problems, unloaded=()):
     """Advance the clock by 60 ms, report the current problems, and return the state and the count of each alert."""
     clock.advance(60)
     found.follow(problems, unloaded.__contains__)
-    return [(each.state, each.count) for each in found.all()]
+    return [(alert.state, alert.count) for alert in found.all()]
 
 
 def test_a_dismissed_alert_stays_away_until_it_recurs_or_gets_worse(tmp_path):
@@ -384,7 +384,7 @@ def test_the_file_is_read_in_every_format_and_gets_encrypted(tmp_path):
     clock, key, file = ManualClock(), Key(bytes(range(32))), tmp_path / FILE_NAME
     shutil.copy(GOLDEN, file)
     alert_list = new_alerts(tmp_path, clock, key)
-    assert [(each.key, each.state) for each in alert_list.all()] == [
+    assert [(alert.key, alert.state) for alert in alert_list.all()] == [
         ("disk", "dismissed"),
         ("huge-documents", "active"),
     ]

@@ -64,7 +64,7 @@ def prometheus(nodes, tmp_path_factory):
     call(first, "PUT", "/databases/shop/subscriptions", {"Name": "mail", "Query": "from Users"})
     call(first, "PUT", "/databases/shop/docs?id=novel", {"Text": "x" * 6_000_000})
     settings = yaml.safe_load((SHIPPED / "prometheus.yml").read_text())
-    settings["scrape_configs"][0]["static_configs"][0]["targets"] = [each.url.removeprefix("http://") for each in nodes]
+    settings["scrape_configs"][0]["static_configs"][0]["targets"] = [node.url.removeprefix("http://") for node in nodes]
     with started_prometheus(folder, settings) as url:
         wait_until(lambda: len(evaluate(url, "count_over_time(pynori_info[1m]) >= 3")) == 3)
         yield url
@@ -86,8 +86,8 @@ def test_every_rule_is_evaluated_over_series_that_exist(prometheus):
     def loaded():
         return json.loads(read(f"{prometheus}/api/v1/rules"))["data"]["groups"][0]["rules"]
 
-    wait_until(lambda: [each["health"] for each in loaded()] == ["ok"] * len(RULES))
-    assert [each["name"] for each in loaded() if each["state"] == "firing"] == []
+    wait_until(lambda: [rule["health"] for rule in loaded()] == ["ok"] * len(RULES))
+    assert [rule["name"] for rule in loaded() if rule["state"] == "firing"] == []
     documented = PAGE.read_text()
     for rule in RULES:
         for name, matchers in re.findall(r"\b((?:pynori|kv|lsm|raft)_\w+)({[^}]*})?", rule["expr"]):
@@ -147,7 +147,7 @@ def write_drill(path, days=0, **fields):
 
 def statuses(*words, code=None):
     """Run `pynori checklist`, and return the status of each item by name."""
-    return {each["name"]: each["status"] for each in command("checklist", "--json", *words, code=code)["items"]}
+    return {item["name"]: item["status"] for item in command("checklist", "--json", *words, code=code)["items"]}
 
 
 @pytest.fixture(scope="module")
@@ -236,7 +236,7 @@ def test_top_and_the_history_show_all_nodes_through_any(nodes):
     def requests_per_second():
         read(nodes[1].url + "/databases/shop/docs?id=users/1")
         histories = call(nodes[2], "GET", "/admin/monitoring/history")["Nodes"]
-        return all(each["Samples"] for each in histories) and histories[1]["Latest"]["ReadsPerSecond"]
+        return all(history["Samples"] for history in histories) and histories[1]["Latest"]["ReadsPerSecond"]
 
     wait_until(requests_per_second)
     view = command("top", "--url", nodes[2].url)

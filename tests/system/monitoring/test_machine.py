@@ -44,7 +44,7 @@ def test_a_slow_disk_is_named(tmp_path, shim):
 
         def is_named():
             server.call("PUT", "/databases/db/docs?id=a", {})
-            return any(each["Kind"] == "slow-disk" for each in server.call("GET", "/alerts")[1]["Alerts"])
+            return any(alert["Kind"] == "slow-disk" for alert in server.call("GET", "/alerts")[1]["Alerts"])
 
         server.disk(0, milliseconds=150)
         wait_until(is_named)
@@ -54,7 +54,7 @@ def test_a_slow_disk_is_named(tmp_path, shim):
         (tmp_path / "slow-volume").mkdir()
         words = ["doctor", "--json", "--seconds=0.3", f"--data-dir={tmp_path}/slow-volume/not/yet"]
         done = subprocess.run([sys.executable, "-m", "pynori", *words], env=environment, capture_output=True)
-    (syncs,) = (each for each in json.loads(done.stdout)["findings"] if each["subject"] == "syncs")
+    (syncs,) = (finding for finding in json.loads(done.stdout)["findings"] if finding["subject"] == "syncs")
     assert (
         (done.returncode, syncs["status"]) == (7, "problem") and 0 < syncs["value"] <= 50 and "SSD" in syncs["advice"]
     )
@@ -105,10 +105,10 @@ def test_a_cursor_misses_only_what_the_ring_has_dropped():
     for number in range(5):
         ring.add(number)
     pages = [ring.page(after) for after in (None, 0, 3, 5, 99)]
-    assert [(each["Entries"], each["Missed"]) for each in pages] == [
+    assert [(page["Entries"], page["Missed"]) for page in pages] == [
         ([2, 3, 4], 0), ([2, 3, 4], 2), ([3, 4], 0), ([], 0), ([2, 3, 4], 0),
     ]  # fmt: skip
-    assert {each["Cursor"] for each in pages} == {5}
+    assert {page["Cursor"] for page in pages} == {5}
 
 
 @pytest.mark.parametrize(

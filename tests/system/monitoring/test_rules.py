@@ -93,7 +93,7 @@ def case(rule):
         first = next(iter(CASES[rule["alert"]][0]))
         labels = TARGET | dict(re.findall(r'(\w+)="([^"]*)"', first))
         kept = re.search(r" by \(([^)]*)\)", rule["expr"])
-        labels = {key: each for key, each in labels.items() if key != "le" and (not kept or key in kept[1])}
+        labels = {key: value for key, value in labels.items() if key != "le" and (not kept or key in kept[1])}
         annotations = rule["annotations"] | {"summary": CASES[rule["alert"]][1]}
         alert = {"exp_labels": labels | rule["labels"], "exp_annotations": annotations}
         test["alert_rule_test"] = [{"eval_time": "89m", "alertname": rule["alert"], "exp_alerts": [alert]}]
@@ -102,7 +102,7 @@ def case(rule):
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool: apt-get install prometheus")
 def test_each_rule_fires_alone(tmp_path):
-    tests = {"rule_files": [str(SHIPPED / "rules.yml")], "tests": [case(each) for each in ({}, *RULES)]}
+    tests = {"rule_files": [str(SHIPPED / "rules.yml")], "tests": [case(rule) for rule in ({}, *RULES)]}
     (tmp_path / "tests.yml").write_text(yaml.safe_dump(tests))
     done = subprocess.run(["promtool", "test", "rules", tmp_path / "tests.yml"], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

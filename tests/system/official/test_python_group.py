@@ -25,12 +25,12 @@ def store(tmp_path: Path) -> Iterator[DocumentStore]:
     """A store over a database with an instance on each of three processes."""
     started = [RestartableServer(tmp_path / name).start() for name in ("a", "b", "c")]
     try:
-        for each in started[1:]:
-            started[0].ask("PUT", f"/admin/cluster/node?url={each.url}")
+        for joining in started[1:]:
+            started[0].ask("PUT", f"/admin/cluster/node?url={joining.url}")
         wait_until(
             lambda: len(started[2].ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,)
         )
-        with DocumentStore([each.url for each in started], "db") as store:
+        with DocumentStore([server.url for server in started], "db") as store:
             store.conventions.read_balance_behavior = ReadBalanceBehavior.ROUND_ROBIN
             store.initialize()
             store.maintenance.server.send(CreateDatabaseOperation(DatabaseRecord("db"), 3))

@@ -25,7 +25,7 @@ from tests.system.recovery.pages import follow
 from tests.system.scenarios.scenario import Refused
 from tests.waiting import wait_until
 
-KEYS = {b"key-%d" % each: b"%d" % each for each in range(60)}
+KEYS = {b"key-%d" % number: b"%d" % number for number in range(60)}
 DOCUMENTS = 20
 WAIT_S = 90
 
@@ -74,7 +74,7 @@ def shards_are_on(scenario, count):
 
     def holds():
         placement = scenario.shards(1)
-        return not placement["ShardsToMove"] and all(len(each["Replicas"]) == count for each in placement["Shards"])
+        return not placement["ShardsToMove"] and all(len(shard["Replicas"]) == count for shard in placement["Shards"])
 
     wait_until(lambda: len(scenario.shards(1)["Nodes"]) == count and holds(), WAIT_S)
 
@@ -89,7 +89,7 @@ def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -
         follow(scenario, tmp_path, "disasters", "Replace a lost node")
         assert sorted(scenario.group(1, "Shop")["Member"]) == ["A", "B", "C"]
         has_orders(scenario, 4)
-        wait_until(lambda: all("node4" in each["Replicas"] for each in scenario.shards(1)["Shards"]), WAIT_S)
+        wait_until(lambda: all("node4" in shard["Replicas"] for shard in scenario.shards(1)["Shards"]), WAIT_S)
         shards_are_on(scenario, 3)
 
         scenario.create(1, "Elsewhere", 1, ["B"])
@@ -159,7 +159,7 @@ def test_shards_go_on_after_their_majority_is_replaced_by_force(tmp_path: Path) 
         scenario.command(1, "shard", "transfer", "0", "node4", "node5")
         scenario.command(1, "shard", "transfer", "1", "node4", "node2")
         wait_until(lambda: not scenario.shards(1)["ShardsToMove"], WAIT_S)
-        lost = {each["Id"] for each in scenario.shards(1)["Shards"] if set(each["Replicas"]) == {"node4", "node5"}}
+        lost = {shard["Id"] for shard in scenario.shards(1)["Shards"] if set(shard["Replicas"]) == {"node4", "node5"}}
         scenario.kill(4, 5)
         scenario.start(6, 7)
         wait_until(lambda: scenario.cluster(1)["Leader"] in ("A", "B", "C"), WAIT_S)
@@ -168,7 +168,7 @@ def test_shards_go_on_after_their_majority_is_replaced_by_force(tmp_path: Path) 
             said = scenario.command(1, "cluster", "replace", tag, scenario.url(node), "--force")
         wait_until(lambda: len(scenario.shards(1)["Nodes"]) == 5 and not scenario.shards(1)["ShardsToMove"], WAIT_S)
         assert scenario.get_all([1, 6], KEYS) == {
-            key: each for key, each in KEYS.items() if shard_of(key, 8) not in lost
+            key: value for key, value in KEYS.items() if shard_of(key, 8) not in lost
         }
         (named,) = re.findall(r"shards that start empty: (.*)", said)
         replaced = {"keys": ("/var/backups/keys", scenario.backups), "shards": ("3 17 40", named)}
@@ -262,7 +262,7 @@ def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
 
 def test_an_encrypted_survivor_fences_out_a_secured_node(tmp_path: Path) -> None:
     port = free_port()
-    one, two = (f"https://127.0.0.{each}:{port}" for each in (1, 2))
+    one, two = (f"https://127.0.0.{node}:{port}" for node in (1, 2))
     commands = f"""
         pynori certificate create certificates --host 127.0.0.2
         pynori key new master.key; pynori key new shop.key

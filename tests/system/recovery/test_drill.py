@@ -25,7 +25,7 @@ def test_a_drill_passes_and_leaves_only_its_record(tmp_path: Path) -> None:
     assert passed == {"nodes", "documents", "subscriptions", "keys"}
     record = json.loads((tmp_path / "pynori" / "last-drill.json").read_text())
     assert (record["passed"], record["seed"], record["faults"]) == (True, 3, ["partition"])
-    assert [each.name for each in tmp_path.iterdir()] == ["pynori"]
+    assert [path.name for path in tmp_path.iterdir()] == ["pynori"]
 
 
 def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
@@ -49,10 +49,10 @@ def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -
 
 def test_a_seed_decides_the_faults() -> None:
     first, again, other = (plan(FAULTS, (1, 2, 3), Round(seed, 1).random_for("faults")) for seed in (1, 1, 2))
-    assert first == again != other and sorted(each.kind for each in first) == sorted(FAULTS)
+    assert first == again != other and sorted(fault.kind for fault in first) == sorted(FAULTS)
 
 
 def test_only_lasting_growth_of_memory_counts() -> None:
     warming, leaking = [50, 90, 120, 125, 300, 125, 130, 128, 131], range(100, 460, 40)
-    messages = memory_growth({node: [each * MIB for each in sizes] for node, sizes in ((1, warming), (2, leaking))})
+    messages = memory_growth({node: [size * MIB for size in sizes] for node, sizes in ((1, warming), (2, leaking))})
     assert messages == ["node 2 has grown from 260 MB to 380 MB"]

@@ -40,8 +40,8 @@ def scenario():
 
 def is_audited(scenario, action):
     """Return whether node 1's audit log has a successful action whose name ends with `action`."""
-    lines = [json.loads(line) for each in scenario.backups.with_name("audit").glob("*.*l*") for line in each.open()]
-    return any(each.get("action", "").endswith(action) and each["outcome"] == "done" for each in lines)
+    lines = [json.loads(line) for file in scenario.backups.with_name("audit").glob("*.*l*") for line in file.open()]
+    return any(line.get("action", "").endswith(action) and line["outcome"] == "done" for line in lines)
 
 
 def arrives(scenario, source, target, id, db="Shop"):
@@ -83,7 +83,7 @@ def test_databases_move_to_a_new_node_and_off_it(scenario, tmp_path: Path) -> No
 def test_paused_replication_and_a_merge_script(scenario, tmp_path: Path) -> None:
     def states(node):
         links = scenario.ask(node, "GET", "/databases/Shop/replication/active-connections")["OutgoingConnections"]
-        return {each["State"] for each in links if not each["ConnectedAt"]} if len(links) == 2 else set()
+        return {link["State"] for link in links if not link["ConnectedAt"]} if len(links) == 2 else set()
 
     follow(scenario, tmp_path, "maintenance", "Pause replication", 0)
     wait_until(lambda: states(1) == states(2) == {"Paused"})
@@ -114,7 +114,7 @@ def test_tasks_move(scenario, tmp_path: Path) -> None:
     follow(scenario, tmp_path, "maintenance", "Move a task")
     scenario.ask(1, "POST", "/databases/Shop/admin/tasks/move?taskName=feed&node=C")
     tasks = scenario.ask(1, "GET", "/databases/Shop/tasks")["OngoingTasks"]
-    assert {each["TaskName"]: each["ResponsibleNode"]["NodeTag"] for each in tasks} == {"nightly": "B", "feed": "C"}
+    assert {task["TaskName"]: task["ResponsibleNode"]["NodeTag"] for task in tasks} == {"nightly": "B", "feed": "C"}
     assert is_audited(scenario, "/tasks/move")
 
 
@@ -176,7 +176,9 @@ def test_priority_orders_index_batches_and_the_turns_of_long_work(monkeypatch) -
     async def steps() -> None:
         threads, order = IndexThreads(), []
         batches = [("Low", "Normal"), ("Low", "High"), ("Normal", "Normal"), ("High", "Low")]  # database, index
-        await asyncio.gather(*(threads.run(partial(order.append, each), each[1], None, each[0]) for each in batches))
+        await asyncio.gather(
+            *(threads.run(partial(order.append, batch), batch[1], None, batch[0]) for batch in batches)
+        )
         threads.close()
         assert order == [batches[0], *reversed(batches[1:])]
 
@@ -191,17 +193,22 @@ def test_priority_orders_index_batches_and_the_turns_of_long_work(monkeypatch) -
 
 def test_a_plan_keeps_databases_in_their_zones() -> None:
     zones = {"A": "x", "B": "y", "C": "z", "D": "x", "E": "y"}
-    topologies = {f"db{each}": groups.new(list("ABC"), ("", ""), False) for each in range(6)}
+    topologies = {f"db{number}": groups.new(list("ABC"), ("", ""), False) for number in range(6)}
     for emptied in ("", "B"):
         moves = plan_spread(topologies, [tag for tag in zones if tag != emptied], emptied, zones)
-        assert len(moves) >= 6 and all(zones[each.source] == zones[each.target] for each in moves)
+        assert len(moves) >= 6 and all(zones[move.source] == zones[move.target] for move in moves)
 
 
 @pytest.mark.parametrize(("count", "factor", "nodes"), [(10, 1, "ABCD"), (7, 2, "ABCDE"), (40, 3, "ABCDEFG")])
 def test_a_plan_balances_and_then_has_nothing_to_do(count: int, factor: int, nodes: str) -> None:
-    topologies = {f"db{each}": groups.new(list(nodes[:factor]), ("", ""), False) for each in range(count)}
+    topologies = {f"db{number}": groups.new(list(nodes[:factor]), ("", ""), False) for number in range(count)}
     for move in plan_spread(topologies, nodes):
         topologies[move.database] = groups.move(topologies[move.database], move.source, move.target)
-    held = [tag for each in topologies.values() for tag in groups.instances(each) if tag not in groups.moves(each)]
+    held = [
+        tag
+        for topology in topologies.values()
+        for tag in groups.instances(topology)
+        if tag not in groups.moves(topology)
+    ]
     assert len(held) == count * factor and max(map(held.count, nodes)) - min(map(held.count, nodes)) <= 1
     assert not plan_spread(topologies, nodes)
