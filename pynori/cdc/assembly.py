@@ -32,7 +32,7 @@ class Assembly:
     """
 
     def __init__(self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False) -> None:
-        """is_repeat: another instance may have applied these changes already."""
+        """Begin the work of one commit. is_repeat: another instance may have applied these changes already."""
         self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
         self.to_refresh: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
         # The tables, with the keys of documents, in which an insert met an existing row with the same key.
@@ -46,6 +46,7 @@ class Assembly:
         self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}
 
     def apply(self, change: Change) -> None:
+        """Put or delete the document or item of a changed row. An embedded row that refers to no parent is ignored."""
         table = change.table
         if (keys := change.keys or table.keys(change.values)) is None:
             return
@@ -84,6 +85,7 @@ class Assembly:
         return draft, ""
 
     def _put_root(self, change: Change, keys: Keys) -> None:
+        """Create or update the document of a root row."""
         table = change.table
         draft, obstacle = self._document(table, keys[0])
         if obstacle:
@@ -118,6 +120,7 @@ class Assembly:
                 draft.attachments |= dict.fromkeys(draft.attachment_names(f"{child.name}/"))
 
     def _delete_root(self, change: Change, keys: Keys) -> None:
+        """Delete the document of a root row, as its table's `on_delete` allows. Embedded rows go to a stand-in."""
         table = change.table
         draft, obstacle = self._document(table, keys[0])
         on_delete = table.definition.on_delete
@@ -126,7 +129,7 @@ class Assembly:
                 draft.deleted, draft.is_changed = {"@metadata": {"@collection": table.collection}}, True
             return
         if _may_be_relocation(change) and _has_additions(table, draft.body):
-            return  # it is read again, and deleted when the source turns out to have no row for it
+            return  # the document is read again, and deleted if the source has no row for it
         if on_delete.patch and not change.is_move:
             self._space.patch(draft, on_delete.patch, _deleted_row(change, draft.body), encode(draft.body))
         if draft.body is not None and (change.is_move or not on_delete.ignore_deletes):
@@ -152,7 +155,11 @@ class Assembly:
         return draft.body is not None and not obstacle
 
     def _parent(self, table: MappedTable, keys: Keys) -> tuple[Draft, Body | None]:
-        """The document that holds the embedded rows of this row, and their parent within it, if there is one."""
+        """Return the draft that holds the children of the row with these keys, and the object that they belong in.
+
+        If the row is missing, these are the draft and the body of its stand-in. The body is None if there is no
+        stand-in.
+        """
         if table.parent is None:
             draft, obstacle = self._document(table, keys[0])
             container = None if obstacle else draft.body
@@ -167,6 +174,7 @@ class Assembly:
         return draft, draft.body
 
     def _put_item(self, change: Change, above: MappedTable, keys: Keys) -> None:
+        """Create or update the item of an embedded row. above: the table of the row's parent."""
         table = change.table
         draft, parent = self._parent(above, keys[:-1])
         if parent is None:
@@ -197,6 +205,7 @@ class Assembly:
         self._finish(draft, table, keys, values, old_json)
 
     def _delete_item(self, change: Change, above: MappedTable, keys: Keys) -> None:
+        """Run the deletion script of an embedded row and remove its item. above: the table of the row's parent."""
         table, on_delete = change.table, change.table.definition.on_delete
         draft, parent, item = self._find(table, above, keys)
         draft.is_changed |= self._is_repeat and draft.body is not None
@@ -217,6 +226,7 @@ class Assembly:
         return draft, parent, None if parent is None else self._item(parent, table, keys)
 
     def _item(self, parent: Body, table: MappedTable, keys: Keys) -> Body | None:
+        """Return the item of the row with these keys, or None if the parent has none."""
         item = self._occupant(parent, table, keys)
         return item if item is not None and _is_same(table, item, keys) else None
 
@@ -233,6 +243,7 @@ class Assembly:
     def _remove(
         self, draft: Draft, parent: Body, table: MappedTable, keys: Keys, item: Body, dropped: frozenset[MappedTable]
     ) -> None:
+        """Take an item and its attachments out of a document, and move the item's children to a stand-in."""
         self._orphan(draft, item, table, keys, dropped)
         if table.definition.type == "Value":
             parent[table.name] = None
@@ -265,6 +276,7 @@ class Assembly:
     # ---- documents and items alike
 
     def _note_contest(self, change: Change, keys: Keys) -> None:
+        """Note a new row that has met an existing one with its key, if the source allows duplicate keys."""
         if change.is_new and not change.table.is_unique:
             self.contested.add((change.table, keys[0]))
 
@@ -329,6 +341,7 @@ def orphans_prefix_of(collection: str) -> str:
 
 
 def orphans_id(table: MappedTable, keys: Keys) -> str:
+    """Return the id of the stand-in for the missing row with these keys."""
     place = [(member.name, normal_key(member, key)) for member, key in zip(table.chain, keys, strict=True)]
     return orphans_prefix(table.root, keys[0]) + _hash(place)
 
@@ -354,6 +367,7 @@ def _spellings(table: MappedTable, key: Key) -> Iterator[Key]:
 
 
 def _is_same(table: MappedTable, item: Body, keys: Keys) -> bool:
+    """Return whether a stored item has the key of a row, in any spelling that PostgreSQL takes for equal."""
     stored = table.key_of(item, keys[:-1])
     return stored == keys[-1] or normal_key(table, stored) == normal_key(table, keys[-1])
 
@@ -370,6 +384,7 @@ def _stand_in(table: MappedTable, keys: Keys) -> Body:
 
 
 def attachment_prefix(table: MappedTable, keys: Keys) -> str:
+    """Return the prefix of the names of a row's attachments, such as `Lines/7/`. A root row has none."""
     return "".join(f"{document_id(member.name, key)}/" for member, key in zip(table.chain[1:], keys[1:], strict=True))
 
 

@@ -56,6 +56,15 @@ class Plan:
 
 
 class Capture:
+    """Runs one CDC sink. `run` belongs to the event loop, and the other methods to the capture's thread.
+
+    `_follow` is the outline of the work. It starts with `_begin` or, if there is a usable state, with `_resume`. Both
+    leave `session` in a snapshot, from which the missing tables are loaded. Then the slot is streamed. SourceChanged
+    starts all this over, and any other error ends the run.
+
+    `session` is an ordinary connection to PostgreSQL, and `replication` one that speaks the replication protocol.
+    """
+
     def __init__(self, plan: Plan, writer: Writer) -> None:
         self.activity = Activity()
         self._plan, self._writer = plan, writer
@@ -72,6 +81,7 @@ class Capture:
             self._writer.interrupt.set()  # no commit begins after this
 
     def _work(self, ended: concurrent.futures.Future[None]) -> None:
+        """Follow the source, with new connections after each SourceChanged, and put the final error into `ended`."""
         address, interrupt = self._plan.address, self._writer.interrupt
         try:
             while True:
@@ -85,6 +95,7 @@ class Capture:
             ended.set_exception(error)
 
     def _follow(self, session: Session, replication: Session) -> None:
+        """Prepare the source, load the missing tables, and stream changes until an exception is raised."""
         plan, writer = self._plan, self._writer
         if reason := why_unusable(session):
             raise OperationFailed(reason)
@@ -111,6 +122,7 @@ class Capture:
         self._stream(session, replication, roots)
 
     def _bind(self, session: Session) -> list[MappedTable]:
+        """Bind the enabled tables to the source's catalog, and note those that row-level security restricts."""
         roots = bind(session, self._plan.sink.enabled_tables)
         restricted = (table.source.title for root in roots for table in root.walk() if table.source.has_row_security)
         self.activity.restricted_tables = tuple(dict.fromkeys(restricted))
@@ -170,6 +182,8 @@ class Capture:
         """Create the state and plan the load of all tables.
 
         This is for a new task, one that is reset, and a member that has not received the state.
+
+        before: the stored state that the new one replaces, if there is any.
         """
         plan, writer = self._plan, self._writer
         writer.call(writer.surroundings.register_slot())
@@ -194,7 +208,7 @@ class Capture:
             is_skipped = plan.sink.skip_initial_load and before is None and not plan.is_reset
             self._plan_load(root, loader, 0, is_reload=is_reload, is_skipped=is_skipped)
             validity.take_fingerprints(writer, root, observations)
-        writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # it has run
+        writer.call(writer.surroundings.report(dict(writer.failures), 0, writer.state.last_lsn))  # sets `has_run`
         writer.commit()
 
     def _check_continuity(self, session: Session, replication: Session, slot: Slot | None, state: State) -> None:
@@ -264,6 +278,7 @@ class Capture:
             writer.commit()
 
     def _note_server(self, server: Server) -> None:
+        """Record in the state which PostgreSQL server it follows, and the present version of the state's format."""
         state = self._writer.state
         state.minor_version = MINOR_VERSION
         if state.history is msgspec.UNSET:
@@ -311,6 +326,12 @@ class Capture:
     def _plan_load(
         self, root: MappedTable, loader: Loader, since_lsn: int, *, is_reload: bool, is_skipped: bool
     ) -> None:
+        """Record in the state that a root table has to be loaded, and forget the failures of its collection.
+
+        since_lsn: the stream skips the transactions before it, because the loaded rows have their changes.
+
+        is_skipped: mark the tables as loaded without reading them.
+        """
         writer = self._writer
         writer.state.collections[root.collection] = CollectionState(root.digest(), format_lsn(since_lsn), is_reload)
         writer.state.tables |= {loader.names[table]: TableState(is_skipped) for table in root.walk()}

@@ -20,6 +20,8 @@ _STRINGS = ("text", "varchar", "bpchar")
 
 
 class KeyType(NamedTuple):
+    """The type of a key column, which decides how equal values can be spelt. A part is one column of a key."""
+
     type: ColumnType
     modifier: int  # as in pg_attribute; -1: none
 
@@ -66,6 +68,8 @@ class KeyType(NamedTuple):
 
 
 class Cast(NamedTuple):
+    """The conversion of a join column's value to the spelling of the parent's key column."""
+
     sql_type: Literal["bpchar", "text", "numeric", "float8", "timestamp", "date"]
     size: int = 0  # the length of a `bpchar`, or the scale of a `numeric`
 
@@ -134,6 +138,7 @@ def _scale(key: KeyType) -> int:
 
 
 def _with_scale(number: str, scale: int) -> str:
+    """Return a number with `scale` digits after the point, or with more if the further ones are not zeros."""
     whole, _, fraction = number.partition(".")
     if not (whole.removeprefix("-") + fraction).isdigit():  # NaN, Infinity, or an exponent
         return number

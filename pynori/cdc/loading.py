@@ -95,17 +95,18 @@ class Loader:
     def refresh(self) -> None:
         """Read some of the documents that are due for a refresh from the source again, with all their rows."""
         writer = self._writer
-        taken = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
+        due_documents = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
         for root in self._roots:
-            if keys := [key for collection, key in taken if collection == root.collection]:
+            if keys := [key for collection, key in due_documents if collection == root.collection]:
                 for key in keys:
                     writer.failures.pop(document_id(root.collection, key), None)
                 self._refresh(root, keys)
-        done = set(taken)
-        writer.state.refreshing = [document for document in writer.state.refreshing if document not in done]
+        refreshed = set(due_documents)
+        writer.state.refreshing = [document for document in writer.state.refreshing if document not in refreshed]
         writer.commit()
 
     def _refresh(self, root: MappedTable, keys: list[Key]) -> None:
+        """Write the documents with these keys again from their rows, and delete those whose root row is gone."""
         keys = valid_keys(self._session, root, keys)
         if not keys:
             return
@@ -117,12 +118,17 @@ class Loader:
                 self._writer.write(changes)
             if table is root:
                 dropped = frozenset(root.walk())
-                gone = self._without_rows(root, [key for key in keys if key not in keys_with_rows])
-                self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in gone])
+                keys_without_rows = self._without_rows(root, [key for key in keys if key not in keys_with_rows])
+                self._writer.write(
+                    [Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys_without_rows]
+                )
                 delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
 
     def _without_rows(self, root: MappedTable, keys: list[Key]) -> list[Key]:
-        """Return those of the keys that were not found and have no row. A look-up can miss keys of some types."""
+        """Return those of the keys that were not found and have no row. A look-up can miss keys of some types.
+
+        If the key has a column of such a type, the keys of the whole table are read to make sure.
+        """
         columns = root.places[0]
         if not keys or not any(root.types[column].title in ("array", "money", "jsonb") for column in columns):
             return keys
@@ -244,7 +250,10 @@ class Loader:
     def _settle(
         self, table: MappedTable, progress: TableState, running: tuple[Future[int], Piece, list[str] | None] | None
     ) -> None:
-        """Wait for the commit of a plain piece. If it is refused, write the piece again by the general path."""
+        """Wait for the commit of a plain piece. If it is refused, write the piece again by the general path.
+
+        running: as in `_load_table`, or None if no commit is under way.
+        """
         if running is not None:
             commit, piece, before = running
             try:
@@ -255,11 +264,12 @@ class Loader:
                 self._write(table, progress, piece)
 
     def _write(self, table: MappedTable, progress: TableState, piece: Piece) -> None:
+        """Write a piece by the general path, which applies each row as a change and advances `progress`."""
         self._writer.write(_changes(table, piece), lambda count: _advance(table, progress, piece, count))
 
 
 def among(session: Session, table: MappedTable, keys: list[Key]) -> str:
-    """Return the condition for the rows of some documents."""
+    """Return the SQL condition that selects a table's rows of the documents with these keys."""
     columns = table.places[0]
     candidates = (row for key in keys for row in itertools.product(*map(table.printed, columns, key)))
     rows = (", ".join(map(session.literal, row)) for row in candidates)
@@ -267,13 +277,14 @@ def among(session: Session, table: MappedTable, keys: list[Key]) -> str:
 
 
 def valid_keys(session: Session, root: MappedTable, keys: list[Key]) -> list[Key]:
-    """Return the keys that a row can have. Any other is the application's."""
+    """Return the keys that fit the types of the key columns. A document with another key is the application's."""
     if not keys or _are_valid(session, root, keys):
         return keys
     return [key for key in keys if _are_valid(session, root, [key])]
 
 
 def _are_valid(session: Session, root: MappedTable, keys: list[Key]) -> bool:
+    """Return whether PostgreSQL accepts all these keys as values of the key columns."""
     try:
         session.query(root.select(root.places[0], among(session, root, keys)) + " LIMIT 0", patient=True)
     except StatementFailed as error:

@@ -34,7 +34,7 @@ _CASELESS_TYPES = ("citext", "uuid", "bool", "int2", "int4", "int8")
 
 
 class RowFailed(Exception):
-    """Why a row cannot be applied."""
+    """A row cannot be applied. The message says why."""
 
 
 @dataclass(slots=True)
@@ -73,7 +73,7 @@ class MappedTable:
         self.path: str = definition.collection_name if parent is None else f"{parent.path}.{self.name}"
         self.collection = self.root.definition.collection_name
         self.types = {column.name: types[column.type_oid] for column in self.source.columns}
-        self.places = [*self._parent_places(), definition.primary_key_columns]  # the columns of each of its `Keys`
+        self.places = [*self._parent_places(), definition.primary_key_columns]  # for each level, the key's columns
         self.place_columns = list(dict.fromkeys(column for place in self.places for column in place))
         linked = [column for link in definition.linked_tables for column in link.join_columns]
         self.used_columns = list(dict.fromkeys([*self.place_columns, *(c.column for c in definition.columns), *linked]))
@@ -116,7 +116,10 @@ class MappedTable:
             yield from child.walk()
 
     def bind_links(self, roots: Mapping[str, MappedTable]) -> None:
-        """Spell the ids of links as the linked tables do. roots: by their collections in lower case."""
+        """Find the casts that spell a link's id as the linked table spells its keys.
+
+        roots: the root tables, by their collections in lower case.
+        """
         for link in self.definition.linked_tables:
             linked = roots.get(link.linked_collection_name.lower())
             if linked is None or len(linked.places[0]) != len(link.join_columns):
@@ -154,6 +157,7 @@ class MappedTable:
         return _cast(self.key(values, self.places[0]), self.casts.get(0))
 
     def key(self, values: Values, columns: Sequence[str]) -> Key | None:
+        """Return the key that a row has in these columns, or None if one of them is NULL or missing."""
         parts = []
         for column in columns:
             if (value := values.get(column)) is None:
@@ -162,11 +166,12 @@ class MappedTable:
         return tuple(parts)
 
     def key_part(self, column: str, value: str) -> str:
+        """Return a column's value, given as PostgreSQL prints it, as a part of a key."""
         to_json = self.types[column].to_json
         return value if to_json is str or to_json is encode_basestring else _key_part(decode(to_json(value)))
 
     def fields(self, values: Values) -> Body:
-        """The properties of a row, with its links. Raises: RowFailed."""
+        """Return the properties of a row's document or item, with its links. Raises: RowFailed."""
         members = [
             f"{encode_basestring(name)}:{'null' if (value := values[column]) is None else to_json(value)}"
             for column, name, to_json in self.properties
@@ -183,12 +188,12 @@ class MappedTable:
         return fields
 
     def row_json(self, values: Values) -> bytes:
-        """The `$row` of scripts."""
+        """Return the JSON of a row, which scripts see as `$row`."""
         known = ((name, value) for name, value in values.items() if name in self.types)
         return encode({name: value and msgspec.Raw(self.types[name].to_json(value)) for name, value in known})
 
     def content(self, column: str, value: str) -> tuple[bytes, str]:
-        """An attachment and its content type."""
+        """Return the bytes and the content type of the attachment that a column's value becomes."""
         if self.types[column].name == "bytea":
             return bytes.fromhex(value[2:]), "application/octet-stream"
         return value.encode(), "application/json" if self.types[column].is_json else "text/plain; charset=utf-8"
@@ -212,6 +217,7 @@ class MappedTable:
         return None if is_unknown else approximate
 
     def _key_values(self, item: Body, ancestor_keys: Keys) -> list[Any]:
+        """Return the values of an item's key properties, with missing ones taken from its ancestors' keys."""
         values = [item.get(name) for name in self._key_properties]
         for index, (level, position) in self._inherited_parts.items() if ancestor_keys else ():
             if values[index] is None:
@@ -224,10 +230,11 @@ class MappedTable:
         return [*(name for _, name, _ in self.properties), *links, *(child.name for child in self.children)]
 
     def empty(self) -> Any:
-        """The property of a parent that has no rows of this table."""
+        """Return the value of this table's property in a parent that has no rows of the table."""
         return [] if self.definition.type == "Array" else {} if self.definition.type == "Map" else None
 
     def items(self, parent: Body) -> list[Body]:
+        """Return the objects that a parent holds for the rows of this table."""
         value = parent.get(self.name)
         if self.definition.type == "Map" and isinstance(value, dict):
             value = list(value.values())
@@ -249,11 +256,15 @@ class MappedTable:
         return literals_of(self.types[column], key_part)
 
     def _casts_to(self, parent: MappedTable, columns: Sequence[str]) -> Casts:
+        """Return the casts that spell the values of these columns as the primary key of `parent`."""
         pairs = zip(columns, parent.definition.primary_key_columns, strict=True)
         return tuple(cast_between(self._key_types[own], parent._key_types[theirs]) for own, theirs in pairs)
 
     def _find_inherited_parts(self) -> dict[int, tuple[int, int]]:
-        """Map each part of its key that is spelt like a part of an ancestor's key to that level and position."""
+        """Find the parts of this table's key that repeat a part of an ancestor's key in the same spelling.
+
+        The result maps the index of such a part to the ancestor's level and the index within the ancestor's key.
+        """
         own_columns = self.places[-1]
         return {
             own_columns.index(column): (level, position)
@@ -281,6 +292,7 @@ class MappedTable:
         return [*self.parent.places[:-1], joined]
 
     def _check_columns(self) -> None:
+        """Raise OperationFailed for a missing column, a generated key column, or an unlogged or foreign table."""
         title = self.source.title
         inherited = {column for place in self.places[:-2] for column in place}
         for column in self.used_columns:
@@ -297,9 +309,10 @@ class MappedTable:
                 )
 
     def _converter(self, column: Column) -> ToJson:
-        kind = self.types[column.column]
-        if column.type != "Json" or kind.to_json is not encode_basestring:
-            return kind.to_json
+        """Return the function that turns a column's value into JSON. Text that is mapped as `Json` is validated."""
+        column_type = self.types[column.column]
+        if column.type != "Json" or column_type.to_json is not encode_basestring:
+            return column_type.to_json
 
         def checked(text: str) -> str:
             try:
@@ -308,7 +321,7 @@ class MappedTable:
                 raise RowFailed(f"column '{column.column}' is not valid JSON: {error}") from None
             return text
 
-        return str if kind.is_json else checked
+        return str if column_type.is_json else checked
 
 
 def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:

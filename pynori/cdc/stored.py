@@ -1,4 +1,4 @@
-"""Finds the rows that are stored in documents, for what has no list of rows: TRUNCATE, a reload, and conflicts."""
+"""Finds the rows that documents hold, for the work that gets no list of rows: TRUNCATE, a reload, and conflicts."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
 def documents(database: Database, prefix: str, etag_max: int | None = None) -> Iterator[list[tuple[str, Body]]]:
-    """Pages of the documents whose ids have a prefix. No snapshot is held between two pages."""
+    """Yield pages of the ids and bodies of the documents whose ids have a prefix.
+
+    No snapshot is held between two pages. Documents that were written after `etag_max` are left out.
+    """
     after: str | None = ""
     while after is not None:
         page, after = _page(database, prefix, after, etag_max)
@@ -69,7 +72,7 @@ def may_have_former_key(root: MappedTable, id: str, body: Body) -> bool:
 
 
 def truncate(writer: Writer, root: MappedTable, oids: set[int]) -> None:
-    """Delete all rows of those tables of a root table that have one of the oids."""
+    """Apply a TRUNCATE of the tables with these oids to the documents and stand-ins of a root table."""
     tables = [table for table in root.walk() if table.source.oid in oids]
     dropped = frozenset(table for table in tables if not table.definition.on_delete.patch)
     for table in tables:
@@ -82,6 +85,7 @@ def truncate(writer: Writer, root: MappedTable, oids: set[int]) -> None:
 
 
 def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
+    """Delete all documents whose ids have one of the prefixes, in one commit for each page."""
     for page in itertools.chain.from_iterable(documents(writer.database, prefix) for prefix in prefixes):
         if page:
             batch = Batch()
@@ -93,7 +97,11 @@ def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
 def refresh_conflicts(
     writer: Writer, roots: Sequence[MappedTable], has_row: Callable[[MappedTable, Key], bool]
 ) -> None:
-    """Have the source decide the conflicts among the task's documents, as they arise when a member returns."""
+    """Schedule the task's documents that are in conflict to be read from the source again.
+
+    Such conflicts arise when a member returns. A stand-in that is in conflict is deleted, and its root row is read
+    again. In a collection that another sink fills too, a document is the task's only if `has_row` finds its row.
+    """
     shared = {root for root in roots if writer.is_shared(root)}
     database, after = writer.database, ""
     while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX and (

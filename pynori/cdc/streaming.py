@@ -41,7 +41,7 @@ _BUSY_TICK_MS, _IDLE_TICK_MS = 200, 2_000
 
 @dataclass(slots=True)
 class Activity:
-    """What a run shows to others. Only its thread writes here."""
+    """The state of a run as the server shows it. Only the run's thread writes here, except to `repairs`."""
 
     phase: str = "connecting"  # then "loading", "streaming"
     heard_at: datetime | None = None
@@ -84,12 +84,13 @@ class Stream:
         self._mark = ""  # identifies the transaction that is arriving
         assert isinstance(writer.state.history, History)
         self._history = writer.state.history
-        # The commit and the mark of the last applied transaction, and of the whole ones that wait.
+        # The commit LSN and the `_mark` of the last applied transaction, and of the whole ones that wait.
         self._transactions = [(parse_lsn(self._history.commit_lsn), self._history.transaction)]
         # The commit LSN of a transaction that an earlier run applied in part, and how many of its changes to skip.
         self._skipped = parse_lsn(writer.state.partial[0]), writer.state.partial[1]
         self._end_lsn = parse_lsn(writer.state.last_lsn)  # of the last whole transaction
-        self._commit_lsn = self._count = 0  # of the transaction that is arriving; 0: none
+        # The commit LSN of the transaction that is arriving, or 0 if none is, and how many of its changes have come.
+        self._commit_lsn = self._count = 0
         self._committed_at = 0.0
         self._changes: list[Change] = []
         # `_whole_count` is how many of the waiting changes, from the first on, belong to whole transactions.
@@ -131,6 +132,7 @@ class Stream:
     # ---- messages
 
     def _take(self, message: bytes) -> None:
+        """Handle one message of the stream: a keepalive, the begin or end of a transaction, a relation, or a change."""
         if message[0] == pgoutput.KEEPALIVE:
             lsn, wants_reply = pgoutput.keepalive(message)
             if not self._commit_lsn:
@@ -180,6 +182,10 @@ class Stream:
                     self._partitions.append((table, relation))
 
     def _take_row(self, message: bytes) -> None:
+        """Queue the changes that an INSERT, UPDATE or DELETE makes in each table that maps its relation.
+
+        An update of the columns that decide a row's place becomes a deletion and a new row.
+        """
         oid = pgoutput.table_oid(message)
         tables = [table for table in self._tables.get(oid, ()) if self._commit_lsn >= self._since[table.root]]
         if not tables:
@@ -201,6 +207,7 @@ class Stream:
                 )
 
     def _take_truncate(self, message: bytes) -> None:
+        """Write the waiting changes, and then delete the rows of the truncated tables from the documents."""
         self._flush(len(self._changes))
         oids = pgoutput.truncated(message)
         for table in self._current(table for oid in oids for table in self._tables.get(oid, ())):
@@ -237,6 +244,7 @@ class Stream:
     # ---- commits
 
     def _position(self) -> Position:
+        """Return the position of the stream after the changes that have arrived so far."""
         if self._commit_lsn in (0, self._skipped[0]):  # what an earlier run has applied stays applied
             return self._end_lsn, self._skipped[0], max(self._skipped[1], self._count if self._commit_lsn else 0)
         return self._end_lsn, self._commit_lsn, self._count
@@ -272,6 +280,7 @@ class Stream:
             self._writer.commit()
 
     def _committed(self) -> None:
+        """Note, after each commit of the writer, the LSN that can be confirmed once all members have that commit."""
         self._written_ms = self._now_ms()
         lsn = parse_lsn(self._writer.state.last_lsn)
         if lsn > (self._unconfirmed[-1][1] if self._unconfirmed else self._confirmed_lsn):
@@ -296,6 +305,10 @@ class Stream:
     # ---- now and then
 
     def _tick(self, *, is_idle: bool) -> None:
+        """Do the periodic work: refresh and repair documents, confirm the slot, report, and check the source.
+
+        is_idle: the last wait for a message has brought none.
+        """
         writer, activity, now_ms = self._writer, self._activity, self._now_ms()
         if is_idle and self._sent_ms - self._heard_ms > 2 * SILENCE_SECONDS * 1_000:
             raise SqlFailed(f"{self._replication.address} has sent nothing for {2 * SILENCE_SECONDS} seconds")
@@ -359,6 +372,7 @@ class Stream:
         self._checked_ms = self._now_ms()
 
     def _check_columns(self, table: MappedTable, relation: pgoutput.Relation) -> None:
+        """Check the source, and reload if a mapped column has another name or type in the stream than now."""
         sent = {name for name, _ in relation.columns}
         expected = [column for column in table.source.columns if column.name in sent or not column.is_generated]
         columns = [(column.name, column.type_oid) for column in expected]
@@ -374,6 +388,7 @@ class Stream:
             self._reload(table, "rows were written while its replica identity lacked a key column")
 
     def _check_partition(self, table: MappedTable, relation: pgoutput.Relation) -> None:
+        """Check a partition from which rows follow. If it no longer exists, reload the collection or warn."""
         if all(member.oid != relation.oid for member in table.source.members):
             self._flush(self._whole_count)
             self._visibility.is_complete()  # waits until queries see the transaction, which may have created it
@@ -385,6 +400,7 @@ class Stream:
         self._check_identity(table, relation)
 
     def _warn(self, table: MappedTable, reason: str) -> None:
+        """Store the warning that a table's collection may be stale, and go on."""
         self._sparing.note(self._writer, table.root, f"table '{table.source.title}': {reason}")
         self._activity.staleness_warnings = self._sparing.warnings(self._writer.state)
         self._writer.commit()

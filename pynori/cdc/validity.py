@@ -44,6 +44,7 @@ class Sparing:
         writer.state.collections[root.collection].staleness = self.discards, reason
 
     def is_noted(self, state: State, root: MappedTable) -> bool:
+        """Return whether a root table's collection has a warning that no user has discarded."""
         staleness = state.collections[root.collection].staleness
         return staleness is not msgspec.UNSET and staleness[0] == self.discards
 
@@ -70,7 +71,7 @@ def why_stale(session: Session, writer: Writer, root: MappedTable, observations:
 
 
 def take_fingerprints(writer: Writer, root: MappedTable, observations: Observations) -> bool:
-    """Note in the state what later observations are compared with. Return whether that has changed it."""
+    """Put into the state the fingerprints that later observations are compared with. Return whether they changed."""
     collection = writer.state.collections[root.collection]
     before = collection.fingerprints
     collection.fingerprints = [observations[table].fingerprint() for table in root.walk()]
@@ -86,7 +87,8 @@ def invalidate(writer: Writer, root: MappedTable, reason: str) -> None:
 def _why_stale_in_version_1_0(writer: Writer, table: MappedTable) -> str:
     """Return why a table that a state of version 1.0 describes has to be loaded again, or "".
 
-    Whoever writes a state without fingerprints reads no inheriting tables, and compares keys as they print.
+    The release that writes such a state, which has no fingerprints, reads no inheriting tables. It also compares
+    keys as they print.
     """
     if len(table.source.published_members) > 1:
         return "the rows of the tables that inherit from it are missing"

@@ -26,12 +26,12 @@ from pynori.errors import BadRequest, DocumentConflict, JavaScriptError, with_ou
 from pynori.js.bridge import QUESTION, NewIds, ScriptOutcome, call_all, document_input
 from pynori.text.filters import lower
 
-Content = tuple[bytes, str]  # with its type
+Content = tuple[bytes, str]  # the bytes of an attachment, and its content type
 
 
 @dataclass(slots=True)
 class Draft:
-    """A document, or the absence of one."""
+    """A document as the commit is going to leave it. Its `body` is None if it does not exist."""
 
     id: str
     body: Body | None
@@ -46,6 +46,7 @@ class Draft:
         self.stored_attachments, self.attachments = {}, {}
 
     def attachment_names(self, prefix: str) -> list[str]:
+        """Return the names with this prefix among the attachments that the document is going to have."""
         names = dict.fromkeys([*self.stored_attachments.values(), *self.attachments])
         return [name for name in names if name.startswith(prefix) and self.attachments.get(name, True)]
 
@@ -57,7 +58,7 @@ class Workspace:
     """
 
     def __init__(self, database: Database, *, is_test: bool = False) -> None:
-        """is_test: it is never written."""
+        """Create an empty workspace. is_test: keep the output of scripts, and ignore their other writes."""
         self.database = database
         self.size_bytes = 0  # of what it has read
         self.output: list[str] = []
@@ -78,6 +79,7 @@ class Workspace:
         return draft
 
     def content(self, draft: Draft, name: str) -> Content | None:
+        """Return the content of a draft's attachment, whether new or stored, or None if it has no such attachment."""
         if name in draft.attachments:
             return draft.attachments[name]
         with closing(self.database.snapshot()) as snapshot:
@@ -87,7 +89,7 @@ class Workspace:
             return read_content(snapshot, attachment.content), attachment.content_type
 
     def patch(self, draft: Draft, source: str, row: bytes, old: bytes) -> None:
-        """Run a script on a document."""
+        """Run a script on a draft, and apply its other writes. row, old: the JSON of `$row` and `$old`."""
         outcome = self._call(draft, PatchScript(source, b'{"row":%b,"old":%b}' % (row, old)))
         self.output += outcome.output if self._is_test else ()
         draft.body, draft.is_changed = decode(outcome.document), True
@@ -137,11 +139,12 @@ class Workspace:
         return batch
 
     def uploads(self) -> Iterator[tuple[str, str, Content]]:
-        """The id, name and content of each attachment to store."""
+        """Yield the document id, the name and the content of each attachment to store."""
         for draft in self._drafts.values():
             yield from ((draft.id, name, content) for name, content in draft.attachments.items() if content)
 
     def _read(self, id: str) -> Draft:
+        """Read a document into a new draft. One that is in conflict counts as changed, so that it is written."""
         try:
             stored = self.database.get(id)
         except DocumentConflict:

@@ -41,6 +41,8 @@ _ERROR_LENGTH_MAX = 500  # characters; the cluster stores them
 
 @dataclass(frozen=True, slots=True)
 class FailedRow:
+    """A row that could not be applied, and why."""
+
     collection: str
     key: Key | None  # of its document
     error: str
@@ -69,16 +71,23 @@ class Surroundings(Protocol):
         """
 
     async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
-        """Store the failures by document id, and how many more rows are applied."""
+        """Store the failures by document id, and how many more rows have been applied."""
 
     async def shared_collections(self) -> frozenset[str]:
         """Return the collections that other CDC sinks of the database fill, in lower case."""
 
     async def replicated_etag(self) -> int | None:
-        """The etag up to which every other member has this one's writes; None: the database has no other instance."""
+        """Return the etag up to which all other members have this one's writes; None if there is no other instance."""
 
 
 class Writer:
+    """Writes changes to the database from the capture's thread, and hands each commit to the event loop.
+
+    Every commit includes the state document, so the position is stored together with the documents. `write` turns
+    changes into commits, and lists the rows that cannot be applied in `failures`. The loader and the stream set the
+    callbacks `fetch`, `after_commit` and `warn_of_unrecognized`.
+    """
+
     def __init__(
         self, database: Database, clock: Clock, surroundings: Surroundings, failures: dict[str, FailedRow]
     ) -> None:
@@ -105,17 +114,18 @@ class Writer:
         advance: is called before each commit with the number of changes done, to record that in the state.
         Raises: TooManyFailures, and the errors of the database.
         """
+        # The next commit takes about `count` changes from `start` on. `tries` counts its concurrency errors.
         start, count, tries, may_split = 0, len(changes), 0, False
         while start < len(changes):
             space, end = Workspace(self.database), start
             assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
-            may_split = may_split or (start > 0 and _is_within(changes, start))  # it is divided already
+            may_split = may_split or (start > 0 and _is_within(changes, start))  # the transaction is split already
             try:
                 for change in changes[start : _end_of_commit(changes, start, count, may_split)]:
                     self.interrupt.check()
                     assembly.apply(change)
                     end += 1
-                    # A transaction that has begun gets as much room again.
+                    # Within a transaction of the source, the limit is doubled so that the transaction stays whole.
                     if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES * (2 if _is_within(changes, end) else 1):
                         break
                 self._schedule_refreshes(assembly, changes[start:end])
@@ -148,11 +158,12 @@ class Writer:
         self.finish(self.begin(Batch() if batch is None else batch, uploads))
 
     def begin(self, batch: Batch, uploads: Sequence[tuple[str, str, Content]] = ()) -> concurrent.futures.Future[int]:
-        """Commit a batch with the state as it is now. `finish` it before the next one begins."""
+        """Start to commit a batch with the present state. Pass the result to `finish` before the next commit begins."""
         self._report(self._reported | self.failures)  # a failure is stored before the state passes its row
         return self._start(self._commit(batch, uploads, self.state.json()))
 
     def finish(self, commit: concurrent.futures.Future[int]) -> None:
+        """Wait for a commit that `begin` has started, and report the progress."""
         self.etag, self.expected = self._wait(commit), None
         self.report()
         self.after_commit()
@@ -165,6 +176,7 @@ class Writer:
         self._report(dict(self.failures))
 
     def _report(self, failures: dict[str, FailedRow]) -> None:
+        """Send the failures and the progress to the cluster, if the failures have changed or a report is due."""
         is_due = self.row_count and self.clock.monotonic_ms() - self._reported_ms >= limits.CDC_REPORT_PERIOD_MS
         if is_due or failures != self._reported:
             self.call(self.surroundings.report(failures, self.row_count, self.state.last_lsn))
@@ -184,6 +196,7 @@ class Writer:
         return lower(root.collection) in self.call(self.surroundings.shared_collections())
 
     def call(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+        """Run a coroutine on the event loop, and wait for its result."""
         return self._wait(self._start(coroutine))
 
     @property
@@ -211,9 +224,10 @@ class Writer:
                 keys.add(key)
 
     def _fail(self, change: Change, reason: str) -> None:
+        """List a row as failed, under the id of its document. A key that is NULL or too long is not recorded."""
         table, key = change.table, _root_key(change)
-        own = table.key(change.values, table.places[-1]) or (change.keys or [()])[-1]
-        error = f"row ({', '.join(own)[:100]}) of {table.source.title}: {reason[:_ERROR_LENGTH_MAX]}"
+        row_key = table.key(change.values, table.places[-1]) or (change.keys or [()])[-1]
+        error = f"row ({', '.join(row_key)[:100]}) of {table.source.title}: {reason[:_ERROR_LENGTH_MAX]}"
         is_short = key is not None and len(id := document_id(table.collection, key)) <= 2 * limits.ID_SIZE_BYTES_MAX
         if not is_short:
             id, key = document_id(table.collection, key or ("NULL",))[: limits.ID_SIZE_BYTES_MAX], None
@@ -232,6 +246,7 @@ class Writer:
         return future.result()
 
     async def _commit(self, batch: Batch, attachments: Sequence[tuple[str, str, Content]], state: bytes) -> int:
+        """Store the attachments, commit the batch with the state document, and return the etag of that document."""
         id = state_id(self.state.configuration_name)
         with closing(Uploads(self.database.contents)) as uploads:
             for owner, name, (data, content_type) in attachments:
@@ -250,7 +265,7 @@ class Writer:
 
 
 def _is_within(changes: Sequence[Change], end: int) -> bool:
-    """Whether a commit that ends before this change would divide a transaction of the source."""
+    """Return whether a commit that ends before the change at index `end` would divide a transaction of the source."""
     if end >= len(changes):
         return False
     last, following = changes[end - 1].position, changes[end].position

@@ -91,6 +91,12 @@ class _ReadTarget(DocumentTarget):
 
 
 class DocumentComparison(OutgoingComparison):
+    """Compares what a script would write with the documents of the target database.
+
+    `compare_entries` starts from source documents, and finds copies that are missing, different or filtered out.
+    `compare_strays` starts from the target's ids, and finds documents that nothing in the source accounts for.
+    """
+
     def __init__(self, sides: Sides) -> None:
         self._target = _ReadTarget(sides.setting)
         super().__init__(sides, self._target)
@@ -117,17 +123,17 @@ class DocumentComparison(OutgoingComparison):
                         self._add_extension(copies[command["Id"]], command)
                     elif not command.get("IdPrefixed"):
                         filtered[change.id] = change.collection
-        parts: dict[str, list[Finding]] = defaultdict(list)
+        findings_by_id: dict[str, list[Finding]] = defaultdict(list)
         for id, stored in self._load(list(copies), metadata_only=False):
             copy = copies[id]
             if stored is None:
-                parts[copy.owner].append(Finding(Kind.MISSING, f"document {id}"))
+                findings_by_id[copy.owner].append(Finding(Kind.MISSING, f"document {id}"))
             elif not _is_plainly_same(copy, stored) and (names := self._differing_names(copy, stored)):
-                parts[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} ({', '.join(names)})"))
+                findings_by_id[copy.owner].append(Finding(Kind.DIFFERENT, f"document {id} ({', '.join(names)})"))
         for id, collection in self._collections_of([id for id in filtered if id not in copies]).items():
             if lower(collection) == lower(filtered[id]):
-                parts[id].append(Finding(Kind.EXTRA, f"document {id}"))
-        return {id: combined(findings) for id, findings in parts.items()}
+                findings_by_id[id].append(Finding(Kind.EXTRA, f"document {id}"))
+        return {id: combined(findings) for id, findings in findings_by_id.items()}
 
     def stray_pages(self) -> Iterator[list[str]]:
         for heads in self._target.head_pages(""):
@@ -140,7 +146,9 @@ class DocumentComparison(OutgoingComparison):
             documents = filter(None, (snapshot.get(owner) for owner in set(owners.values())))
             entries, _ = self.expected(snapshot, [stored for stored in documents if self.source.has(stored.collection)])
             commands = {lower(entry[0].id): self._deletions_and_puts(snapshot, entry) for entry in entries}
-        written = {lower(put["Id"]) for listed in commands.values() for put in listed if put["Type"] == "PUT"}
+        written = {
+            lower(put["Id"]) for owner_commands in commands.values() for put in owner_commands if put["Type"] == "PUT"
+        }
         findings: Findings = {}
         collections = self._collections_of([id for id in ids if lower(id) not in written])
         with closing(self.database.snapshot()) as snapshot:
@@ -182,6 +190,7 @@ class DocumentComparison(OutgoingComparison):
         return [departure for departure in departures if departure is not None]
 
     def owner_of(self, snapshot: DocumentSnapshot, id: str) -> str:
+        """Return the id of the source document from which the script would make the target's document with this id."""
         match = self._derived.fullmatch(id) if self._loaded else None
         if match is None or not is_possible_id(id):
             return id
@@ -193,7 +202,7 @@ class DocumentComparison(OutgoingComparison):
         return super().notes() + ([note] if self._has_extensions else [])
 
     def _unlisted_ids(self, change: Change, commands: Sequence[Command]) -> Iterator[str]:
-        """Return the documents of the target that the commands would remove, and that are not removable findings."""
+        """Yield the ids in the target that the commands would delete, and that are not removable findings."""
         written = {lower(command["Id"]) for command in commands if command["Type"] == "PUT"}
         for command in commands:
             if command["Type"] != "DELETE":
@@ -226,6 +235,7 @@ class DocumentComparison(OutgoingComparison):
         return next((Departure(0, owner, name, "") for name in others), None)
 
     def _deletions_and_puts(self, snapshot: DocumentSnapshot, entry: Entry) -> list[Command]:
+        """Return the DELETE and PUT commands that the task would send for an entry, or none if it fails."""
         try:
             return [
                 command for command in self._target.commands(snapshot, entry) if command["Type"] in ("DELETE", "PUT")
@@ -234,6 +244,7 @@ class DocumentComparison(OutgoingComparison):
             return []
 
     def _add_extension(self, copy: _Copy, command: Command) -> None:
+        """Add the attachment, counters or time series of a command to what a copy must have."""
         if command["Type"] == "AttachmentPUT":
             copy.attachments[command["Name"].lower()] = command["content"].hash
             return
@@ -245,6 +256,7 @@ class DocumentComparison(OutgoingComparison):
             copy.extensions.add(f"time series {command['TimeSeries']['Name'].lower()}")
 
     def _differing_names(self, copy: _Copy, stored: Fields) -> list[str]:
+        """Return the names of the fields and extensions in which the target's document differs from the copy."""
         expected = copy.fields
         names = [name for name in expected | stored if expected.get(name) != stored.get(name) and name != METADATA]
         names = [name for name in names if not is_same_value(expected.get(name, ABSENT), stored.get(name, ABSENT))]
@@ -260,6 +272,7 @@ class DocumentComparison(OutgoingComparison):
         return [name for name in dict.fromkeys(names) if not self.is_ignored(copy.owner, str(collection), name)]
 
     def _load(self, ids: Sequence[str], metadata_only: bool) -> Iterator[tuple[str, Fields | None]]:
+        """Read documents from the target, and yield each id with its fields, or with None if it is missing."""
         for start in range(0, len(ids), _REQUEST_IDS):
             part = ids[start : start + _REQUEST_IDS]
             response = self._target.read({"metadataOnly": str(metadata_only).lower()}, part)
@@ -289,6 +302,7 @@ def _possible_owners(id: str) -> list[str]:
 
 
 def _deletes(command: Command, id: str) -> bool:
+    """Return whether a command deletes the document with this id, by id or by prefix."""
     if command["Type"] != "DELETE":
         return False
     key = lower(command["Id"])
@@ -300,6 +314,7 @@ def _value_of(value: Any) -> Any:
 
 
 def _lacking_extensions(copy: _Copy, metadata: dict[str, Any]) -> list[str]:
+    """Return the extensions of a copy that the stored metadata lacks, and attachments with another hash."""
     hashes = {
         attachment["Name"].lower(): attachment["Hash"] for attachment in _value_of(metadata.get("@attachments", ()))
     }

@@ -66,6 +66,12 @@ class _Expected(NamedTuple):
 
 
 class TableComparison(OutgoingComparison):
+    """Compares the rows that a script would write with those that its SQL tables have.
+
+    `compare_entries` starts from source documents, and finds their missing, extra and different rows. `compare_strays`
+    starts from the ids in the tables, and finds rows that no document accounts for.
+    """
+
     def __init__(self, sides: Sides) -> None:
         self._target = _ReadTarget(sides.setting)
         super().__init__(sides, self._target)
@@ -84,6 +90,7 @@ class TableComparison(OutgoingComparison):
         return findings
 
     def stray_pages(self) -> Iterator[list[str]]:
+        """Yield pages of the strays in all tables except insert-only ones. A stray in several tables comes once."""
         reader = self._target.reader
         for index, table in enumerate(self._replaced):
             with reader.transaction(keeps=False):
@@ -155,6 +162,7 @@ class TableComparison(OutgoingComparison):
         return names
 
     def _compare_part(self, entries: Sequence[Entry]) -> Findings:
+        """Compare the rows of some entries in all tables, within one transaction."""
         ids = [change.id for change, _ in entries]
         findings_by_id: dict[str, list[Finding]] = defaultdict(list)
         inserted: set[str] = set()  # the ids that have some of their rows in an insert-only table
@@ -172,7 +180,10 @@ class TableComparison(OutgoingComparison):
         }
 
     def _compare_table(self, table: Table, ids: Sequence[str], rows: Rows) -> tuple[Findings, set[str]]:
-        """Return the findings, and the ids of which no expected row is there."""
+        """Compare the expected rows of some documents with those of one table. Raises: Refused.
+
+        Return the findings by id, and the ids of which the table has none of the expected rows.
+        """
         reader, relation = self._target.reader, self._target.relation(table)
         groups = [part for group in rows.values() for part in self._without_ignored(table, group)]
         columns_by_group = [list(reader.columns_of(relation, fields[0])) for _, fields in groups]
@@ -268,6 +279,10 @@ def _unmatched(expected: Sequence[_Expected], stored: Sequence[Row]) -> tuple[li
 
 
 def _finding(table: Table, columns: Sequence[Column], missing: Sequence[_Expected], extra: Sequence[Row]) -> Finding:
+    """Describe the unpaired rows of one document.
+
+    If both sides have some, name the columns in which the first missing row differs from the most similar extra row.
+    """
     if not missing or not extra:
         count = len(missing) or len(extra)
         return Finding(

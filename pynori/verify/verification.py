@@ -29,7 +29,7 @@ _POLL_MS: Final = 50
 
 
 class Page(NamedTuple):
-    """One step of a scan."""
+    """The result of one step of a scan: how many items it has checked, and the ids that seem to differ."""
 
     checked: int
     suspects: Sequence[str]
@@ -67,7 +67,7 @@ class Comparison(ABC):
 
     @abstractmethod
     def barrier(self) -> Callable[[], bool]:
-        """Return a test of whether the task has dealt with all that the source has committed until now."""
+        """Return a function that tells whether the task has dealt with all that the source has committed until now."""
 
     @abstractmethod
     def repair(self, findings: Findings) -> dict[str, str]:
@@ -97,7 +97,10 @@ class Verification:
         self._may_have_cascaded = False  # a repair of this pass may have spoilt documents that were compared before it
 
     def run(self, make_comparisons: Callable[[], Iterator[Comparison]]) -> None:
-        """Fill in the report. Raises: PynoriError."""
+        """Run all comparisons and fill in the report. Raises: PynoriError.
+
+        If a repair may have cascaded to other rows, everything is compared again, in at most PASSES_MAX passes.
+        """
         for _ in range(PASSES_MAX):
             repairs = [difference for difference in self.report.differences if difference.is_repaired]
             self.report = Report(repaired=self.report.repaired, differences=repairs)
@@ -110,6 +113,7 @@ class Verification:
         self.report.obstacles.append("the last repairs may have cascaded to other rows, so verify again")
 
     def _run_comparison(self, comparison: Comparison) -> None:
+        """Scan both sides, and settle the suspects whenever SUSPECTS_MAX have gathered and at the end."""
         self._has_waited_in_vain = False
         suspects: list[str] = []
         for page in comparison.scan():
@@ -153,7 +157,11 @@ class Verification:
         self._record(comparison, findings)
 
     def _confirm(self, comparison: Comparison, ids: Sequence[str]) -> tuple[Findings, Findings]:
-        """Return the findings that are confirmed or cannot be verified, and those that are still in flight."""
+        """Compare suspects before and after the task has caught up, for at most ROUNDS rounds.
+
+        Return two sets of findings. The first are confirmed or cannot be verified. The second are still in flight,
+        because their documents have changed in every round.
+        """
         confirmed: Findings = {}
         earlier = self._compare(comparison, ids)
         for _ in range(ROUNDS):
@@ -202,7 +210,10 @@ class Verification:
         return ""
 
     def _await_retries(self, task: WatchedTask, findings: Findings) -> None:
-        """Give the task a moment for documents that wait for others, which may be in flight themselves."""
+        """Wait up to RETRY_WAIT_MS while the task is retrying one of these documents by itself.
+
+        Such a document waits for others, which may be in flight themselves.
+        """
         keys = {lower(id) for id in findings}
         deadline_ms = self._clock.monotonic_ms() + min(RETRY_WAIT_MS, self._options.wait_seconds * 1_000)
         while not keys.isdisjoint(map(lower, task.waiting_ids())):
@@ -211,6 +222,7 @@ class Verification:
             threads.sleep(_POLL_MS)
 
     def _why_unrepairable(self, finding: Finding) -> str:
+        """Return why a finding is not to be repaired, or "" if it can be."""
         if finding.is_unknown and self._options.unknown != "delete":
             return finding.obstacle or "nothing shows that this task has written it. See --unknown."
         if finding.kind is Kind.FAILED:
@@ -218,6 +230,7 @@ class Verification:
         return finding.obstacle
 
     def _record(self, comparison: Comparison, findings: Mapping[str, Finding]) -> None:
+        """Count the findings as differences that are not repaired, and list them in the report."""
         for id, finding in findings.items():
             self.report.counts[finding.kind] += 1
             has_reason = self._options.repair or finding.kind is Kind.UNVERIFIED
@@ -225,6 +238,7 @@ class Verification:
             self._list(Difference(id, finding.kind, comparison.name, finding.detail, False, reason or None))
 
     def _list(self, difference: Difference) -> None:
+        """Add a difference to the report, with its detail shortened, unless the report has reached its limit."""
         if len(self.report.differences) < self._options.limit:
             difference.detail = difference.detail[: 2 * limits.ETL_ERROR_SIZE_MAX].encode(errors="replace").decode()
             self.report.differences.append(difference)

@@ -30,7 +30,10 @@ encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
 class Refused(Exception):
-    """The target, or its writer, does not take some document of a batch. Any other error is an outage."""
+    """The target does not take some document of a batch. Any other error is an outage.
+
+    step: whether the failure is listed as one of the transformation or of the load.
+    """
 
     def __init__(self, reason: str, step: str = LOAD) -> None:
         super().__init__(reason)
@@ -46,10 +49,13 @@ class Doubtful(Refused):
 
 
 class Unsent(NamedTuple):
-    """What a script of the task has not sent yet."""
+    """What a script of the task has not sent yet.
+
+    An entry of the present batch is early for that script if the script has not caught up with the entry's etag.
+    """
 
     tables: frozenset[str]  # to which it loads, in lower case
-    early_ids: frozenset[str]  # of the entries that are ahead of it
+    early_ids: frozenset[str]  # of the entries that are early for it
     failed_ids: tuple[str, ...]  # of its failed documents
     held_ids: tuple[str, ...]  # of the documents whose own deletions wait
 
@@ -86,6 +92,8 @@ class Target(ABC):
     """The destination of one ETL script, which writes batches of entries: changes with what was loaded for them.
 
     Creating one opens nothing. Its methods block, and one thread at a time may call them.
+
+    In the class methods, `task` is the definition of the task, and `string` that of its connection string.
     """
 
     needs_script: ClassVar[bool] = True
@@ -115,11 +123,11 @@ class Target(ABC):
     @classmethod
     @abstractmethod
     def admit(cls, task: Definition, string: Definition) -> None:
-        """Raises: BadRequest when the connection string names a kind of target that is not supported or installed."""
+        """Raise BadRequest if this kind of target cannot run the task, for example because a driver is missing."""
 
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:
-        """The local files and folders that it would use. `open` checks them again."""
+        """Return the local files and folders that the target would use. `open` checks them again."""
         return []
 
     @classmethod
@@ -129,13 +137,13 @@ class Target(ABC):
 
     @classmethod
     def shape(cls, string: Definition) -> dict[str, Any]:
-        """The fields that RavenDB shows for a task of this kind."""
+        """Return the fields about the destination that RavenDB shows for a task of this kind."""
         return {}
 
     @classmethod
     @abstractmethod
     def is_encrypted(cls, string: Definition) -> bool:
-        """Whether the data leaves by TLS."""
+        """Return whether the connection string sends the data over TLS."""
 
     @classmethod
     @abstractmethod
@@ -145,6 +153,7 @@ class Target(ABC):
     # ---- work
 
     def script(self) -> Script:
+        """Create the runner of the task's script for this kind of target."""
         setting = self.setting
         program = setting.transform.program(self.flavour(setting.task), setting.database.id)
         arguments = {"customPartitionValue": value} if (value := setting.task.get("CustomPartitionValue")) else {}
@@ -156,11 +165,14 @@ class Target(ABC):
 
     @abstractmethod
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
-        """Write the entries in their order, up to the last failure that is allowed. Raises: PynoriError."""
+        """Write the entries in their order, and return those that failed. Raises: PynoriError.
+
+        The writing stops at the failure with the number `failures_max`.
+        """
 
     @abstractmethod
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
-        """What it would write, as RavenDB's test of a script shows it. Raises: Refused."""
+        """Return what would be written for an entry, as RavenDB's test of a script shows it. Raises: Refused."""
 
     def names_taken_over(self, snapshot: DocumentSnapshot, deletion: Departure) -> set[str]:
         """Return the tables or collections, in lower case, in which a deletion must leave the data of its id alone.
@@ -180,7 +192,10 @@ class Target(ABC):
         return ""
 
     def rest_ms(self, now: datetime, idle_ms: float) -> float:
-        """How long a change waits for others, once the script has caught up. idle_ms: since the last batch."""
+        """Return how long a change waits for further ones once the script has caught up.
+
+        idle_ms: the time since the last batch.
+        """
         return 0
 
     def close(self) -> None:  # noqa: B027
@@ -188,7 +203,10 @@ class Target(ABC):
 
 
 class HalvingTarget(Target):
-    """For a target that refuses a batch as a whole, without telling which document is to blame."""
+    """A target that refuses a batch as a whole, without telling which document is to blame.
+
+    A refused batch is written again in halves, until each faulty document stands alone.
+    """
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
@@ -214,12 +232,15 @@ class HalvingTarget(Target):
                     waiting += (part[len(part) // 2 :], part[: len(part) // 2])
 
     def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
-        """The runs of entries that are written together."""
+        """Split the entries into the runs that are each passed to one call of `write`."""
         return [entries]
 
     @abstractmethod
     def write(self, entries: Sequence[Entry]) -> None:
-        """Raises: Refused, after which writing any of them again must be harmless; PynoriError."""
+        """Write the entries together. Raises: Refused, PynoriError.
+
+        After Refused, writing any of the entries again must be harmless.
+        """
 
 
 def failure_of(entry: Entry, refusal: Refused) -> Failed:
@@ -227,7 +248,7 @@ def failure_of(entry: Entry, refusal: Refused) -> Failed:
 
 
 def own_metadata(metadata: Any) -> dict[str, Any]:
-    """The metadata of a loaded object without what the database has added. metadata: a value, or its JSON."""
+    """Return the metadata of a loaded object without what the database has added. metadata: a value, or its JSON."""
     if isinstance(metadata, msgspec.Raw):
         metadata = _decode_fields(metadata) if bytes(metadata).startswith(b"{") else None
     return (

@@ -85,6 +85,7 @@ class Commands:
     def _document(
         self, snapshot: DocumentSnapshot, document: StoredDocument, loads: Sequence[Load[msgspec.Raw]], is_test: bool
     ) -> Iterator[Command]:
+        """Yield the commands for a stored document: a plain copy, or the replacement of what it has loaded before."""
         if not self._loaded:
             yield _put(document.id, _decode_fields(document.json), None)
             if "HasAttachments" in document.flags:
@@ -137,7 +138,10 @@ class Commands:
     # ---- attachments, counters and time series
 
     def _added(self, snapshot: DocumentSnapshot, source_id: str, id: str, added: Sequence[Any]) -> Iterator[Command]:
-        """Yield the commands for the extensions that the script has added by `addAttachment` and the like."""
+        """Yield the commands for the extensions that the script has added by `addAttachment` and the like.
+
+        added: for each one its kind and name, and then the new name of an attachment or the time range of a series.
+        """
         for kind, name, *more in added:
             if kind == "attachment" and (attachment := find_attachment(snapshot, source_id, name)):
                 yield _attachment(id, attachment._replace(name=more[0]) if more else attachment)
@@ -152,7 +156,7 @@ class Commands:
             counters = counters_of(snapshot, document.id)
             wanted = self._wanted(snapshot, document, "counters", [counter.name for counter in counters])
             puts = [{"Type": "Put", "CounterName": counter.name, "Delta": counter.value} for counter in counters]
-            if operations := [put for put, answer in zip(puts, wanted, strict=True) if answer]:
+            if operations := [put for put, is_wanted in zip(puts, wanted, strict=True) if is_wanted]:
                 yield _counters(document.id, operations)
         if Kind.SERIES in self.extensions and "HasTimeSeries" in document.flags:
             for series in series_of(snapshot, document.id):
@@ -191,7 +195,10 @@ class Commands:
             yield from _appends(change.id, series, low, high)
 
     def _wanted(self, snapshot: DocumentSnapshot, change: Change, what: str, names: Sequence[str]) -> list[Any]:
-        """What the behavior function of the collection says of each name."""
+        """Return what the collection's behavior function says of each name. what: "counters" or "timeseries".
+
+        Without such a function, all are wanted if documents are copied as they are, and otherwise none.
+        """
         behavior = self._behaviors.get(f"load{what}of{change.collection.lower()}behavior")
         if behavior is None:
             return [not self._loaded] * len(names)
@@ -207,6 +214,7 @@ class Commands:
 
 
 def _is_own(change: Change, collection: str) -> bool:
+    """Return whether a collection is that of the changed document itself."""
     return key_of(change.collection) == key_of(collection)
 
 
@@ -247,6 +255,7 @@ def _series(id: str, name: str, appends: list[Any] | None, deletes: list[Any] | 
 
 
 def _appends(id: str, series: Series, low: int, high: int) -> Iterator[Command]:
+    """Yield the commands that append the entries of a series between two timestamps to a document of the target."""
     for chunk in series.chunks(low, high):
         entries = zip(map(time_text, chunk.times), chunk.values(), chunk.tags, strict=True)
         appends = [{"Timestamp": at, "Values": values} | ({"Tag": tag} if tag else {}) for at, values, tag in entries]

@@ -59,6 +59,9 @@ class Dialect(ABC):
     """One connection to a SQL database, with the statements that ETL runs on it. Its methods raise SqlFailed.
 
     owner: names the script. No two transactions of one owner run at once.
+
+    The methods that take `ids` work on the rows whose id column has one of these document ids. A `key` is a list of
+    columns that tells the rows of one document apart. Subclasses override what differs in their database.
     """
 
     mark: ClassVar[str] = "%s"  # the placeholder of a parameter
@@ -114,7 +117,7 @@ class Dialect(ABC):
             self._cursor.execute(f"DELETE FROM {self._escaped(relation.quoted)} WHERE {condition}", parameters)
 
     def present(self, relation: Relation, ids: Sequence[str]) -> set[str]:
-        """The ids that have rows."""
+        """Return those of the ids that have rows, as the table spells them."""
         present_ids, column = set[str](), self._name(relation.id_column)
         for condition, parameters in self._matching(relation, ids):
             self._cursor.execute(f"SELECT {column} FROM {self._escaped(relation.quoted)} WHERE {condition}", parameters)
@@ -130,9 +133,9 @@ class Dialect(ABC):
         stored = self._stored_ids(relation, ids, locking)
         if not stored or stored.keys() <= set(ids):
             return stored
-        spellings = {id.lower(): id for id in ids}
-        if len(spellings) == len(ids) and all(id.lower() in spellings for id in stored):
-            return Counter(spellings[id.lower()] for id in stored.elements())
+        ids_by_lower_case = {id.lower(): id for id in ids}
+        if len(ids_by_lower_case) == len(ids) and all(id.lower() in ids_by_lower_case for id in stored):
+            return Counter(ids_by_lower_case[id.lower()] for id in stored.elements())
         return {id: count for id in ids if (count := self._stored_ids(relation, [id], locking).total())}
 
     def has_row(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> bool:
@@ -191,7 +194,7 @@ class Dialect(ABC):
         return self._cursor.fetchall()[0][0]
 
     def probe(self, relation: Relation, deletes: bool, updates: bool) -> None:
-        """Run the statements that change a table for no rows. They fail if the table is to blame for an error."""
+        """Run INSERT, and DELETE and UPDATE if asked, on no rows. A failure shows that the table is to blame."""
         table, id = self._escaped(relation.quoted), self._name(relation.id_column)
         self._cursor.execute(f"INSERT INTO {table} ({id}) SELECT NULL FROM (SELECT 1) one WHERE 1 = 0", [])
         if deletes:
@@ -234,7 +237,7 @@ class Dialect(ABC):
         Returns how many rows were updated. Those that had the values already may not count.
         """
         fields = self.columns_of(relation, rows[0])
-        # A collation can take two spellings of a key for equal.
+        # Text columns of the key are updated too, since a collation can take two spellings of a key for equal.
         spelled = {column for column in key if _is_text(column)}
         spelled = {column for column in spelled if not layout.attributes[column.name].is_automatic}
         columns = [column for column in fields if column not in key or column in spelled]
@@ -250,6 +253,7 @@ class Dialect(ABC):
         return int(self._cursor.rowcount)
 
     def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:
+        """Insert rows that are given by column: `values` has one list for each of `columns`."""
         head = f"INSERT INTO {self._escaped(relation.quoted)} ({', '.join(map(self._name, columns))})"
         ending = self.skipping.format(id=self._name(relation.id_column)) if skips else ""
         converted = (
@@ -279,12 +283,14 @@ class Dialect(ABC):
         return stored
 
     def _row_matching(self, relation: Relation, id: str, key: Sequence[Column], values: Row) -> tuple[str, Row]:
+        """Return the condition, with its parameters, for a document's rows that have these values in a key."""
         ((condition, parameters),) = self._matching(relation, [id])
         return " AND ".join([condition, *map(self._comparison, key)]), [*parameters, *self._values(key, values)]
 
     def _others_matching(
         self, relation: Relation, id: str, key: Sequence[Column], kept: Sequence[Row]
     ) -> tuple[str, Row]:
+        """Return the condition, with its parameters, for a document's rows whose keys are not among `kept`."""
         ((condition, parameters),) = self._matching(relation, [id])
         cases = f"WHEN {' AND '.join(map(self._comparison, key))} THEN 0 " * len(kept)
         values = [value for row in kept for value in self._values(key, row)]
@@ -299,13 +305,14 @@ class Dialect(ABC):
         return self._equation(column)
 
     def _resets(self, layout: Layout, columns: Sequence[Column]) -> list[str]:
+        """Return the assignments that set columns to their defaults."""
         return [f"{self._name(column)} = {layout.attributes[column.name].default}" for column in columns]
 
     def _values(self, columns: Sequence[Column], values: Row) -> list[Any]:
         return [self._value(_unwrapped(value), column) for column, value in zip(columns, values, strict=True)]
 
     def _value(self, value: Any, column: Column) -> Any:
-        """A value of JSON, or bytes, as a parameter."""
+        """Convert a JSON value, or the bytes of an attachment, to a parameter for a column."""
         return encode(value).decode() if isinstance(value, dict | list) else value
 
     def _checked(self, rows: list[Row]) -> list[Row]:
@@ -313,7 +320,7 @@ class Dialect(ABC):
         return rows
 
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
-        """Conditions that together select the rows of the ids, with their parameters."""
+        """Yield conditions that together select the rows of the ids, each with its parameters."""
         for start in range(0, len(ids), IDS_PER_STATEMENT):
             part = ids[start : start + IDS_PER_STATEMENT]
             yield f"{self._name(relation.id_column)} IN ({', '.join([self.mark] * len(part))})", part
@@ -333,12 +340,12 @@ class Dialect(ABC):
         self, quoted: str, id_column: str, found: Sequence[Row], takes_copy: bool = False, is_view: bool = False
     ) -> Relation | None:
         """Build a Relation from the catalog's rows, which begin with a column's name and type. None: there are none."""
-        listed = [Column(name, type.lower(), self._rounding_type(type, *rest)) for name, type, *rest in found]
-        columns = {described.name.lower(): described for described in listed} | {
-            described.name: described for described in listed
+        table_columns = [Column(name, type.lower(), self._rounding_type(type, *rest)) for name, type, *rest in found]
+        columns = {described.name.lower(): described for described in table_columns} | {
+            described.name: described for described in table_columns
         }
         column = columns.get(id_column) or columns.get(id_column.lower())
-        if listed and column is None:
+        if table_columns and column is None:
             raise SqlFailed(f"the table {quoted} in {self.address} has no column '{id_column}' for the document's id")
         return column and Relation(quoted, column, columns, takes_copy, is_view)
 
@@ -430,6 +437,7 @@ class PostgreSql(Dialect):
             copy.write(data.encode())
 
     def _literals(self, column: Column, values: Row) -> Sequence[str | None]:
+        """Return the values of a column as literals, with fast paths for plain strings and integers."""
         types = set(map(type, values))
         if types == {str} and not column.type.startswith(_WITHOUT_ZONE):
             return values
@@ -500,7 +508,7 @@ class MySql(Dialect):
         self._cursor.execute("BEGIN")
 
     def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
-        """Keep MySQL's loose comparisons from selecting other rows.
+        """Yield conditions for the rows of the ids that keep MySQL's loose comparisons from selecting other rows.
 
         The usual collations ignore accents and trailing spaces. Compared with a number or a date, a string counts only
         as far as it can be read as one, so '7-draft' equals 7.
@@ -586,7 +594,10 @@ def _is_text(column: Column) -> bool:
 
 
 def _unwrapped(value: Any) -> Any:
-    """Return the value inside `{Type, Value, Size}`, a typed value of RavenDB's scripts. The column decides here."""
+    """Return the value inside `{Type, Value, Size}`, a typed value of RavenDB's scripts, or else the value itself.
+
+    The given type is ignored, because the type of the column decides on the conversion.
+    """
     is_typed = (
         isinstance(value, dict) and value.keys() - {"Size"} == {"Type", "Value"} and isinstance(value["Type"], str)
     )
@@ -623,7 +634,7 @@ def _strings(values: Sequence[Any]) -> str:
 
 
 def _array(values: Sequence[Any]) -> str:
-    """The literal of an array in PostgreSQL."""
+    """Return the literal of a PostgreSQL array, which may be nested."""
 
     def element(value: Any) -> str:
         if value is None or isinstance(value, list):

@@ -61,6 +61,13 @@ class _Listing(msgspec.Struct, rename="pascal"):
 
 
 class DocumentTarget(HalvingTarget):
+    """Sends the commands of a script to another database's `/bulk_docs`.
+
+    `write` gets the commands from `Commands`, passes them through `_commands_to_send`, which keeps them from harming
+    what other documents have loaded, and posts them with `_send`. A copy is a document of the target that has the id
+    and the collection of its original in the source.
+    """
+
     needs_script = False
 
     def __init__(self, setting: Setting) -> None:
@@ -102,7 +109,10 @@ class DocumentTarget(HalvingTarget):
         return "raven"
 
     def open(self) -> None:
-        """Take the first node that serves the database. The nodes that a topology names are tried after the given."""
+        """Connect to the first node that serves the database. Raises: Unavailable, InvalidArgument.
+
+        The URLs of the connection string are tried first, and then those that the nodes' topologies name.
+        """
         if self._client is not None:
             return
         reasons = []
@@ -166,19 +176,19 @@ class DocumentTarget(HalvingTarget):
         A request ends between two documents, unless one of them alone is too large for it.
         """
         with closing(self.setting.database.snapshot()) as snapshot:
-            texts, attached, size_bytes = list[bytes](), list[Command](), 0
+            encoded, uploads, size_bytes = list[bytes](), list[Command](), 0
             for entry in entries:
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
-                    self._send(snapshot, texts, attached, entries)
+                    self._send(snapshot, encoded, uploads, entries)
                     size_bytes = 0
                 for command in self._commands_to_send(snapshot, entry):
-                    if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(texts) == limits.BATCH_COMMANDS_MAX // 2:
-                        self._send(snapshot, texts, attached, entries)
+                    if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(encoded) == limits.BATCH_COMMANDS_MAX // 2:
+                        self._send(snapshot, encoded, uploads, entries)
                         size_bytes = 0
-                    texts.append(encode({name: value for name, value in command.items() if name != "content"}))
-                    attached += [command] if "content" in command else []
-                    size_bytes += len(texts[-1])
-            self._send(snapshot, texts, attached, entries)
+                    encoded.append(encode({name: value for name, value in command.items() if name != "content"}))
+                    uploads += [command] if "content" in command else []
+                    size_bytes += len(encoded[-1])
+            self._send(snapshot, encoded, uploads, entries)
         if isinstance(entries[-1][0], StoredDocument) and (entries[-1][1] or not self.setting.transform.loaded()):
             self._accepted = entries[-1:]
 
@@ -292,12 +302,15 @@ class DocumentTarget(HalvingTarget):
         return any(self._source.has(document.collection) for document in snapshot.by_prefix(prefix))
 
     def _loaded_among(self, snapshot: DocumentSnapshot, prefix: str, ids: Sequence[str]) -> list[str]:
-        """Return the ids that the owner of a prefix may have generated."""
+        """Return those of the target's ids that the script may have generated with this prefix.
+
+        Ids that have further slashes, and those of copies of source documents, are left out.
+        """
         directly_below = (id for id in ids if id.count("/") == prefix.count("/"))
         return [id for id in directly_below if not self._has_own_copy(snapshot, id)]
 
     def _is_copied(self, snapshot: DocumentSnapshot, id: str) -> bool:
-        """Return whether the script does load a source document of this id under its own id."""
+        """Run the script on the source document with this id, and return whether it is loaded under its own id."""
         document = snapshot.get(id) if self._has_own_copy(snapshot, id) else None
         if document is None:
             return False
@@ -375,7 +388,10 @@ class DocumentTarget(HalvingTarget):
             )
 
     def _refuse_loop(self, instance: str) -> None:
-        """Raise InvalidArgument if the target is this database and the script would read what it writes."""
+        """Raise InvalidArgument if the target is this database and the script would read what it writes.
+
+        instance: the database id that the target has reported.
+        """
         database, transform = self.setting.database, self.setting.transform
         is_own = instance == database.id or (
             self._name.lower() == database.name.lower() and instance in database.change_vector
@@ -391,6 +407,7 @@ def _is_fault(error: RequestFailed) -> bool:
 
 
 def _multipart(snapshot: DocumentSnapshot, boundary: bytes, body: bytes, attached: list[Command]) -> Iterator[bytes]:
+    """Yield the pieces of a multipart request: the commands in `body`, and then the content of each attachment."""
     yield b"--%b\r\nContent-Type: application/json; charset=utf-8\r\n\r\n%b" % (boundary, body)
     for command in attached:
         yield b"\r\n--%b\r\nCommand-Type: AttachmentStream\r\n\r\n" % boundary

@@ -50,11 +50,12 @@ def _enabled_scripts(task: Definition) -> Iterator[Transform]:
 
 
 def _copy_same_collection(first: Transform, second: Transform) -> bool:
-    """Return whether some collection is read by both scripts, and loaded to that same collection by both."""
+    """Return whether some collection is read by both scripts, and also loaded to by both."""
     name_lists = (first.collections, first.loaded(), second.collections, second.loaded())
     restrictions = [set(map(key_of, names)) for names in name_lists if names]  # an empty list stands for all
     return not restrictions or bool(set.intersection(*restrictions))
 
 
 def _deletes_filtered(script: Transform) -> bool:
+    """Return whether a script deletes, in its target, the ids of the documents that it filters out."""
     return bool(script.loaded()) and not script.delete_behaviors()

@@ -41,12 +41,13 @@ from pynori.runtime.scheduling import jobs
 from pynori.sql.addresses import Kind, SqlAddress, parse_address
 from pynori.sql.connections import quote_name, require_driver
 
-Rows = dict[tuple[str, ...], Group]  # by the names of their fields
+# The rows for one table, grouped by the names of their fields. A group is two lists: document ids, and their rows.
+Rows = dict[tuple[str, ...], Group]
 EXCHANGE_ROUNDS_MAX: Final = 8  # each round leaves out the documents that the one before has refused
 
 
 class Contested(Duplicate):
-    """A document that has rows wants a unique value of another, which may be about to give it up."""
+    """A document that has rows needs a unique value that another document has, and may be about to give up."""
 
 
 class Table(NamedTuple):
@@ -58,6 +59,14 @@ class Table(NamedTuple):
 
 
 class SqlTarget(HalvingTarget):
+    """Writes the objects that a script loads as rows of SQL tables.
+
+    `load` halves a refused batch until the faulty documents stand alone. Each attempt is a call of `write`, whose
+    transaction runs `_apply`. Three remedies apply to a document that is refused alone. `_rebuild` deletes its rows and
+    inserts them again. `_write_without_dropping` writes its new rows while old ones cannot be deleted yet. `_exchange`
+    writes it together with other documents, with which it may be swapping unique values.
+    """
+
     is_raw = False
     has_cascades = True
     dialects: ClassVar[Mapping[Kind, Callable[[SqlAddress, str], Dialect]]] = DIALECTS
@@ -89,7 +98,7 @@ class SqlTarget(HalvingTarget):
                 raise InvalidArgument("each of 'SqlTables' must have a 'TableName' and a 'DocumentIdColumn'")
             quote_name("postgresql", *table["TableName"].split("."), table["DocumentIdColumn"])
             tables.append(table | {"InsertOnlyMode": bool(table.get("InsertOnlyMode"))})
-        if not tables or len({listed_table["TableName"].lower() for listed_table in tables}) < len(tables):
+        if not tables or len({checked_table["TableName"].lower() for checked_table in tables}) < len(tables):
             raise InvalidArgument("'SqlTables' must list each table that the scripts load to, once")
         supplied = {name: default if task.get(name) is None else task[name] for name, default in switches.items()}
         return task | supplied | {"SqlTables": tables}
@@ -205,13 +214,13 @@ class SqlTarget(HalvingTarget):
         rows, summary, error = self._rows([entry]), [], None
         kind = _address_of(self.setting.string, self.setting.task).kind
         for table in self._tables:
-            listed = [
+            table_rows = [
                 {table.id_column: id} | row
-                for ids, same in rows[table].values()
-                for id, row in zip(ids, same, strict=True)
+                for ids, group_rows in rows[table].values()
+                for id, row in zip(ids, group_rows, strict=True)
             ]
-            commands = _statements(kind == "postgresql", self.setting.task, table, entry[0].id, listed)
-            shown = {"Rows": [_shown(row) for row in listed]} if options.get("IncludeRows") else {}
+            commands = _statements(kind == "postgresql", self.setting.task, table, entry[0].id, table_rows)
+            shown = {"Rows": [_shown(row) for row in table_rows]} if options.get("IncludeRows") else {}
             if commands:
                 texts = [{"CommandText": command, "Params": None} for command in commands]
                 summary.append({"TableName": table.name, "Commands": texts, **shown})
@@ -228,6 +237,7 @@ class SqlTarget(HalvingTarget):
 
     @with_our_errors
     def _find_taken_over(self, entries: Sequence[Entry]) -> dict[str, set[str]]:
+        """Return, by lower-case table name, the deleted ids whose rows now belong to another script."""
         taken_over: dict[str, set[str]] = {}
         if self.neighbours:
             with closing(self.setting.database.snapshot()) as snapshot:
@@ -304,6 +314,7 @@ class SqlTarget(HalvingTarget):
             self._has_met_rows = True
 
     def _commit_in_place(self, ids: list[str], rows: dict[Table, Rows], keeps: bool) -> None:
+        """Write the rows in one transaction. After a duplicate, try again without repeats in insert-only tables."""
         assert self._dialect is not None
         try:
             with self._dialect.transaction(keeps):
@@ -358,28 +369,29 @@ class SqlTarget(HalvingTarget):
         jobs.check()  # another run may have begun
 
     def _groups(self, rows: Rows) -> list[Group]:
+        """Return the groups of a table's rows, with the contents of their attachments filled in."""
         if self._has_attachments:
-            return [(ids, self._with_attachments(ids, same)) for ids, same in rows.values()]
+            return [(ids, self._with_attachments(ids, group_rows)) for ids, group_rows in rows.values()]
         return list(rows.values())
 
     def _append(self, table: Table, ids: list[str], rows: Rows, skips_repeats: bool) -> None:
         """Insert rows into an insert-only table. skips_repeats: as in `_apply`."""
         dialect, relation = self._dialect, self._relation(table)
         assert dialect is not None
-        known = dialect.present(relation, ids) if skips_repeats else set()
-        for owners, same in self._groups(rows):
-            for skips in (False, True) if known else ():
-                chosen = [(id in known) == skips for id in owners]
-                dialect.insert(relation, [*compress(owners, chosen)], [*compress(same, chosen)], skips)
-            if not known:
-                dialect.insert(relation, owners, same)
+        ids_with_rows = dialect.present(relation, ids) if skips_repeats else set()
+        for owners, group_rows in self._groups(rows):
+            for skips in (False, True) if ids_with_rows else ():
+                chosen = [(id in ids_with_rows) == skips for id in owners]
+                dialect.insert(relation, [*compress(owners, chosen)], [*compress(group_rows, chosen)], skips)
+            if not ids_with_rows:
+                dialect.insert(relation, owners, group_rows)
 
     def _write_without_dropping(self, entry: Entry, is_held: bool) -> None:
         """Write a blocked document's new rows and keep the rows that it drops.
 
         The children of a row that cannot go yet may be waiting for a new row of the same document.
 
-        is_held: the row waits only for the task, so it may give up unique values that the new rows need.
+        is_held: the dropped row waits only for the task, so it may give up unique values that the new rows need.
         """
         assert self._dialect is not None
         ids, rows = [entry[0].id], self._rows([entry])
@@ -407,7 +419,11 @@ class SqlTarget(HalvingTarget):
                     TableChange(self._target_table(table), self._own_ids(table, held_ids), []).release_unique_values()
 
     def _exchange(self, entries: list[Entry], may_delete: bool) -> set[str]:
-        """Write documents after all of them have given up their unique values, and return the ids of the written."""
+        """Write documents after all of them have given up their unique values, and return the ids that were written.
+
+        If some are refused, the transaction is rolled back and repeated without them. `may_delete` is passed to
+        `TableChange.vacate`, which frees the values.
+        """
         assert self._dialect is not None
         for _ in range(EXCHANGE_ROUNDS_MAX):
             if not entries:
@@ -431,6 +447,7 @@ class SqlTarget(HalvingTarget):
         return set()
 
     def _try_within_transaction(self, entry: Entry) -> bool:
+        """Write one entry under a savepoint, and return whether the database has accepted it."""
         assert self._dialect is not None
         try:
             with self._dialect.savepoint():
@@ -440,7 +457,7 @@ class SqlTarget(HalvingTarget):
         return True
 
     def _blame_tables(self, refusal: Refused) -> None:
-        """Raise SqlFailed if the statements also fail without any rows."""
+        """Raise SqlFailed, which is an outage, if the statements fail in a doubtful way even without any rows."""
         assert self._dialect is not None
         try:
             with self._dialect.transaction(keeps=False):
@@ -465,6 +482,7 @@ class SqlTarget(HalvingTarget):
         return ordered
 
     def _tables_of_task(self) -> dict[str, TargetTable]:
+        """Return the tables of all scripts of the task that exist in the database, by lower-case name."""
         tables = {}
         for table in self._task_tables:
             with suppress(SqlFailed):  # a missing table is the outage of its own script
@@ -475,6 +493,7 @@ class SqlTarget(HalvingTarget):
         return self._target_table(table).relation
 
     def _target_table(self, table: Table) -> TargetTable:
+        """Return the description of a table, which is read from the catalog once for each batch. Raises: SqlFailed."""
         assert self._dialect is not None
         if table not in self._relations:
             relation = self._dialect.relation(table.name, table.id_column, self.setting.task["QuoteTables"])
@@ -503,7 +522,7 @@ class SqlTarget(HalvingTarget):
             ]
 
     def _by_attachments(self, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
-        """Runs of entries whose attachments fit into memory together."""
+        """Split the entries into runs whose attachments fit into memory together."""
         start = size_bytes = 0
         with closing(self.setting.database.snapshot()) as snapshot:
             for end, (change, loads) in enumerate(entries, 1):
@@ -546,15 +565,19 @@ def _without_moves(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
 def _without_id(table: Table, rows: Rows) -> Rows:
     """Remove from the rows any field that is named like the id column, which gets the document's id instead."""
     kept: Rows = {}
-    for names, (ids, same) in rows.items():
-        own = [name for name in names if name.lower() != table.id_column.lower()]
-        if len(own) < len(names) or METADATA in names:
-            same = [{name: own_metadata(row[name]) if name == METADATA else row[name] for name in own} for row in same]
-        kept[names] = ids, same
+    for names, (ids, group_rows) in rows.items():
+        kept_names = [name for name in names if name.lower() != table.id_column.lower()]
+        if len(kept_names) < len(names) or METADATA in names:
+            group_rows = [
+                {name: own_metadata(row[name]) if name == METADATA else row[name] for name in kept_names}
+                for row in group_rows
+            ]
+        kept[names] = ids, group_rows
     return kept
 
 
 def _attachment_name(value: Any) -> str | None:
+    """Return the name of the attachment to which a loaded value refers, or None if it is an ordinary value."""
     match value.get(REFERENCE) if isinstance(value, dict) else None:
         case ["attachment", str(name)]:
             return name

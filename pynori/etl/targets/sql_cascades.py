@@ -39,7 +39,10 @@ class UnsentChanges:
         self._committed.append(ids)
 
     def after(self, ids: list[str]) -> list[Unsent]:
-        """Return what each script has not sent once the documents with these ids are written too."""
+        """Return what each script has not sent once the documents with these ids are written too.
+
+        The first item is for this script, whose `failed_ids` then include the entries that are not committed yet.
+        """
         if not self._before_batch:
             return []
         while self._committed:
@@ -68,19 +71,26 @@ class Cascades:
         return self._read_tables()
 
     def must_wait(self, table: TargetTable, ids: Sequence[str], kept: KeptRows | None) -> bool:
-        """Return whether the rows of these documents must stay. kept: those of a single document that stay anyway."""
+        """Return whether the rows of these documents in a table cannot be deleted yet.
+
+        They must wait if the deletion would cascade to a child table that may be out of date. That is so if a script
+        which loads that table, or one below it, has not caught up with the deletion, or if the child rows belong to
+        documents that have failed or are held. Child rows that the user cannot see are assumed to exist.
+
+        kept: for a single document, the rows that are not being deleted.
+        """
         if not any(script.early_ids or script.failed_ids or script.held_ids for script in self._unsent):
             return False
-        following = [reference for reference in table.references if reference.follows_deletion]
+        cascading_keys = [reference for reference in table.references if reference.follows_deletion]
         is_referred_to = partial(table.dialect.is_referred_to, table.relation, kept=kept)
-        for reference, (name, child) in product(following, self._tables.items() if following else ()):
+        for reference, (name, child) in product(cascading_keys, self._tables.items() if cascading_keys else ()):
             if child.layout.name != reference.table:
                 continue
             # Scripts of other tables are not waited for, since they may be waiting for this one.
             reached = _with_descendants(name, self._tables)
             scripts_below = [script for script in self._unsent if script.tables & reached]
-            early = [id for id in ids if any(id in script.early_ids for script in scripts_below)]
-            if early and (reference.hidden_oid or is_referred_to(early, reference)):
+            early_ids = [id for id in ids if any(id in script.early_ids for script in scripts_below)]
+            if early_ids and (reference.hidden_oid or is_referred_to(early_ids, reference)):
                 return True
             scripts = [script for script in self._unsent if name in script.tables]
             failed_ids = [id for script in scripts for id in script.failed_ids]

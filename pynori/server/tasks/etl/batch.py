@@ -10,6 +10,8 @@ from pynori.etl.source import Position
 
 
 class Batch(NamedTuple):
+    """The changes between two positions, after the script has run on them."""
+
     entries: list[Entry]  # each change, with what the script has loaded for it, in the order of their etags
     failed: list[Failed]  # the changes for which the script has failed
     span: tuple[Position, Position] | None  # its start and end; None if these are failed documents that are retried

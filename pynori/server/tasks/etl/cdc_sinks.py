@@ -61,7 +61,10 @@ def validate_sink(task: dict[str, Any]) -> dict[str, Any]:
 
 
 def source_address(string: Definition, folders: Folders) -> SqlAddress:
-    """Return the address in a connection string, with the real paths of its files. Blocks. Raises: BadRequest."""
+    """Return the address in a connection string, with the real paths of its files. Blocks. Raises: BadRequest.
+
+    string: the definition of the connection string.
+    """
     string = typed(string, ConnectionString=TEXT, FactoryName=TEXT)
     address = parse_address(string.get("ConnectionString") or "", string.get("FactoryName"))
     if address.kind != "postgresql":
@@ -147,7 +150,7 @@ class CdcSink(Pipeline):
         before, now = self.stored(), wire_time(self.site.clock.now())
         # A document that still fails with the same error keeps the time of its first failure.
         failed_at = {(failure.document_id, failure.error): failure.at for failure in before.failures}
-        listed = [
+        stored_failures = [
             Failure(
                 id, "Transformation" if "the script" in failure.error else "Load", failure.error,
                 failed_at.get((id, failure.error), now), [failure.collection, failure.key],
@@ -156,7 +159,9 @@ class CdcSink(Pipeline):
         ]  # fmt: skip
         loaded, succeeded_at = before.loaded + row_count, now if row_count else before.succeeded_at
         position, self.is_working = {"LastLsn": lsn}, self.is_working or row_count > 0
-        await self.save(Progress(self.generation, self.retries, self.discards, position, listed, loaded, succeeded_at))
+        await self.save(
+            Progress(self.generation, self.retries, self.discards, position, stored_failures, loaded, succeeded_at)
+        )
 
     async def shared_collections(self) -> frozenset[str]:
         others = (task for task in self._tasks() if status_id(task) != status_id(self.task))
@@ -182,12 +187,12 @@ class CdcSink(Pipeline):
             return False
         if _server_and_database(source) != _server_and_database(address):
             return False
-        written = {name.lower() if "." in name else f"public.{name.lower()}" for name in tables}
+        qualified_tables = {name.lower() if "." in name else f"public.{name.lower()}" for name in tables}
         roots = (root for root in parse_sink(self.task).enabled_tables if reads(root.collection_name))
-        return any(".".join(table.source).lower() in written for root in roots for table in root.walk())
+        return any(".".join(table.source).lower() in qualified_tables for root in roots for table in root.walk())
 
     def source_address(self) -> SqlAddress:
-        """Blocks. Raises: BadRequest."""
+        """Return the address of the PostgreSQL source. Blocks. Raises: BadRequest."""
         return source_address(self._string, self.site.folders)
 
     def read_state(self) -> State | None:
@@ -210,7 +215,7 @@ class CdcSink(Pipeline):
         return ("Reconnect", None) if is_connecting else super().status()
 
     def details(self) -> dict[str, Any]:
-        """The fields of RavenDB's OngoingTaskCdcSink."""
+        """Return the fields of RavenDB's OngoingTaskCdcSink that describe the task's activity."""
         progress, now, heard_at = self.stored(), self.site.clock.now(), self._activity.heard_at
         batch_at = progress.succeeded_at and datetime.fromisoformat(progress.succeeded_at)
         return {
@@ -273,6 +278,7 @@ class CdcSink(Pipeline):
             await asyncio.wait([self._measuring], timeout=1)
 
     def end(self, is_removed: bool) -> None:
+        """Delete the state document if the task has been removed from the database."""
         if is_removed and not self._has_task():
             with suppress(PynoriError):
                 deletion = self.site.database.delete(state_id(self._state_name))
@@ -287,6 +293,7 @@ class CdcSink(Pipeline):
         return (self.site.clock.now() - last_contact).total_seconds() if last_contact else 0.0
 
     def _has_task(self) -> bool:
+        """Return whether the database record still has this sink."""
         return any(status_id(task) == status_id(self.task) for task in self._tasks())
 
     def _tasks(self) -> Sequence[Definition]:
@@ -297,6 +304,7 @@ class CdcSink(Pipeline):
         return names_of(self.task, self.site.group_id, status_id(self.task))
 
     async def _count_orphans(self) -> None:
+        """Count the stand-ins for missing parent rows (see `cdc/assembly.py`), if their collection has changed."""
         database = self.site.database
         etag = database.collection_etags().get(ORPHANS, 0)
         if etag != self._orphans_etag and self._host.is_responsible(self):

@@ -20,7 +20,10 @@ Result = TypeVar("Result")
 
 
 class TargetConnection:
-    """Nothing can interrupt a database driver, so each call gets a thread that can be left behind."""
+    """Calls a target from the event loop, and measures how long the target has been idle or stalled.
+
+    Nothing can interrupt a database driver, so each call gets a thread that can be left behind.
+    """
 
     def __init__(self, target: Target, clock: Clock, job: Job) -> None:
         self._target = target

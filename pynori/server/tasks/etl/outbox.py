@@ -40,7 +40,10 @@ class _OtherReader(NamedTuple):
 
 
 class Outbox:
-    """Belongs to the event loop. Its coroutines raise PynoriError."""
+    """Holds the delivered documents of one script until they can be deleted.
+
+    It belongs to the event loop. Its coroutines raise PynoriError.
+    """
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._pipeline = pipeline
@@ -104,6 +107,7 @@ class Outbox:
                     await asyncio.gather(*(self._delete(waiting, document) for document in part))
 
     def _other_readers(self, collection: str) -> list[_OtherReader]:
+        """Return the stored progress of each other script that reads a collection."""
         readers = []
         for pipeline in self._pipeline.site.pipelines.values():
             if pipeline.key != self._pipeline.key and pipeline.reads(collection):
@@ -127,6 +131,7 @@ class Outbox:
         return sent
 
     async def _delete(self, waiting: dict[str, _Delivered], document: _Delivered) -> None:
+        """Delete the delivered version of a document, and remove it from `waiting`."""
         # If the document has changed or is in conflict, a later batch has it again. Or another script was first.
         with suppress(ConcurrencyError, DocumentConflict):
             await self._database.delete(document.id, document.change_vector)

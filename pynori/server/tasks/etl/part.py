@@ -82,7 +82,7 @@ class DatabaseEtl(Part):
 
 
 class _BacklogMeasurement(Task):
-    """Runs on every instance of the database, also without a majority."""
+    """Measures the backlog of all pipelines periodically, on every instance and also without a majority."""
 
     key = "etl/backlog"
     title = "measuring the backlog of ETL tasks"

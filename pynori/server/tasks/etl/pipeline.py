@@ -3,8 +3,9 @@
 A task has one or more pipelines, such as one for each script. Every instance makes all of them, for statistics and to
 hold tombstones; the runner of the responsible member runs those that are enabled.
 
-Users steer a pipeline through the definition of its task, so any node can do it and no order is lost in a takeover. A
-reset gives it another generation, which voids its stored progress. A retry raises a counter that its progress follows.
+Users steer a pipeline through the definition of its task, so any node can accept a request and none is lost in a
+takeover. A reset gives the pipeline another generation, which voids its stored progress. A retry raises a counter in
+the definition, and is carried out when the pipeline finds that its progress has another count.
 """
 
 from __future__ import annotations
@@ -83,6 +84,9 @@ class Pipeline(Task):
     """A part of a task that has a progress of its own. Creating one must neither fail nor have an effect.
 
     A pipeline is replaced when its task changes, or the connection string that it `uses`.
+
+    `uses` is the definition of that connection string. The methods from `reads` to `end` are defaults, which
+    ScriptPipeline and CdcSink override as they need.
     """
 
     retry_ms_max = limits.ETL_RETRY_MS_MAX

@@ -37,7 +37,7 @@ class _Milestone(NamedTuple):
 
 
 class BatchReader:
-    """Belongs to the event loop. The script runs in a worker thread."""
+    """Prepares the batches of one script. It belongs to the event loop, and runs the script in a worker thread."""
 
     def __init__(self, pipeline: Pipeline, source: Source, target: Target, writer: BatchWriter) -> None:
         self._database = pipeline.site.database
@@ -90,6 +90,7 @@ class BatchReader:
             self._next_batch.add_done_callback(lambda task: task.cancelled() or task.exception())
 
     async def _read(self) -> Batch:
+        """Wait for changes, and return the next batch."""
         await self._wait_for_changes()
         if self._milestone is None:
             # The change vector is read first, so that a snapshot which follows has everything that it counts.
@@ -126,6 +127,7 @@ class BatchReader:
         return Batch(entries, failed, (start, self.position), is_last=end_etag >= last_etag), end_etag
 
     def _advance(self, etag: int) -> None:
+        """Move the reader's position to an etag, with the milestone's change vector if it has reached the milestone."""
         assert self._milestone is not None
         change_vector = ""
         if etag >= self._milestone.etag:
@@ -140,6 +142,7 @@ class BatchReader:
 
     @with_our_errors
     def _transform_failed(self, failures: Sequence[Failure], etag_max: float) -> tuple[Batch, Sequence[Failure]]:
+        """Do the work of `read_failed` in a worker thread."""
         changes: list[Change] = []
         taken_count = 0
         size_bytes = 0

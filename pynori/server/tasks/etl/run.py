@@ -92,6 +92,7 @@ class Run:
             await self.writer.close(reason)
 
     async def _begin(self) -> None:
+        """Adapt the stored position to this instance, carry out users' requests, and check for a backlog."""
         writer = self.writer
         position = self._reader.position
         if writer.progress.position and not position.etag:

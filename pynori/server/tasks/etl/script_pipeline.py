@@ -40,11 +40,15 @@ def check_channel(site: Site, target_class: type[Target], task: Definition, conn
 
 
 class _EndOfRun(NamedTuple):
+    """The progress with which a run has ended."""
+
     stored: Progress  # in the cluster
     reached: Progress  # in the target, which is further if the cluster could not store it
 
 
 class ScriptPipeline(Pipeline):
+    """The pipeline of one script. It outlives its runs, and holds what they share, such as the outbox."""
+
     def __init__(
         self,
         site: Site,
@@ -126,6 +130,7 @@ class ScriptPipeline(Pipeline):
             self._run.note_stored_progress(self.stored())
 
     async def run(self) -> None:
+        """Check the task, and work through one run after another until an error. Raises: PynoriError."""
         self.is_working = False
         self.target_class.admit({**self.task, "Transforms": [self._script]}, self.setting.string)
         check_channel(self.site, self.target_class, self.task, self.setting.string)
@@ -193,7 +198,7 @@ class ScriptPipeline(Pipeline):
     def _skip_sent_changes(
         self, stored: Position, snapshot: DocumentSnapshot, held_etag: int
     ) -> tuple[Backlog | None, int]:
-        """Pass over some changes that have been sent, and return the backlog behind them and the etag reached.
+        """Pass over some changes that have been sent, and return the backlog after them and the etag reached.
 
         The backlog is None while there may be more to pass over. This runs in a worker thread.
         """

@@ -53,7 +53,7 @@ class Siblings:
         pipeline.site.caught_up[pipeline.first_id, pipeline.name] = pipeline.generation, etag
 
     async def wait_briefly(self, entries: Sequence[Entry]) -> None:
-        """Give the others some time to pass the deletions among the entries."""
+        """Wait up to PATIENCE_MS for the other scripts to catch up with the deletions among the entries."""
         if not self._tables:
             return
         etag = max((change.etag for change, _ in entries if isinstance(change, Departure)), default=0)
@@ -99,6 +99,7 @@ class Siblings:
 def _collect_unsent(
     scripts: list[_ScriptState], entries: Sequence[Entry], retry_etags: dict[str, int], last_etag: int
 ) -> list[Unsent]:
+    """Build each script's `Unsent`. A retried deletion has no etag, and takes the one in `retry_etags`."""
     etags = {change.id: change.etag or retry_etags.get(change.id, last_etag) for change, _ in entries}
     unsent = []
     for script in scripts:

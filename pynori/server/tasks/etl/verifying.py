@@ -1,4 +1,8 @@
-"""Runs the verification of an ETL task or a CDC sink in a thread, which reaches the running task through here."""
+"""Runs the verification of an ETL task or a CDC sink in a thread, and gives that thread access to the task.
+
+`Verifying` creates a comparison of `pynori.verify` for each script or root table. The task itself belongs to the event
+loop, so a comparison reaches it through `_Sending` or `_Capturing`, which run each request on the loop.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +71,7 @@ class Verifying:
                 check_channel(part.site, pipeline.target_class, pipeline.task, pipeline.setting.string)
 
     async def run(self, operation: Operation) -> dict[str, Any]:
-        """Return the report, unless the operation is killed first. Raises: PynoriError."""
+        """Run the verification and return its report, unless the operation is killed first. Raises: PynoriError."""
 
         def show_progress(checked: int) -> None:
             self._loop.call_soon_threadsafe(setattr, operation, "progress", {"Checked": checked})
@@ -117,6 +121,7 @@ class Verifying:
             verification.run(partial(self._sink_comparisons, sink, session))
 
     def _script_comparisons(self) -> Iterator[Comparison]:
+        """Yield a comparison of the source and the target for each script of the task."""
         for script in self._pipelines:
             assert isinstance(script, ScriptPipeline)
             # With the script's own identity, its transactions would wait for the lock that the task takes.
@@ -128,6 +133,7 @@ class Verifying:
             yield _COMPARISONS[script.target_class](sides)
 
     def _sink_comparisons(self, sink: CdcSink, session: Session) -> Iterator[Comparison]:
+        """Yield a comparison of the rows and the documents for each enabled root table of a CDC sink."""
         for root in bind(session, parse_sink(sink.task).enabled_tables):
             yield CapturedComparison(sink.site.database, session, root, _Capturing(self, sink), self._options)
 
@@ -141,7 +147,7 @@ def _source_of(script: ScriptPipeline) -> Source:
 
 
 def _loads_together(first: ScriptPipeline, second: ScriptPipeline) -> bool:
-    """Return whether two scripts plainly load to some of the same tables or collections."""
+    """Return whether two scripts have the same destination, and may load to the same table or collection."""
 
     def names(script: ScriptPipeline) -> set[str]:
         transform = script.setting.transform
@@ -168,6 +174,8 @@ class _Watching(Generic[Watched]):
         return [failure.document_id for failure in self._read(self._pipeline.stored).failures if failure.is_waiting]
 
     def _read(self, read: Callable[[], Result]) -> Result:
+        """Call a function on the event loop, and return its result."""
+
         async def call() -> Result:
             return read()
 
@@ -188,6 +196,8 @@ class _Watching(Generic[Watched]):
 
 
 class _Sending(_Watching[ScriptPipeline]):
+    """The access to an outgoing script, whose position a comparison reads and through which it sends repairs."""
+
     def position(self) -> Position:
         """Return how far the script has read."""
         return Position.of(self._read(self._pipeline.stored).position, self._pipeline.site.database)
@@ -197,6 +207,8 @@ class _Sending(_Watching[ScriptPipeline]):
 
 
 class _Capturing(_Watching[CdcSink]):
+    """The access to a CDC sink, whose state a comparison reads and which reads documents again for a repair."""
+
     def state(self) -> State | None:
         return self._pipeline.read_state()
 

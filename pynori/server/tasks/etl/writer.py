@@ -31,7 +31,10 @@ TARGET_MEMORY: Final = "Target"  # the field of a position that holds `Target.me
 
 
 class BatchWriter:
-    """Belongs to the event loop, and writes one batch at a time. Its coroutines raise PynoriError."""
+    """Writes the batches of one run, one at a time, and keeps its progress.
+
+    It belongs to the event loop. Its coroutines raise PynoriError.
+    """
 
     def __init__(self, pipeline: Pipeline, target: Target, outbox: Outbox, progress: Progress) -> None:
         self._pipeline = pipeline
@@ -53,6 +56,7 @@ class BatchWriter:
         return stored in self._maybe_stored
 
     async def store(self) -> None:
+        """Store the present progress in the cluster."""
         progress = self.progress
         self._maybe_stored = [self.stored, progress]
         await self._pipeline.save(progress)
@@ -69,7 +73,10 @@ class BatchWriter:
         return writing.result()
 
     async def write_repair(self, entries: list[Entry]) -> list[Failed]:
-        """Write entries for a verification, and return the refused ones. Listing these could stop the task."""
+        """Write entries for a verification, and return those that the target has refused.
+
+        They are not added to the failed documents, since that could stop the task.
+        """
         refused: list[Failed] = []
 
         async def write() -> None:
@@ -112,6 +119,7 @@ class BatchWriter:
                 self._writing.add_done_callback(lambda task: task.cancelled() or task.exception())
 
     async def _write(self, batch: Batch) -> Batch | None:
+        """Load a batch into the target, record the progress, and return the part that the target has postponed."""
         target = self._target
         # The batch ends with this many failures, since the last of them stops the script. A retry adds none.
         if batch.span is None:
@@ -144,7 +152,7 @@ class BatchWriter:
         return postponed
 
     def _end_at_failure(self, batch: Batch, failure_count: int) -> Batch:
-        """Return the part of a batch that ends with the last of so many failures."""
+        """Cut a batch off after the failure with the number `failure_count`, and note that it has ended early."""
         assert batch.span is not None
         self.has_ended_early = True
         failed = batch.failed[:failure_count]
@@ -196,7 +204,10 @@ class BatchWriter:
         return list(failures.values())
 
     def _note_overflow(self) -> None:
-        """Let deletions go ahead once the list of failures is full. They wait for a backlog that nothing reads now."""
+        """Let deletions stop waiting for this script's backlog once the list of failures is full, and log a warning.
+
+        The script has stopped then, so nothing reads the backlog and the deletions would wait for ever.
+        """
         pipeline = self._pipeline
         is_full = len(self.progress.failures) > limits.ETL_FAILURES_MAX
         if is_full and self._target.has_cascades and not pipeline.has_overflowed:
