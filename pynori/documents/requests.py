@@ -213,7 +213,7 @@ def write_patched(request: PatchRequest, view: PreparedView, command: PatchComma
         else:
             if is_own and result.document is not None and view.find(change.id) is None:
                 write(request, view, PutCommand(result.id, result.document))  # it has to exist first
-            position = write(request, view, ordered(change))
+            position = write(request, view, ordered(change), is_from_script=True)
             extended = position if is_own else extended
     if result.document is None:
         return result
@@ -238,10 +238,16 @@ def _unarchived(id: str, body: bytes) -> bytes:
     return msgspec.json.encode({**document, "@metadata": fields})
 
 
-def write(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand | ExtensionCommand) -> int:
+def write(
+    request: PatchRequest,
+    view: PreparedView,
+    command: PutCommand | DeleteCommand | ExtensionCommand,
+    *,
+    is_from_script: bool = False,
+) -> int:
     """Add a simple command to a request; returns its position. It expects the change vector that was read."""
     if not isinstance(command, PutCommand):
-        for guard in counter_guards(view, command):
+        for guard in counter_guards(view, command, is_from_script):
             _add(request, view, guard)
     return _add(request, view, command)
 

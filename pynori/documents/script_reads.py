@@ -56,15 +56,23 @@ class ScriptReads:
         return value
 
 
-def counter_guards(view: PreparedView, command: DeleteCommand | ExtensionCommand) -> list[ExtensionCommand]:
-    """Return a guard for each counter that a script of the request has read, and that a command changes or deletes."""
+def counter_guards(
+    view: PreparedView, command: DeleteCommand | ExtensionCommand, is_from_script: bool
+) -> list[ExtensionCommand]:
+    """Return a guard for each counter that a script of the request has read, and that a command changes or deletes.
+
+    An increment that the client has sent needs none, since it cannot depend on what the script has read.
+    """
     seen = view.seen_counters.get(key(command.id)) if view.seen_counters else None
     if not seen:
         return []
     if isinstance(command, DeleteCommand):
         names = list(seen)
     else:
-        names = [lower(name) for _, name, _ in operations_of(command)] if command.kind is Kind.COUNTER else []
+        operations = operations_of(command) if command.kind is Kind.COUNTER else ()
+        names = [
+            lower(name) for action, name, _ in operations if is_from_script or action is not CounterAction.INCREMENT
+        ]
     guards = []
     for name in names:
         if name in seen:

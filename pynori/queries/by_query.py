@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from pynori.queries.results.execution import Execution
     from pynori.runtime.clock import Clock
 
-# The .NET client makes an object of this class of each entry of `Details`.
 SHRINKING_AFTER_RACE = 8  # other patches wait during each lost attempt, so there must be few
+# The .NET client makes an object of this class of each entry of `Details`.
 DETAILS_CLASS = "Raven.Client.Documents.Operations.BulkOperationResult+{}Details, Raven.Client"
 
 
