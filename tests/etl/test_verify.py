@@ -122,6 +122,13 @@ def test_a_script_that_would_write_to_the_source_of_its_own_collection_is_stoppe
     assert "each would overwrite the other's changes" in db.error("back")
     assert postgresql.execute("SELECT n FROM t") == [(1,)]
 
+    postgresql.execute("CREATE SCHEMA reports; CREATE TABLE reports.t (doc text, n int)")
+    separator = "&" if "?" in postgresql.url else "?"
+    string = {"Type": "Sql", "ConnectionString": f"{postgresql.url}{separator}options=-csearch_path%3Dreports"}
+    db.define(string, "loadTot({ n: this.n })", ["T"], name="reports", SqlTables=tables)
+    db.settle("reports")
+    assert postgresql.execute("SELECT n FROM reports.t") == [(1,)]
+
 
 # ---- SQL targets
 

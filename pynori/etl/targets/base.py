@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, ClassVar, Final, NamedTuple
@@ -64,7 +64,7 @@ class Neighbour(NamedTuple):
     """Another script that writes to the same target database."""
 
     reads: Callable[[str], bool]  # whether it reads a collection
-    loaded_names: frozenset[str]  # the tables or collections in which it replaces data, in lower case
+    loaded_names: frozenset[str]  # the tables or collections to which it loads, in lower case
     id_postfix: str
 
 
@@ -111,6 +111,8 @@ class Target(ABC):
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
         self.read_unsent: Callable[[], list[Unsent]] = list  # is set for each batch, if it has cascades
         self.neighbours: Sequence[Neighbour] = ()  # is set for each batch
+        # Set for each batch: the schema and name of the tables from which the documents of the script come.
+        self.source_tables: Collection[tuple[str, str]] = ()
         self.postponed = 0  # entries at the end of the last batch for which the target had no room yet
 
     # ---- definitions

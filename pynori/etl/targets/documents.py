@@ -255,7 +255,9 @@ class DocumentTarget(HalvingTarget):
             and not self.setting.transform.id_postfix
             and bool(self._copied_collections - {key_of(change.collection)})
         )
-        if not may_have_kept_copies and not self._reads_below(snapshot, prefix):
+        # The script of its new collection may generate ids further below, under a postfix.
+        has_moved = isinstance(change, Departure) and self._has_moved(snapshot, change)
+        if not may_have_kept_copies and not has_moved and not self._reads_below(snapshot, prefix):
             yield command
             return
         for heads in self.head_pages(prefix):
@@ -377,7 +379,7 @@ class DocumentTarget(HalvingTarget):
         """Raise InvalidArgument if this script and one of the target would delete each other's originals."""
         try:
             tasks = client.get_json(database_path(self._name, "/tasks"))["OngoingTasks"]
-        except _NO_RESPONSE:  # the certificate need not be allowed to list tasks
+        except (RequestFailed, msgspec.DecodeError, KeyError):  # the certificate need not be allowed to list tasks
             return
         name = find_harmful_return_task(tasks or (), self.setting)
         if name is not None:

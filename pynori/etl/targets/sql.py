@@ -34,6 +34,7 @@ from pynori.etl.targets.base import (
 )
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Relation
 from pynori.etl.targets.sql_cascades import Cascades, UnsentChanges
+from pynori.etl.targets.sql_catalogs import PostgreSqlCatalog
 from pynori.etl.targets.sql_faults import Duplicate
 from pynori.etl.targets.sql_tables import HELD_ROW, Fields, Group, TableChange, TargetTable
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
@@ -169,6 +170,8 @@ class SqlTarget(HalvingTarget):
         Documents that fail on their own for a unique value get a second attempt together.
         """
         self.open()
+        if self.source_tables:
+            self._refuse_circle()
         self._unsent = UnsentChanges(self.read_unsent, entries)
         self._taken_over = self._find_taken_over(entries)
         failed: list[Failed] = []
@@ -253,6 +256,20 @@ class SqlTarget(HalvingTarget):
         """Return those ids whose rows in a table this script has to bring up to date."""
         taken_over = self._taken_over.get(table.name.lower())
         return [id for id in ids if id not in taken_over] if taken_over else ids
+
+    def _refuse_circle(self) -> None:
+        """Raise InvalidArgument if the script writes to a table from which a CDC sink makes its documents."""
+        dialect = self._dialect
+        assert dialect is not None and isinstance(dialect.catalog, PostgreSqlCatalog)
+        with dialect.transaction(keeps=False):
+            written = {dialect.catalog.schema_and_name(self._relation(table).quoted) for table in self._tables}
+        circular = written.intersection(self.source_tables)
+        if circular:
+            schema, name = min(circular)
+            raise InvalidArgument(
+                f"a CDC sink fills the script's collection from the table '{schema}.{name}', so each would overwrite "
+                "the other's changes. Write to another table."
+            )
 
     def _require_rollback(self) -> None:
         """Raise Refused if a test would change a table for good."""

@@ -118,6 +118,15 @@ class PostgreSqlCatalog(Catalog):
         WHERE current_setting('track_counts')::boolean
     """
 
+    def schema_and_name(self, table: str) -> tuple[str, str]:
+        """Return which existing table a quoted name stands for under this connection's search path."""
+        statement = """
+            SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE c.oid = to_regclass(%s)
+        """
+        schema, name = self._rows(statement, table)[0]
+        return schema, name
+
     def layout(self, table: str) -> Layout:
         ((name, is_view, can_update, has_policies, intercepts),) = self._rows(self._TABLE, table)
         attributes = {row[0]: Attribute(*row[1:]) for row in self._rows(self._COLUMNS, table)}

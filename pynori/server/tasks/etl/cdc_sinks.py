@@ -180,16 +180,15 @@ class CdcSink(Pipeline):
 
     # ---- for a verification
 
-    def captures(self, address: SqlAddress, tables: Collection[str], reads: Callable[[str], bool]) -> bool:
+    def captured_tables(self, address: SqlAddress, reads: Callable[[str], bool]) -> set[tuple[str, str]]:
         try:
             source = parse_address(self._string.get("ConnectionString") or "", self._string.get("FactoryName"))
         except InvalidArgument:
-            return False
+            return set()
         if _server_and_database(source) != _server_and_database(address):
-            return False
-        qualified_tables = {name.lower() if "." in name else f"public.{name.lower()}" for name in tables}
+            return set()
         roots = (root for root in parse_sink(self.task).enabled_tables if reads(root.collection_name))
-        return any(".".join(table.source).lower() in qualified_tables for root in roots for table in root.walk())
+        return {table.source for root in roots for table in root.walk()}
 
     def source_address(self) -> SqlAddress:
         """Return the address of the PostgreSQL source. Blocks. Raises: BadRequest."""

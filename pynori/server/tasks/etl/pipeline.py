@@ -11,7 +11,7 @@ the definition, and is carried out when the pipeline finds that its progress has
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
@@ -155,12 +155,13 @@ class Pipeline(Task):
         """Return whether it sends the documents of a collection to a target."""
         return False
 
-    def captures(self, address: SqlAddress, tables: Collection[str], reads: Callable[[str], bool]) -> bool:
-        """Return whether it copies one of these PostgreSQL tables into a collection for which `reads` is true."""
-        return False
+    def captured_tables(self, address: SqlAddress, reads: Callable[[str], bool]) -> set[tuple[str, str]]:
+        """Return the schema and name of each table at an address that it copies to a collection that `reads` wants."""
+        return set()
 
-    def check_for_circle(self) -> None:
-        """Raise InvalidArgument if another task of the database would bring back what this one writes."""
+    def source_tables(self) -> set[tuple[str, str]]:
+        """Return the tables of its target from which CDC sinks fill the collections that it reads."""
+        return set()
 
     def neighbours(self) -> list[Neighbour]:
         """Return the other scripts of the database that write to the same target database."""

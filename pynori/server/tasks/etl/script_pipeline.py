@@ -92,16 +92,12 @@ class ScriptPipeline(Pipeline):
     def reads(self, collection: str) -> bool:
         return self._source.has(collection)
 
-    def check_for_circle(self) -> None:
+    def source_tables(self) -> set[tuple[str, str]]:
         if self.target_class is not SqlTarget:
-            return
+            return set()
         address = SqlTarget.parse_address(self.setting.string, self.task)
-        for other in self.site.pipelines.values():
-            if other.is_enabled and other.captures(address, self.setting.transform.loaded(), self.reads):
-                raise InvalidArgument(
-                    f"{other.title} fills the script's collection from a table that the script writes, so each would "
-                    "overwrite the other's changes. Write to another table."
-                )
+        enabled = (other for other in self.site.pipelines.values() if other.is_enabled)
+        return {table for other in enabled for table in other.captured_tables(address, self.reads)}
 
     def neighbours(self) -> list[Neighbour]:
         scripts = (other for other in self.site.pipelines.values() if isinstance(other, ScriptPipeline))
@@ -119,9 +115,7 @@ class ScriptPipeline(Pipeline):
     @cached_property
     def _as_neighbour(self) -> Neighbour:
         transform = self.setting.transform
-        tables = self.task["SqlTables"] if self.target_class is SqlTarget else ()
-        insert_only = {table["TableName"].lower() for table in tables if table["InsertOnlyMode"]}
-        names = frozenset(map(str.lower, transform.loaded())) - insert_only
+        names = frozenset(map(str.lower, transform.loaded()))
         return Neighbour(self._source.has, names, transform.id_postfix)
 
     def progress_changed(self) -> None:

@@ -222,7 +222,7 @@ class BatchWriter:
         if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:
             await self._pipeline.confirm()
         target = self._target
-        self._pipeline.check_for_circle()
+        target.source_tables = self._pipeline.source_tables()
         target.neighbours = self._pipeline.neighbours()
         if target.has_cascades:
             target.read_unsent = self.siblings.unsent(entries, self.progress.failures, has_backlog)
