@@ -77,7 +77,7 @@ class _Patched(msgspec.Struct, array_like=True):
     last_modified: str
     collection: str
     document: bytes | None
-    written: int | None  # position of the result that completes it
+    written: int | None  # the position of the patch's write among the writer's results; None if it writes nothing
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,10 @@ class Receipt:
     def after(
         self, count: int, results: Sequence[PatchResult | int], written: Sequence[tuple[PatchResult, int]]
     ) -> Receipt:
-        """The receipt of prepared commands. The arguments are those of a `PatchRequest`."""
+        """Return a copy with an outline, for a request whose patches have been turned into `count` writer commands.
+
+        `results` and `written` are the fields of that `PatchRequest`.
+        """
         positions = {id(patch): position for patch, position in written}
         outline = [
             result if isinstance(result, int) else _Patched(
@@ -110,6 +113,7 @@ class Receipt:
         return replace(self, count=count, outline=msgspec.msgpack.encode(outline))
 
     def add(self, batch: Batch) -> None:
+        """Append the command that stores this receipt to the batch of its request."""
         count, outline = (self.count, self.outline) if self.outline else (len(batch), b"")
         if len(outline) > RECEIPT_SIZE_BYTES_MAX:
             # A receipt that promises more results than it has tells the reader that they were too large to keep.
@@ -144,6 +148,7 @@ def find(snapshot: DocumentSnapshot, name: bytes) -> bytes | None:
 
 def has_expired(snapshot: DocumentSnapshot, name: bytes) -> bool:
     """Whether this instance may have dropped a receipt of this name."""
+    # A name begins with an etag. The totals begin with the highest etag of this instance's dropped receipts.
     return int.from_bytes(name[:8], "big") < int.from_bytes((_value(snapshot, _TOTALS) or b"")[:8], "little")
 
 
@@ -152,16 +157,19 @@ def results_in(
 ) -> list[CommandResult | PatchResult] | None:
     """The results of the request; None: they were too large to keep. Raises: InvalidArgument, Corrupt."""
     try:
-        known, count, outline_size = _HEAD.unpack_from(receipt)
-        if known != digest:
+        stored_digest, count, outline_size = _HEAD.unpack_from(receipt)
+        if stored_digest != digest:
             raise InvalidArgument("the request id was used for another request. Use a new id for each request.")
-        simple = list(_split(receipt, _HEAD.size + outline_size))
-        if len(simple) != count:
+        writer_results = list(_split(receipt, _HEAD.size + outline_size))
+        if len(writer_results) != count:
             return None
         if not outline_size:
-            return [*simple]
+            return [*writer_results]
         outline = msgspec.msgpack.decode(receipt[_HEAD.size : _HEAD.size + outline_size], type=list[int | _Patched])
-        return [simple[item] if isinstance(item, int) else _completed(item, simple, read) for item in outline]
+        return [
+            writer_results[item] if isinstance(item, int) else _completed(item, writer_results, read)
+            for item in outline
+        ]
     except (struct.error, msgspec.DecodeError, IndexError) as error:
         raise Corrupt(f"the stored result of the request is damaged: {error}") from None
 
@@ -198,8 +206,9 @@ def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
         for record in backup_records(snapshot, False, start, min(until - since + 1, GIL_STEP_ITEMS))
         if record[0] < end
     ]:
-        for key, order in records:
-            if order[-1] and (receipt := find(snapshot, name := key[len(end) :])):
+        # A key is _BY_ETAG, an etag and the receipt's name. A value's last byte is 1 if this instance made the receipt.
+        for key, value in records:
+            if value[-1] and (receipt := find(snapshot, name := key[len(end) :])):
                 pieces += (_ENTRY.pack(name, len(receipt)), receipt)
         start = records[-1][0] + b"\0"
     return b"".join(pieces)

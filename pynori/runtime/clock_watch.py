@@ -64,8 +64,8 @@ class ClockWatch:
         if len(self._others) < self._needed:
             return NOT_COMPARED
         if differing := self._outvoted_by():
-            tag, behind_ms = next(iter(differing.items()))
-            return f"the clock of this node is {distance(behind_ms)} that of node {tag}"
+            tag, ahead_ms = next(iter(differing.items()))
+            return f"the clock of this node is {distance(ahead_ms)} that of node {tag}"
         if self._latest > self._steady:
             return f"the clock has jumped forward by {_duration(self._latest - self._steady)}"
         return ""
@@ -75,23 +75,27 @@ class ClockWatch:
         return max(self._ahead_ms() or 0, self._latest - self._steady) > limit_ms
 
     def date_margin_ms(self) -> int | None:
-        """How far beyond the present time of day a write may be dated, until this is asked again; None: any.
+        """Return the latest date that writes may get until the next call, as an offset from the present time of day.
 
-        Only other nodes set a limit. A jump that was a correction would otherwise leave writes with a past date.
+        The offset is negative if this clock is well ahead of the other nodes, so that writes are dated by their time.
+        It is None (no limit) if no other node has reported its time. A node alone cannot tell a wrong jump from a
+        correction, and a limit after a correction would date its writes in the past.
         """
         if (ahead_ms := self._ahead_ms()) is None:
             return None
         if ahead_ms <= limits.CLOCK_SKEW_MS_MAX:
             return limits.CLOCK_JUMP_MS_MAX
+        # The median time of the nodes, plus two report periods for the time that passes until the next call.
         return 2 * limits.REPORT_MS - round(ahead_ms)
 
     def outvoted_nodes(self) -> frozenset[str]:
         """Return the other nodes whose clocks differ from the steady time of most of the rest."""
-        reported = {tag: each for tag, each in self._others.items() if each is not None}
+        reported = {tag: reading for tag, reading in self._others.items() if reading is not None}
 
         def is_outvoted(tag: str) -> bool:
-            steady = [self._steady, *(each.steady_ms for other, each in reported.items() if other != tag)]
-            return 2 * sum(abs(reported[tag].now_ms - each) > limits.CLOCK_SKEW_MS_MAX for each in steady) > len(steady)
+            steady = [self._steady, *(reading.steady_ms for other, reading in reported.items() if other != tag)]
+            # True if more than half of these steady times are too far from the node's time of day.
+            return 2 * sum(abs(reported[tag].now_ms - ms) > limits.CLOCK_SKEW_MS_MAX for ms in steady) > len(steady)
 
         return frozenset(filter(is_outvoted, reported))
 
@@ -140,5 +144,5 @@ def distance(ahead_ms: float) -> str:
 
 def _duration(milliseconds: float) -> str:
     units = ((86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"))
-    size, name = next((each for each in units if milliseconds >= 2 * each[0]), (1_000, "seconds"))
+    size, name = next((unit for unit in units if milliseconds >= 2 * unit[0]), (1_000, "seconds"))
     return f"{round(milliseconds / size):,} {name}"

@@ -45,22 +45,23 @@ class RecoveryGuards:
         self._roles = roles
         self.guards: dict[int, VoteGuard] = {}
         self.is_stored = node.disk.get(NODE_STORE, RECOVERY_KEY) is not None
-        # The known terms of the shards that were in use before this process began. A replica of another one is new.
+        # The known term of each shard that was in use before this process began. For any other shard, an empty log
+        # means that the replica is new, not that it was lost.
         self.earlier_shards: Mapping[int, int] = {}
         self._question = 0  # identifies the current round of questions, so that late reports are ignored
         self._lost_at: dict[int, set[int]] = {}  # by shard, the other nodes that have lost their replicas
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not reported on
-        self._named: set[int] = set()  # shards in which somebody takes this node for a member
+        self._named: set[int] = set()  # shards for which a peer's report lists this node as a member
 
     def begin(self, wait_ms: float | None) -> None:
         """Guard all shards. After `wait_ms` the files are trusted anyway; None means that they are certainly old."""
         node = self._node
         if self.guards and (self.is_stored or wait_ms is not None):
-            return
+            return  # already guarded; only the news that the files are certainly old starts the guards again
         if wait_ms is None:
             self.is_stored = True
             node.disk.batch.put(NODE_STORE, RECOVERY_KEY, b"")
-            self._engine.after_sync(lambda: None)
+            self._engine.after_sync(lambda: None)  # only to have the batch written and synced
         self._question = node.new_number()
         self._unheard = {}
         self._named = set()
@@ -73,7 +74,10 @@ class RecoveryGuards:
         self.sweep()
 
     def end(self) -> None:
-        """Take the files as they are, except where a running node can fill a replica that was lost."""
+        """Lift the guards without waiting for more reports.
+
+        A shard keeps its guard if this node has lost its replica and a running node has the log to rebuild it from.
+        """
         node = self._node
         running = [peer.id for peer in node.others() if not peer.is_down]
         for shard, guard in self.guards.items():
@@ -191,7 +195,7 @@ class RecoveryGuards:
         if self.is_stored and not self.guards:
             self.is_stored = False
             node.disk.batch.delete(NODE_STORE, RECOVERY_KEY)
-            self._engine.touch(None)
+            self._engine.touch(None)  # schedules the write of the batch
 
     def _members(self, shard: int) -> frozenset[int]:
         """Return this node and those that have a replica of the shard, or should have one."""
@@ -200,7 +204,11 @@ class RecoveryGuards:
         return placement.nodes & named | {node.id}
 
     def _forgotten_term(self, group: Group, guard: VoteGuard) -> int:
-        """Return the last term in which this node may have voted. Without reports, that is any within reach."""
+        """Return the last term in which this node may have voted.
+
+        Without the peers' reports, it is assumed to be UNCONFIRMED_TERMS above the last known term. The result is 0
+        if the replica has halted, or if it was not lost and has no term or is no member.
+        """
         if guard.floor is not None:
             return guard.floor.term
         if self._has_lost(group.shard) and not group.is_halted:

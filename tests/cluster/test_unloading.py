@@ -1,4 +1,4 @@
-"""An unloaded database takes its part in the cluster as soon as it is needed, and stays loaded for it."""
+"""Tests that an unloaded database is loaded when another instance or a task needs it, and stays loaded meanwhile."""
 
 from pathlib import Path
 
@@ -9,6 +9,7 @@ from tests.waiting import until
 
 
 async def unloaded_with_a_document(node: Node, name: str) -> None:
+    """Create a database with one document, and wait until it is unloaded under rules that allow no idle time."""
     databases = node.server.databases
     await databases.create({"DatabaseName": name}, 1)
     await databases.find(name).database.put(f"{name}/1", b"{}")
@@ -26,7 +27,7 @@ def test_a_second_instance_loads_the_first(tmp_path: Path) -> None:
         await second.server.databases.add_instance("db", "B", None)
         await until(lambda: "B" in first.topology()["Members"], 30)
         for node in (first, second):
-            await node.server.databases.loading.look()
+            await node.server.databases.loading.look()  # would unload the database if nothing needed it
             assert node.server.databases.find("db").database.get("db/1") is not None
         await second.server.databases.delete(["db"], True, ["B"])
         await until(lambda: "db" in first.server.databases.unloaded, 30)
@@ -50,15 +51,20 @@ def test_a_task_loads_both_of_its_ends(tmp_path: Path) -> None:
         await source.state.records.update("db", lambda record: record.update(given))
         databases = target.server.databases
         await until(lambda: any(opened.database.get("db/1") for opened in databases.open_databases()), 30)
-        await databases.loading.look()
+        await databases.loading.look()  # would unload the database if nothing needed it
         assert not databases.unloaded
 
     run(tmp_path, steps)
 
 
 def test_an_unloaded_mentor_does_not_pass_for_an_empty_one() -> None:
-    """Reports of an unloaded database have no change vector, so the leader cannot promote a node by them."""
+    """The empty change vector in the reports of an unloaded database counts as unknown.
+
+    The leader promotes a node that has all that its mentor, the node that it copies from, had two reports ago. An
+    empty vector would let any node pass that test.
+    """
     node = NodeHealth(0)
     for state, vector in ((IDLE, ""), (IDLE, ""), (OPEN, "A:9-x")):
         node.take(NodeReport("A", False, 0, 0, {"db": InstanceReport("group", state, "", vector)}, []), 0)
+    # The vector of the last report is known. Those of one and two reports (frames) ago are not.
     assert [node.earlier_vector(node.instances["db"], frames) for frames in (0, 1, 2)] == ["A:9-x", None, None]

@@ -1,7 +1,7 @@
 """Rewrites the sources of the engine to hold all planted bugs, of which an environment variable switches on one.
 
 Each function that a mutant changes is compiled as it is and once more for that mutant. A function with the original
-name chooses between them. It also records which mutants a process has come by, whether they are on or not.
+name chooses between them. It also records which mutants a process has reached, whether they are on or not.
 """
 
 import re

@@ -1,6 +1,6 @@
 """Accidents that happen to machines in simulations with an operator, such as a hanging disk or a cloned node.
 
-A run has at most one such mishap, which begins after a second. A fault of faults.py ends after a random time, but a
+A run has at most one such mishap, which begins BEGIN_S into it. A fault of faults.py ends after a random time, but a
 mishap lasts until the cluster has reacted as it promises. If that takes too long, the run fails.
 """
 

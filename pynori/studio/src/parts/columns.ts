@@ -63,7 +63,7 @@ export function fitColumn(column: Column, rows: JsonObject[]): Column & { width:
   };
 }
 
-/** The names of the columns that a table of these rows has by itself. */
+/** Returns the titles of the default columns for these rows, except `@id`. */
 export const titlesOf = (rows: JsonObject[], isMixed?: boolean) =>
   columnsOf(rows, isMixed)
     .map((column) => column.title)
