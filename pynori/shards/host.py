@@ -127,8 +127,6 @@ class Host:
 
         After `wait_ms` the files are trusted anyway; None means that they are certainly old. The placement must be
         current, since it says whom to ask.
-
-        The placement must be current, since it says whom to ask.
         """
         self._control.recovery.begin(wait_ms)
         self._control.flags_changed()
