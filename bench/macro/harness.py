@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from pynori.drill.launcher import LaunchedServer
+from pynori.runtime.cpu_time import cpu_time_ms
 from pynori.runtime.resources import private_bytes
 
 HERE = Path(__file__).resolve().parent
@@ -136,15 +137,24 @@ def document(size_bytes: int) -> str:
 
 
 def processor_seconds(pid: int) -> float:
-    """Return the CPU time that all threads of a process have used so far."""
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+    """Return the CPU time that a process and its children, running or ended, have used so far."""
+    ended_user, ended_system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    total_s = cpu_time_ms(pid) / 1_000 + (int(ended_user) + int(ended_system)) / os.sysconf("SC_CLK_TCK")
+    for child in children(pid):
+        with contextlib.suppress(OSError):  # the child has ended
+            total_s += processor_seconds(child)
+    return total_s
+
+
+def children(pid: int) -> list[int]:
+    """Return the ids of the processes that the threads of a process have started."""
+    ids: list[int] = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(OSError):  # the thread has ended
+            ids += map(int, (thread / "children").read_text().split())
+    return ids
 
 
 def private_megabytes(pid: int) -> int:
     """Return the memory of a process and its children, without mapped files, whose pages the kernel can reclaim."""
-    size_bytes = private_bytes(pid)
-    for listing in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(OSError):  # the thread has ended
-            size_bytes += sum(map(private_bytes, (listing / "children").read_text().split()))
-    return size_bytes >> 20
+    return sum(map(private_bytes, (pid, *children(pid)))) >> 20

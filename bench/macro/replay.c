@@ -5,6 +5,7 @@
  * FILE holds operations: each request has a 32-bit size before it, whose highest bit says that the next request belongs
  * to the same operation. They are sent in turn, beginning with number FIRST. With RATE 0 every connection sends again as
  * soon as it has its response. Otherwise operations are due at that rate, and latency counts from when they were due.
+ * The word SERIALOFOPERATION in a request is replaced with the digits of a number that no other operation gets.
  * Prints: operations, seconds, and the mean, median, 99th and 99.9th percentile of latency in milliseconds.
  */
 #define _GNU_SOURCE
@@ -25,6 +26,7 @@ typedef struct {
     int socket;
     const char *request; /* the one in flight, at its size */
     double due;
+    unsigned long long serial; /* of the operation in flight */
     size_t received;
     char *response;
 } Connection;
@@ -32,6 +34,9 @@ typedef struct {
 static Connection connections[CONNECTIONS_MAX], *idle[CONNECTIONS_MAX];
 static const char **operations;
 static size_t operation_count;
+static const char SERIAL[] = "SERIALOFOPERATION";
+static int has_serials;
+static unsigned long long last_serial; /* begins at the time in microseconds, so that runs do not overlap */
 
 static void fail(const char *what, const char *data, size_t size) {
     fprintf(stderr, "%s: %.*s\n", what, size < 600 ? (int)size : 600, data);
@@ -60,16 +65,34 @@ static void read_operations(const char *path) {
     rewind(file);
     if (fread(data, 1, size, file) != size) fail("cannot read", path, strlen(path));
     operations = malloc(size / 4 * sizeof *operations);
+    has_serials = memmem(data, size, SERIAL, strlen(SERIAL)) != NULL;
     int continues = 0;
     for (const char *at = data; at < data + size; continues = word(at) >> 31, at = after(at))
         if (!continues) operations[operation_count++] = at;
+}
+
+/* Return a copy of a request's bytes with the serial number filled in. It is kept in the idle response buffer. */
+static const char *with_serial(Connection *connection, const char *bytes, size_t size) {
+    if (size > RESPONSE_MAX) fail("a request is too large", bytes, size);
+    char digits[32], *copy = memcpy(connection->response, bytes, size);
+    snprintf(digits, sizeof digits, "%017llu", connection->serial);
+    for (char *at = copy; (at = memmem(at, copy + size - at, SERIAL, strlen(SERIAL)));)
+        memcpy(at, digits, strlen(SERIAL));
+    return copy;
 }
 
 static void send_request(Connection *connection, const char *request) {
     ssize_t size = word(request) & SIZE_MASK;
     connection->request = request;
     connection->received = 0;
-    if (write(connection->socket, request + 4, size) != size) fail("cannot send", request + 4, size);
+    const char *bytes = has_serials ? with_serial(connection, request + 4, size) : request + 4;
+    if (write(connection->socket, bytes, size) != size) fail("cannot send", bytes, size);
+}
+
+static void begin_operation(Connection *connection, size_t number, double due) {
+    connection->due = due;
+    connection->serial = ++last_serial;
+    send_request(connection, operations[number % operation_count]);
 }
 
 static int is_whole_http(const char *data, size_t size) {
@@ -111,16 +134,16 @@ int main(int count, char **arguments) {
     int (*is_whole)(const char *, size_t) = strcmp(arguments[1], "http") ? is_whole_mongodb : is_whole_http;
     int all = atoi(arguments[4]), idle_count = all, poller = connect_all(atoi(arguments[2]), all);
     read_operations(arguments[3]);
+    struct timespec wall;
+    clock_gettime(CLOCK_REALTIME, &wall);
+    last_serial = wall.tv_sec * 1000000ULL + wall.tv_nsec / 1000;
     float *latencies = malloc(SAMPLES_MAX * sizeof *latencies);
     double rate = atof(arguments[6]), began = now(), end = began + atof(arguments[5]), sum = 0, time;
     size_t first = atol(arguments[7]), sent = 0, done = 0;
     while ((time = now()) < end || idle_count < all) {
         double due = 0;
-        while (idle_count && time < end && sent < SAMPLES_MAX && (due = rate ? began + sent / rate : now()) <= now()) {
-            Connection *each = idle[--idle_count];
-            each->due = due;
-            send_request(each, operations[(first + sent++) % operation_count]);
-        }
+        while (idle_count && time < end && sent < SAMPLES_MAX && (due = rate ? began + sent / rate : now()) <= now())
+            begin_operation(idle[--idle_count], first + sent++, due);
         if (time > end + PATIENCE_S) fail("no response", "", 0);
         int is_pacing = rate && idle_count && time < end;
         if (is_pacing) {
@@ -139,11 +162,7 @@ int main(int count, char **arguments) {
             }
             sum += latencies[done++] = (now() - each->due) * 1e3;
             idle[idle_count++] = each;
-            if (!rate && now() < end && sent < SAMPLES_MAX) {
-                idle_count--;
-                each->due = now();
-                send_request(each, operations[(first + sent++) % operation_count]);
-            }
+            if (!rate && now() < end && sent < SAMPLES_MAX) begin_operation(idle[--idle_count], first + sent++, now());
         }
     }
     qsort(latencies, done, sizeof *latencies, by_value);

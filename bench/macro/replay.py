@@ -7,6 +7,7 @@ from __future__ import annotations
 import statistics
 import struct
 import subprocess
+import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -16,6 +17,8 @@ from harness import HERE, processor_seconds
 CONNECTIONS = 64
 # In the load file, each request follows its length. This bit of the length says that the operation has more requests.
 CONTINUES = 1 << 31
+# replay.c replaces this word in a request with a number that no other operation gets, in this run or a later one.
+SERIAL = "SERIALOFOPERATION"
 COLUMNS = "requests a second, mean ms, p99 ms, CPU µs"
 Operation = Sequence[bytes]  # requests that one connection sends one after the other
 
@@ -59,6 +62,11 @@ class Replay:
         count, taken_s, mean_ms, _, p99_ms, _ = map(float, text.split())
         self.sent[address] = first + int(count)
         return Figures(count / taken_s, mean_ms, p99_ms, (processor_seconds(pid) - before_s) / count * 1e6)
+
+
+def with_serial(request: bytes) -> bytes:
+    """Return a request with a new number in the place of `SERIAL`, to be sent without replay.c."""
+    return request.replace(SERIAL.encode(), b"%017d" % (time.time_ns() // 1_000))
 
 
 def http_request(method: str, target: str, headers: Mapping[str, object], body: bytes = b"") -> bytes:
