@@ -170,7 +170,7 @@ def _segment(documents: DocumentSnapshot, id: str, row: StreamItem) -> dict[str,
         return None
     chunk.is_rollup = False  # a map sees the values as they are stored
     entries = chunk.shown()
-    folds = folds_of(chunk, 0, len(entries))
+    folds = folds_of(chunk)
     return {
         "DocumentId": id,
         "Name": header.series,

@@ -1,11 +1,13 @@
-"""Read time series for Python: the loops over single entries. pynori/documents/series has the rest."""
+"""Read time series for Python: count the entries of a range, or copy them into columns."""
 
-from libc.math cimport INFINITY, NAN, isinf, isnan
+from libc.math cimport NAN
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy, strlen
+from libc.string cimport memcmp, memset
 
 from pynori_core.base cimport E_NOT_FOUND, OK
-from pynori_core.encoding cimport json_write_double
+
+cdef enum:
+    RECENT_TAGS = 61                   # a prime, so that tags of equal size in a segment get different slots
 
 
 cdef bint series_view(DocumentSnapshot snapshot, Snapshot* view, Series* series, str id, str name) except -1:
@@ -51,10 +53,12 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
     cdef bytearray times = bytearray(<size_t>count_max * 8)
     cdef list columns = [], tags = []
     cdef double* cells[SERIES_WIDTH_MAX]
-    cdef const uint8_t* known = NULL
+    cdef const uint8_t* tag_addresses[RECENT_TAGS]     # a segment stores each of its tags once
+    cdef list recent_tags = [None] * RECENT_TAGS       # the string for each of those addresses
+    cdef size_t slot
     cdef uint32_t count = 0, width = 0, index
     cdef int code
-    tag = None
+    memset(tag_addresses, 0, sizeof(tag_addresses))
     if (lane is not None and len(lane) != LANE_SIZE) or not series_view(snapshot, &view, &series, id, name):
         return times, columns, tags
     code = series_open(&reader, &series, low, high, NULL)
@@ -75,10 +79,11 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
                 width += 1
             for index in range(width):
                 cells[index][count] = entry.values[index] if index < entry.width else NAN
-            if entry.tag != known:
-                known = entry.tag
-                tag = None if known == NULL else (<const char*>known)[:entry.tag_size].decode("utf-8", "replace")
-            tags.append(tag)
+            slot = <size_t>entry.tag % RECENT_TAGS
+            if entry.tag != NULL and tag_addresses[slot] != entry.tag:
+                tag_addresses[slot] = entry.tag
+                recent_tags[slot] = (<const char*>entry.tag)[:entry.tag_size].decode("utf-8", "replace")
+            tags.append(None if entry.tag == NULL else recent_tags[slot])
             (<int64_t*><char*>times)[count] = entry.time
             count += 1
         if code != OK and code != E_NOT_FOUND:
@@ -87,82 +92,3 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
         series_close(&reader)
         snapshot.leave()
     return times, columns, tags
-
-
-def write_series(DocumentSnapshot snapshot not None, str id not None, str name not None, int64_t low, int64_t high,
-                 uint32_t count_max, bint is_rollup):
-    """The first count_max entries of a range as the items of a JSON array: (their bytes, count, last time)."""
-    cdef Snapshot view
-    cdef Series series
-    cdef SeriesReader reader
-    cdef Output output
-    cdef uint32_t count = 0
-    cdef int64_t last = 0
-    cdef int code
-    if not series_view(snapshot, &view, &series, id, name):
-        return b"", 0, 0
-    output_init(&output, 0)
-    code = series_open(&reader, &series, low, high, NULL)
-    try:
-        while code == OK and count < count_max:
-            code = series_step(&reader)
-            if code == OK and reader.entry.width:
-                entry_write(&output, &reader.entry, is_rollup)
-                count, last = count + 1, reader.entry.time
-        if output.failure != OK or (code != OK and code != E_NOT_FOUND):
-            raise snapshot_exception(&view, output.failure or code)
-        return PyBytes_FromStringAndSize(<const char*>output.data, output.size - (count > 0)), count, last
-    finally:
-        output_release(&output)
-        series_close(&reader)
-        snapshot.leave()
-
-
-cdef void entry_write(Output* output, const SeriesEntry* entry, bint is_rollup) noexcept nogil:
-    """As `ShownEntry` of pynori/documents/series/reads.py, and a comma."""
-    cdef char time_text[TIMESTAMP_TEXT_SIZE]
-    cdef const char* word
-    cdef uint32_t index
-    cdef bint is_first = True
-    timestamp_format(<uint64_t>entry.time * (TICKS_PER_SECOND // 1000), time_text)
-    output_append(output, b'{"Timestamp":"', 14)
-    output_append(output, time_text, TIMESTAMP_TEXT_SIZE)
-    output_append(output, b'","Tag":', 8)
-    if entry.tag == NULL:
-        output_append(output, b"null", 4)
-    else:
-        json_write_string(output, entry.tag, entry.tag_size)
-    output_append(output, b',"Values":[', 11)
-    for index in range(entry.width):
-        if isnan(entry.values[index]):
-            continue
-        if not is_first:
-            output_byte(output, c',')
-        is_first = False
-        if isinf(entry.values[index]):
-            word = b'"Infinity"' if entry.values[index] > 0 else b'"-Infinity"'
-            output_append(output, word, strlen(word))
-        else:
-            json_write_double(output, entry.values[index])
-    word = b'],"IsRollup":true},' if is_rollup else b'],"IsRollup":false},'
-    output_append(output, word, strlen(word))
-
-
-def fold_doubles(bytes column not None):
-    """(first, last, least, greatest, sum, count, sum of squared deviations) of the doubles that are not NaN."""
-    cdef const char* cells = column
-    cdef double value, first = NAN, last = NAN, least = INFINITY, greatest = -INFINITY, total = 0
-    cdef double shifted = 0, squares = 0       # about the first value: large values then lose no digits
-    cdef Py_ssize_t index, count = 0
-    for index in range(len(column) // 8):
-        memcpy(&value, cells + index * 8, 8)
-        if isnan(value):
-            continue
-        if count == 0:
-            first = value
-        last, least, greatest = value, min(least, value), max(greatest, value)
-        total += value
-        shifted += value - first
-        squares += (value - first) * (value - first)
-        count += 1
-    return first, last, least, greatest, total, count, squares - shifted * shifted / max(count, 1)

@@ -38,7 +38,6 @@ cdef extern from "pynori_number.h":
     const int DOUBLE_TEXT_MAX "PYN_DOUBLE_TEXT_MAX"
     size_t put_integer "pyn_put_integer"(int64_t value, uint8_t* target) noexcept nogil
     size_t put_decimal "pyn_put_decimal"(int64_t mantissa, int scale, uint8_t* target) noexcept nogil
-    size_t put_double "pyn_put_double"(double value, uint8_t* target) noexcept nogil
 
 cdef extern from "math.h":
     bint isfinite(double value) noexcept nogil
@@ -798,7 +797,7 @@ cdef void json_write_double(Output* output, double value) noexcept nogil:
     if not isfinite(value):
         output_append(output, "null", 4)
     elif output_reserve(output, DOUBLE_TEXT_MAX):
-        output.size += put_double(value, output.data + output.size)
+        output.size += put_shortest_double(value, output.data + output.size)
 
 
 # ---- documents with what the server adds -----------------------------------------------------------------------------

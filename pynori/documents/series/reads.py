@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import repeat
-from typing import Any, Final, NamedTuple
+from itertools import compress, repeat
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from pynori_core.documents import (
@@ -21,16 +21,18 @@ from pynori_core.documents import (
     format_ticks,
     measure_series,
     read_series,
-    write_series,
 )
+from pynori_core.series import select_cells, write_entries
 
 from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR, is_incremental
 from pynori.documents.series.rows import Header, RowName
-from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, time_text
+from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
+
+Result = TypeVar("Result")
 
 ALL: Final = 2**63 - 1  # a count that means no limit
 
@@ -60,16 +62,26 @@ class ShownEntry(msgspec.Struct, rename="pascal", omit_defaults=True, gc=False):
 class Chunk:
     """Entries in the order of their times. A column has NaN where an entry has fewer values."""
 
-    times: Sequence[int]
+    times: array[int]
     columns: list[array[float]]
     tags: list[str | None]
     is_rollup: bool
     period: Period | None = None  # the duration that each entry of a rollup covers, if a query knows it
 
-    def select(self, positions: Sequence[int]) -> Chunk:
-        columns = [array("d", map(column.__getitem__, positions)) for column in self.columns]
-        times, tags = [self.times[at] for at in positions], [self.tags[at] for at in positions]
-        return Chunk(times, columns, tags, self.is_rollup, self.period)
+    def select(self, mask: bytes) -> Chunk:
+        """Return the entries whose byte in the mask is 1."""
+        times = array("q", select_cells(self.times, mask))
+        columns = [array("d", select_cells(column, mask)) for column in self.columns]
+        return Chunk(times, columns, list(compress(self.tags, mask)), self.is_rollup, self.period)
+
+    def map_tags(self, function: Callable[[str | None], Result]) -> Iterator[Result]:
+        """Return what a function gives for the tag of each entry. It is called once for each distinct tag."""
+        results = {tag: function(tag) for tag in dict.fromkeys(self.tags)}
+        return map(results.__getitem__, self.tags)
+
+    def json(self, offset_ms: int | None = None) -> bytes:
+        """Return the entries as the items of a JSON array, without its brackets. An offset gives local times."""
+        return write_entries(self.times, self.columns, self.tags, self.is_rollup, offset_ms)
 
     def values(self) -> list[tuple[Any, ...]]:
         """The values of each entry, as JSON can hold them."""
@@ -78,11 +90,9 @@ class Chunk:
             return list(rows)
         return [tuple(shown_number(value) for value in row if not math.isnan(value)) for row in rows]
 
-    def shown(self, offset_ms: int | None = None) -> list[ShownEntry]:
-        if offset_ms is None:
-            texts = [format_ticks(time * TICKS_PER_MS) for time in self.times]
-        else:
-            texts = [time_text(time, offset_ms) for time in self.times]
+    def shown(self) -> list[ShownEntry]:
+        """Return the entries of `json` as objects."""
+        texts = [format_ticks(time * TICKS_PER_MS) for time in self.times]
         return list(map(ShownEntry, texts, self.tags, self.values(), repeat(self.is_rollup)))
 
 
@@ -132,18 +142,10 @@ class Series(msgspec.Struct, frozen=True):
                 chunk.tags = [taken if value < 0 else added for value in chunk.columns[0]]
             yield chunk
 
-    def written(self, low: int = 0, high: int = TIME_MAX) -> Iterator[bytes]:
+    def written(self, low: int = 0, high: int = TIME_MAX, offset_ms: int | None = None) -> Iterator[bytes]:
         """Yield the entries of `tagged` as JSON: for each chunk, the items of an array without its brackets."""
-        if is_incremental(self.name):
-            yield from (msgspec.json.encode(chunk.shown())[1:-1] for chunk in self.tagged(low, high))
-            return
-        count, is_rollup = SERIES_CHUNK_ENTRIES, ROLLUP_SEPARATOR in self.name
-        while count == SERIES_CHUNK_ENTRIES and low <= high:
-            jobs.check()
-            items, count, last = write_series(self.snapshot, self.id, self.name, low, high, count, is_rollup)
-            if count:
-                yield items
-            low = last + 1
+        for chunk in self.tagged(low, high):
+            yield chunk.json(offset_ms)
 
     def extent(self, low: int = 0, high: int = TIME_MAX, count: int = ALL) -> Extent:
         """Measure the first `count` entries of a range."""

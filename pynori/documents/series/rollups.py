@@ -13,8 +13,9 @@ from dataclasses import dataclass
 from itertools import islice
 
 import msgspec
+from pynori_core.series import Fold
 
-from pynori.documents.series.aggregation import Fold, frames_of
+from pynori.documents.series.aggregation import frames_of
 from pynori.documents.series.commands import ROLLUP_WIDTH, Entry, SeriesChange
 from pynori.documents.series.configuration import Policy
 from pynori.documents.series.reads import Chunk, Series

@@ -93,10 +93,8 @@ def stream(request: Request) -> Reply:
     def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         series = Series(snapshot, id, name)
         yield b'{"Results":['
-        if exists(series) and offset_ms is None:
-            yield from entry_pieces(series.written(part.low, part.high))
-        elif exists(series):
-            yield from entry_pieces(chunk.shown(offset_ms) for chunk in series.tagged(part.low, part.high))
+        if exists(series):
+            yield from entry_pieces(series.written(part.low, part.high, offset_ms))
         yield b"]}"
 
     return answer(request, pieces)

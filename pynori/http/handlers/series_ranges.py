@@ -40,10 +40,10 @@ def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[
     return included_series(snapshot, wanted, LOOP_EXTENSIONS_MAX if on_loop else None)
 
 
-def entry_pieces(chunks: Iterator[list[ShownEntry]] | Iterator[bytes]) -> Iterator[bytes]:
-    """The items of an array."""
-    for place, each in enumerate(chunks):
-        yield (b"," if place else b"") + (each if isinstance(each, bytes) else encode_json(each)[1:-1])
+def entry_pieces(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield the entries of successive chunks with commas between them."""
+    for place, entries in enumerate(chunks):
+        yield b"," + entries if place else entries
 
 
 class Pager:
@@ -79,14 +79,15 @@ class Pager:
     def _pieces(self, series: Series, head: dict[str, Any], low: int, high: int) -> Iterator[bytes]:
         ids = [series.id] if self._with_document and self._is_new(series.id) else []
 
-        def shown(chunk: Chunk) -> list[ShownEntry]:
+        def write(chunk: Chunk) -> bytes:
             if self._with_tags:
                 ids.extend(tag for tag in dict.fromkeys(chunk.tags) if tag and self._is_new(tag))
-            return _with_shares(series, chunk) if self._with_shares and is_incremental(series.name) else chunk.shown()
+            if self._with_shares and is_incremental(series.name):
+                return encode_json(_with_shares(series, chunk))[1:-1]
+            return chunk.json()
 
         yield encode_json(head)[:-1] + b',"Entries":['
-        is_plain = not (self._with_tags or self._with_shares)
-        yield from entry_pieces(series.written(low, high) if is_plain else map(shown, series.tagged(low, high)))
+        yield from entry_pieces(map(write, series.tagged(low, high)))
         yield b'],"Includes":{' if ids else b"]"
         for place, found in enumerate(filter(None, map(series.snapshot.get, ids))):
             yield b"%b%b:%b" % (b"," if place else b"", encode_json(found.id), found.json)

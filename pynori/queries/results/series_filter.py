@@ -1,6 +1,9 @@
 """The `where` of a time-series query as a function of entries.
 
 Texts compare with their letter case. Values of different kinds are neither equal nor ordered; a missing value is null.
+
+What depends on the tag is evaluated once for each distinct tag. The engine orders two
+columns of numbers, and a comparison is evaluated once for each possible order, on numbers that stand for it.
 """
 
 from __future__ import annotations
@@ -8,9 +11,13 @@ from __future__ import annotations
 import math
 import operator
 import re
+from array import array
 from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
+from dataclasses import dataclass
+from functools import lru_cache, reduce
 from typing import Any, Final
+
+from pynori_core.series import order_cells
 
 from pynori.documents.series.reads import Chunk, Series
 from pynori.documents.series.times import bound_of, offset_of
@@ -21,11 +28,30 @@ from pynori.queries.values import Values
 from pynori.rql.ast import And, Between, Comparison, Expression, In, Literal, Not, Or, Path, TimeSeriesQuery
 from pynori.runtime.scheduling import jobs
 
-Column = Callable[[Chunk], Sequence[Any]]  # something of each entry
+Condition = Callable[[Chunk], bytes]  # returns a mask: for each entry, 1 if it passes and 0 otherwise
+Test = Callable[[Any, Any], bool]  # a comparison of two JSON values
 
 OWN_OFFSET: Final = re.compile(r":\d\d(?:\.\d+)?[+-]\d\d(?::?\d\d)?$")
 NUMBERS: Final = (int, float)
 ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+NEGATION: Final = bytes.maketrans(b"\0\1", b"\1\0")
+# For each result of `order_cells`, two values that are in this order.
+EXAMPLES_OF_ORDERS: Final = ((0.0, 1.0), (0.0, 0.0), (1.0, 0.0), (None, 0.0), (0.0, None), (None, None))
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    """An operand that is the timestamp or one of the values. `of_chunk` gives NaN where an entry lacks it."""
+
+    of_chunk: Callable[[Chunk], array[Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class TagValue:
+    """An operand that is the same for all entries of one tag."""
+
+    of_tag: Callable[[str | None], Any]
+    is_constant: bool = False  # it is the same for all tags too
 
 
 class EntryScope:
@@ -65,15 +91,15 @@ class EntryScope:
             return lambda tag: value_at(self._loaded(tag), node.parts[1:])
         return None
 
-    def condition(self, node: Expression) -> Column:
+    def condition(self, node: Expression) -> Condition:
         match node:
             case And() | Or():
                 operands = [self.condition(each) for each in node.operands]
-                join = all if isinstance(node, And) else any
-                return lambda chunk: list(map(join, zip(*(each(chunk) for each in operands), strict=True)))
+                join = operator.and_ if isinstance(node, And) else operator.or_
+                return lambda chunk: _join_masks(join, [operand(chunk) for operand in operands])
             case Not():
                 inner = self.condition(node.operand)
-                return lambda chunk: [not each for each in inner(chunk)]
+                return lambda chunk: inner(chunk).translate(NEGATION)
             case Between():
                 ends = Comparison(">=", node.value, node.low), Comparison("<=", node.value, node.high)
                 return self.condition(And(ends))
@@ -82,31 +108,43 @@ class EntryScope:
             case Comparison():
                 return self._comparison(node)
             case Literal(bool()):
-                return self._column(node)
+                return lambda chunk: bytes([bool(node.value)]) * len(chunk.tags)
         raise InvalidQuery("the where of a time series takes comparisons, between, in, and, or, not")
 
-    def _comparison(self, node: Comparison) -> Column:
+    def _comparison(self, node: Comparison) -> Condition:
         is_time = "timestamp" in (self._word(node.left), self._word(node.right))
-        left, right = self._column(node.left, is_time), self._column(node.right, is_time)
+        left = self._operand(node.left, is_time)
+        right = self._operand(node.right, is_time)
         order = ORDERS.get(node.operator)
 
-        def compare(chunk: Chunk) -> list[bool]:
-            jobs.check()
-            pairs = zip(left(chunk), right(chunk), strict=True)
+        def test(one: Any, other: Any) -> bool:
             if order is not None:
-                return [_are_ordered(one, other) and order(one, other) for one, other in pairs]
-            return [(one == other) == (node.operator == "=") for one, other in pairs]
+                return _are_ordered(one, other) and bool(order(one, other))
+            return bool(one == other) == (node.operator == "=")
 
-        return compare
+        return lambda chunk: _compare(chunk, left, right, test)
 
-    def _among(self, node: In) -> Column:
+    def _among(self, node: In) -> Condition:
         given = [self.constant(each) for each in node.options]
         options = [one for each in given for one in (each if isinstance(each, list) else [each])]
         if self._word(node.value) == "timestamp":
             options = list(map(self._time_of, options))
         known = {each for each in options if not isinstance(each, list | dict)}
-        column = self._column(node.value)
-        return lambda chunk: [not isinstance(each, list | dict) and each in known for each in column(chunk)]
+        operand = self._operand(node.value)
+
+        def is_known(value: Any) -> bool:
+            return not isinstance(value, list | dict) and value in known
+
+        def among(chunk: Chunk) -> bytes:
+            if isinstance(operand, TagValue):
+                return bytes(chunk.map_tags(lambda tag: is_known(operand.of_tag(tag))))
+            cells = operand.of_chunk(chunk)
+            mask = bytes(map(known.__contains__, cells))
+            if None in known:
+                return _join_masks(operator.or_, [mask, bytes(map(math.isnan, cells))])
+            return mask
+
+        return among
 
     def _time_of(self, text: object) -> int:
         """A condition sees the local times that results show, unless its timestamp has an offset of its own."""
@@ -115,15 +153,15 @@ class EntryScope:
     def _word(self, node: Expression) -> str:
         return node.without(self._query.alias).text.lower() if isinstance(node, Path) and not node.quoted else ""
 
-    def _column(self, node: Expression, is_time: bool = False) -> Column:
-        """is_time: it is compared with the timestamp."""
+    def _operand(self, node: Expression, is_time: bool = False) -> Column | TagValue:
+        """Return one side of a comparison. With `is_time`, it is compared with the timestamp."""
         word = self._word(node)
         if word == "timestamp":
-            return lambda chunk: chunk.times
+            return Column(lambda chunk: chunk.times)
         if (of_tag := self.of_tag(node)) is not None:
             if is_time:
-                return lambda chunk: [each and self._time_of(each) for each in map(of_tag, chunk.tags)]
-            return lambda chunk: list(map(of_tag, chunk.tags))
+                return TagValue(lambda tag: (text := of_tag(tag)) and self._time_of(text))
+            return TagValue(of_tag)
         if not (isinstance(node, Path) and node.parts[0] in self._bound):
             name, index = split_part(word)
             if word == "value":
@@ -135,7 +173,49 @@ class EntryScope:
         value = self.constant(node)
         if is_time and value is not None:
             value = self._time_of(value)
-        return lambda chunk: [value] * len(chunk.tags)
+        return TagValue(lambda tag: value, is_constant=True)
+
+
+def _join_masks(join: Callable[[int, int], int], masks: list[bytes]) -> bytes:
+    """Combine masks by a bitwise operator, for which each is read as one large integer."""
+    return reduce(join, map(int.from_bytes, masks)).to_bytes(len(masks[0]))
+
+
+def _compare(chunk: Chunk, left: Column | TagValue, right: Column | TagValue, test: Test) -> bytes:
+    """Return the mask of the entries whose operands pass a test."""
+    jobs.check()
+    if isinstance(left, TagValue):
+        if isinstance(right, TagValue):
+            return bytes(chunk.map_tags(lambda tag: test(left.of_tag(tag), right.of_tag(tag))))
+        return _compare(chunk, right, left, lambda one, other: test(other, one))
+    cells = left.of_chunk(chunk)
+    if isinstance(right, Column):
+        outcomes = bytes(test(one, other) for one, other in EXAMPLES_OF_ORDERS)
+        return order_cells(cells, right.of_chunk(chunk)).translate(outcomes.ljust(256))
+    if right.is_constant:
+        value = right.of_tag(None)
+        pivots = array("d", [_pivot_of(value)]) * len(cells)
+        return order_cells(cells, pivots).translate(_outcomes_against(value, test).ljust(256))
+    pivots = array("d", chunk.map_tags(lambda tag: _pivot_of(right.of_tag(tag))))
+    outcomes_of_entries = chunk.map_tags(lambda tag: _outcomes_against(right.of_tag(tag), test))
+    return bytes(map(operator.getitem, outcomes_of_entries, order_cells(cells, pivots)))
+
+
+def _pivot_of(value: Any) -> float:
+    """Return the double that is nearest to a value, or NaN if the value can equal no number."""
+    if not isinstance(value, NUMBERS):
+        return math.nan
+    try:
+        return float(value)
+    except OverflowError:
+        return math.inf if value > 0 else -math.inf
+
+
+def _outcomes_against(value: Any, test: Test) -> bytes:
+    """For each order of a cell and the pivot of a value, return whether the cell passes a test against the value."""
+    pivot = _pivot_of(value)
+    cells = (math.nextafter(pivot, -math.inf), pivot, math.nextafter(pivot, math.inf), None, 0.0, None)
+    return bytes([test(cell, value) for cell in cells])
 
 
 def _are_ordered(one: Any, other: Any) -> bool:
@@ -143,12 +223,12 @@ def _are_ordered(one: Any, other: Any) -> bool:
 
 
 def _value_column(index: int) -> Column:
-    def column(chunk: Chunk) -> list[float | None]:
+    def of_chunk(chunk: Chunk) -> array[float]:
         if index >= len(chunk.columns):
-            return [None] * len(chunk.tags)
-        return [None if math.isnan(value) else value for value in chunk.columns[index]]
+            return array("d", [math.nan]) * len(chunk.tags)
+        return chunk.columns[index]
 
-    return column
+    return Column(of_chunk)
 
 
 def value_at(value: Any, parts: Sequence[str]) -> Any:

@@ -3,25 +3,25 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from itertools import compress
 from typing import Any
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
+from pynori_core.series import GroupWriter, scale_cells
 
 from pynori.documents.series.aggregation import frames_of
 from pynori.documents.series.commands import ROLLUP_SEPARATOR, ROLLUP_WIDTH
 from pynori.documents.series.configuration import CollectionPolicies, Configuration
-from pynori.documents.series.reads import Chunk, Series, shown_number
+from pynori.documents.series.reads import Chunk, Series
 from pynori.documents.series.rollups import Levels, chunks_of
-from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, Range, offset_of, time_of, time_text
+from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, Range, offset_of, time_of
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.queries.json_text import METADATA, encode
 from pynori.queries.results.series_filter import EntryScope, value_at
-from pynori.queries.results.series_groups import NEED_ENTRIES, aggregations_of, groups_of, interpolated
+from pynori.queries.results.series_groups import NEED_ENTRIES, Aggregations, aggregations_of
 from pynori.queries.values import Values
 from pynori.rql.ast import Duration, Expression, Parameter, Path, TimeSeriesQuery
 from pynori.rql.series import duration
@@ -50,7 +50,8 @@ class SeriesQuery:
         self._values = values
         self._configuration = configuration
         self._now = time_of(values.now.isoformat())
-        self._aggregations = aggregations_of(query.select, values) if query.select or query.group_by else {}
+        self._aggregations = aggregations_of(query.select, values) if query.select or query.group_by else Aggregations()
+        self._members = self._aggregations.members
         self._scale = None if query.scale is None else values.number(query.scale, "scale")
         self._offset_ms = None if query.offset is None else offset_of(values.of(query.offset))
         keys = list(query.group_by)
@@ -58,7 +59,7 @@ class SeriesQuery:
         self._key = keys[0] if keys else None
         if len(keys) > 1:
             raise InvalidQuery("a time series can be grouped by at most a period and one other key")
-        if self._period is None and (query.interpolation or "Slope" in self._aggregations):
+        if self._period is None and (query.interpolation or "Slope" in self._members):
             raise InvalidQuery("slope() and interpolation need a period in the group by of the time series")
         if query.edge and query.low is not None:
             raise InvalidQuery(f"a time series cannot have both '{query.edge}' and 'between'")
@@ -90,21 +91,17 @@ class SeriesQuery:
         levels = Levels(series, policies.chain, 0 if policies.disabled else self._now)  # at 0 nothing is due to expire
         part = self._range(levels, scope)
         parts, low, high = levels.parts(part.low), part.low, part.high
-        if self._aggregations:
+        if self._members:
             part, low, high = _with_whole_rollups(part, levels, parts)
         periods = levels if is_raw else self._levels_above(series, head.collection)
         chunks = self._prepared(chunks_of(parts, low, high, periods), scope)
-        entries = results = 0
-        pieces = []
-        for count, shown in self._groups(chunks, scope, part) if self._aggregations else self._entries(chunks):
-            entries, results = entries + count, results + len(shown)
-            if results > SERIES_RESULTS_MAX:
-                raise LimitExceeded(
-                    f"time series '{series.name}' of '{series.id}' has more results than SERIES_RESULTS_MAX "
-                    f"({SERIES_RESULTS_MAX}). Use a shorter range or longer periods, or stream the series."
-                )
-            pieces.append(encode(shown)[1:-1])
-        return SeriesResult(entries, b"[%b]" % b",".join(pieces), names)
+        entry_count, items = self._write_groups(chunks, scope, part) if self._members else self._write_entries(chunks)
+        if items is None:
+            raise LimitExceeded(
+                f"time series '{series.name}' of '{series.id}' has more results than SERIES_RESULTS_MAX "
+                f"({SERIES_RESULTS_MAX}). Use a shorter range or longer periods, or stream the series."
+            )
+        return SeriesResult(entry_count, b"[%b]" % items, names)
 
     def _levels_above(self, rollup: Series, collection: str) -> Levels:
         """Return the levels of the raw series to which a rollup belongs, for a query that names the rollup."""
@@ -139,7 +136,7 @@ class SeriesQuery:
             if query.edge == "first":
                 return Range.between(first, period.shift(first, 1))
             last = min(series.last() or first, high)
-            if self._aggregations and (covered := levels.period_of(series)) is not None:
+            if self._members and (covered := levels.period_of(series)) is not None:
                 last = covered.frame(last)[1]
             return Range.between(period.shift(last, -1), last)
         return Range()
@@ -148,32 +145,42 @@ class SeriesQuery:
         """The entries that pass the condition, scaled."""
         condition = None if self._query.where is None else scope.condition(self._query.where)
         for chunk in chunks:
-            if chunk.is_rollup and not NEED_ENTRIES.isdisjoint(self._aggregations):
+            if chunk.is_rollup and not NEED_ENTRIES.isdisjoint(self._members):
                 raise InvalidQuery("percentile() and stddev() need single entries, but the range reaches into a rollup")
             if condition is not None:
-                chunk = chunk.select(list(compress(range(len(chunk.tags)), condition(chunk))))
+                chunk = chunk.select(condition(chunk))
             if chunk.tags:
                 yield chunk if self._scale is None else _scaled(chunk, self._scale)
 
-    def _entries(self, chunks: Iterator[Chunk]) -> Iterator[tuple[int, list[Any]]]:
-        return ((len(chunk.tags), chunk.shown(self._offset_ms)) for chunk in chunks)
+    def _write_entries(self, chunks: Iterator[Chunk]) -> tuple[int, bytes | None]:
+        """Return the number of entries, and their JSON without the array's brackets, or None if there are too many."""
+        entry_count = 0
+        pieces = []
+        for chunk in chunks:
+            entry_count += len(chunk.tags)
+            if entry_count > SERIES_RESULTS_MAX:
+                return entry_count, None
+            pieces.append(chunk.json(self._offset_ms))
+        return entry_count, b",".join(pieces)
 
-    def _groups(self, chunks: Iterator[Chunk], scope: EntryScope, part: Range) -> Iterator[tuple[int, list[Any]]]:
-        period, offset_ms = self._period, self._offset_ms
-        frames = frames_of(chunks, period, offset_ms or 0, self._key_of(scope), "Percentile" in self._aggregations)
-        groups = groups_of(frames, self._aggregations)
-        if period is not None and self._query.interpolation is not None:
-            groups = interpolated(groups, self._query.interpolation, period, offset_ms or 0)
-        for group in jobs.checked(groups):
-            shown: dict[str, Any] = {name: list(map(shown_number, row)) for name, row in group.numbers.items()}
-            if period is None:
-                shown |= part.ends()
-            else:
-                shown |= {"From": time_text(group.start, offset_ms), "To": time_text(group.end, offset_ms)}
-            shown["Key"] = msgspec.Raw(group.key) if isinstance(group.key, bytes) else None
-            yield int(group.numbers["Count"][0]), [shown]
+    def _write_groups(self, chunks: Iterator[Chunk], scope: EntryScope, part: Range) -> tuple[int, bytes | None]:
+        """Return the number of entries, and the JSON of their groups as `_write_entries` does."""
+        keeps = "Percentile" in self._members
+        frames = frames_of(chunks, self._period, self._offset_ms or 0, self._key_of(scope), keeps)
+        writer = GroupWriter(
+            members=self._members,
+            percent=self._aggregations.percent,
+            period=self._period,
+            offset_ms=self._offset_ms,
+            range_members=encode(part.ends())[1:-1],
+            interpolation=self._query.interpolation,
+            groups_max=SERIES_RESULTS_MAX,
+            check=jobs.check,
+        )
+        items = writer.write(frames)
+        return writer.entry_count, items
 
-    def _key_of(self, scope: EntryScope) -> Callable[[str | None], Hashable] | None:
+    def _key_of(self, scope: EntryScope) -> Callable[[str | None], bytes] | None:
         """Return a function from an entry's tag to the JSON of its group key, or None if the query has no such key."""
         if self._key is None:
             return None
@@ -205,7 +212,7 @@ def _with_whole_rollups(part: Range, levels: Levels, parts: list[tuple[Series, i
 
 def _scaled(chunk: Chunk, factor: float) -> Chunk:
     """Multiply a chunk's values by a factor. In a rollup the count stays, and a negative factor swaps min and max."""
-    columns = [array("d", [value * factor for value in column]) for column in chunk.columns]
+    columns = [array("d", scale_cells(column, factor)) for column in chunk.columns]
     if chunk.is_rollup:
         for first in range(0, len(columns) - ROLLUP_WIDTH + 1, ROLLUP_WIDTH):
             least, greatest, count = first + 2, first + 3, first + 5
