@@ -120,7 +120,7 @@ def add_up(numbers: list[float]) -> float:
 
 
 def aggregate(numbered_values: list[tuple[int, float]], length_ms: int) -> dict[str, Any]:
-    """Return all aggregations of values, each of which comes with the number of its chunk. Chunks are added up first."""
+    """Return all aggregations of values, each with the number of its chunk. Each chunk is added up first."""
     values = [value for _, value in numbered_values]
     chunks = groupby(numbered_values, operator.itemgetter(0))
     total = add_up([add_up([value for _, value in chunk]) for _, chunk in chunks])
