@@ -3,119 +3,132 @@
     python bench/macro/census.py [--ravendb COMMAND] [--orders 60000] [--seconds 2] [--rounds 3] [WORD...]
 
 COMMAND starts RavenDB without TLS, and takes --ServerUrl and --DataDir; without it Pynori runs alone. Words choose the
-rows whose names hold one of them. Needs `cc`. The data is in census_shop.py, and the rows are in census_rows.py. A row
-is timed only if all servers respond with success and with the same, non-zero numbers of results. CPU time includes
-child processes, and the indexing that a write causes.
+rows whose names hold one of them. Needs `cc`. The data is in census_shop.py, and the rows are in census_queries.py and
+census_routes.py. A row is timed only if all servers respond with success and with the same, non-zero numbers of
+results. CPU time includes child processes, and the indexing that a write causes.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
-import gzip
-import http.client
+import functools
 import json
 import random
 import shlex
-import socket
 import statistics
+import subprocess
 import sys
 import tempfile
+import zlib
 from collections import Counter
 from pathlib import Path
-from typing import Any
 
+import census_queries
+import census_routes
+import census_shop
 from applications import turn
 from beside_ravendb import Server
-from census_rows import DATABASE, ROWS, Request, Row
-from census_shop import Draw, Shop
+from census_client import AwaitedLoad, Incomparable, connect, count_results, perform
+from census_rows import DATABASE, Draw, Row
+from census_shop import Shop
 from harness import PYNORI
-from replay import COLUMNS, Figures, Replay, with_serial
+from replay import COLUMNS, Figures, Operation, Replay
 
-from pynori.runtime.zstd import zstd
-
-CHECKED_OPERATIONS = 5
-# The members of a response that hold its results, at any depth.
-RESULT_KEYS = frozenset(("Results", "Includes", "Values", "Entries", "Highlightings", "Collections"))
+ROWS = census_queries.ROWS | census_routes.ROWS
+CHECKED_OPERATIONS = 8
+WARMING_ROWS = ("load, order", "query, six orders", "order by a date", "select fields", "save, new small document")
+WARMING_S = 15
+LOAD_BYTES_MAX = 8 << 20  # A row with large requests has fewer different ones.
 Table = dict[str, list[Figures]]  # the figures of each server, by the name of the row
 
 
-class Incomparable(Exception):
-    """A row would measure an error, an empty result, or different work on each server."""
-
-
 def fill(server: Server, shop: Shop, folder: Path) -> None:
-    """Store the shop, unless an earlier run has left one of this size in the server's folder."""
-    marker = folder / f"shop-{shop.orders}"
-    if marker.exists():
-        server.database = DATABASE
-    else:
+    """Store the shop, unless an earlier run has left the same one in the server's folder."""
+    marker = folder / "shop"
+    version = str(zlib.crc32(Path(census_shop.__file__).read_bytes()))
+    server.database = DATABASE
+    if not marker.exists() or marker.read_text() != version:
         server.begin_anew(DATABASE)
         for step in shop.steps():
             server.call(*step)
-        marker.touch()
+        marker.write_text(version)
     server.wait_for_indexes()
 
 
-def exchange(server: Server, request: Request) -> Any:
-    """Send a request as the load generator would, and return the JSON of the response, or else its bytes."""
-    host, _, port = server.address.partition(":")
-    with socket.create_connection((host, int(port)), timeout=300) as connection:
-        connection.sendall(with_serial(request.encode()))
-        response = http.client.HTTPResponse(connection, method=request.method)
-        response.begin()
-        body = response.read()
-    if response.getheader("Content-Encoding") == "gzip":
-        body = gzip.decompress(body)
-    elif response.getheader("Content-Encoding") == "zstd":
-        body = zstd.decompress(body)
-    if response.status >= 300 and response.status != 304:
-        raise Incomparable(f"status {response.status} from {server.address}: {body[:400]!r}")
-    try:
-        return json.loads(body)
-    except ValueError:
-        return body
+def draw_operations(name: str, shop: Shop, server: Server, count: int) -> list[Operation]:
+    """Return up to `count` operations of a row. They differ between servers only in what a server chooses."""
+    dice = random.Random(name)
+    fetch = functools.cache(lambda path: json.loads(server.call("GET", path)))
+    operations: list[Operation] = []
+    size_bytes = 0
+    while len(operations) < count and size_bytes < LOAD_BYTES_MAX:
+        operations.append([request.encode() for request in ROWS[name].operation(Draw(shop, dice, fetch))])
+        size_bytes += sum(map(len, operations[-1]))
+    return operations
 
 
-def count_results(value: Any, counts: Counter[str]) -> None:
-    """Add the numbers of results in a response to `counts`, by the member that holds them."""
-    if isinstance(value, list):
-        for element in value:
-            count_results(element, counts)
-    elif isinstance(value, dict):
-        for key, member in value.items():
-            if key in RESULT_KEYS and isinstance(member, list | dict):
-                counts[key] += len(member)
-            if key != "@metadata":
-                count_results(member, counts)
-
-
-def check(servers: list[Server], row: Row, operations: list[list[Request]]) -> Counter[str]:
-    """Return the numbers of results of some operations, or raise Incomparable. A query creates its index here."""
-    counts_of_servers = []
-    for server in servers:
-        for request in operations[0]:
-            exchange(server, request)
+def sample_results(server: Server, row: Row, operations: list[Operation]) -> Counter[str]:
+    """Return the numbers of results of the first operations. A query creates its index here."""
+    with connect(server.address) as connection:
+        perform(connection, operations[0], row.is_awaited)
         server.wait_for_indexes()
-        counts: Counter[str] = Counter()
-        for operation in operations[1 : CHECKED_OPERATIONS + 1]:
-            for request in operation:
-                count_results(exchange(server, request), counts)
-        if counts.get("Results") == 0:
-            raise Incomparable(f"no results from {server.address}")
-        counts_of_servers.append(+counts)
-    if any(counts != counts_of_servers[0] for counts in counts_of_servers):
-        raise Incomparable(f"the servers count other results: {[dict(counts) for counts in counts_of_servers]}")
-    return counts_of_servers[0]
+        responses = [perform(connection, operation, row.is_awaited) for operation in operations[:CHECKED_OPERATIONS]]
+    counts = count_results(responses)
+    if counts.get("Results") == 0 and not row.may_be_empty:
+        raise Incomparable("no results")
+    return +counts
 
 
-def measure(servers: list[Server], load: Replay, options: argparse.Namespace) -> list[Figures]:
+def check(servers: dict[str, Server], row: Row, operations: dict[str, list[Operation]]) -> Counter[str]:
+    """Return the numbers of results that all servers agree on, or raise Incomparable."""
+    counts = {}
+    for name, server in servers.items():
+        try:
+            counts[name] = sample_results(server, row, operations[name])
+        except Incomparable as error:
+            raise Incomparable(f"{name}: {error}") from None
+    own = counts["pynori"]
+    if not row.is_approximate and any(other != own for other in counts.values()):
+        raise Incomparable(f"the servers count other results: {counts}")
+    return own
+
+
+def warm_up_runtime(server: Server, shop: Shop, scratch: Path) -> None:
+    """Let RavenDB's compiler optimize the code that most rows share, which takes longer than the warm-up of a row."""
+    operations = [operation for name in WARMING_ROWS for operation in draw_operations(name, shop, server, 200)]
+    random.Random(1).shuffle(operations)
+    Replay(scratch, operations).run(server.address, server.process.pid, WARMING_S)
+
+
+def measure(loads: dict[Server, Replay | AwaitedLoad], options: argparse.Namespace) -> list[Figures]:
     """Return the medians of each server over all rounds, after a warm-up."""
-    for server in servers:
+    for server, load in loads.items():
         load.run(server.address, server.process.pid, options.warm_up)
         server.wait_for_indexes()
-    rounds = [[turn(servers, server, load, options.seconds) for server in servers] for _ in range(options.rounds)]
+    rounds = [
+        [turn(list(loads), server, load, options.seconds) for server, load in loads.items()]
+        for _ in range(options.rounds)
+    ]
     return [Figures.median(samples) for samples in zip(*rounds, strict=True)]
+
+
+def run_row(name: str, servers: dict[str, Server], scratch: Path, options: argparse.Namespace) -> list[Figures]:
+    """Check a row, and return the figures of each server. There are none if no rounds are asked for."""
+    row = ROWS[name]
+    count = options.requests if options.rounds else CHECKED_OPERATIONS
+    operations = {key: draw_operations(name, Shop(options.orders), server, count) for key, server in servers.items()}
+    counts = check(servers, row, operations)
+    if not options.rounds:
+        print(f"{name}: {dict(counts)}", file=sys.stderr)
+        return []
+    loads: dict[Server, Replay | AwaitedLoad] = {}
+    for key, server in servers.items():
+        (scratch / key).mkdir(exist_ok=True)
+        loads[server] = AwaitedLoad(operations[key]) if row.is_awaited else Replay(scratch / key, operations[key])
+    figures = measure(loads, options)
+    print(format_row(name, figures), file=sys.stderr)
+    return figures
 
 
 def ratios(figures: list[Figures]) -> tuple[float, float]:
@@ -172,32 +185,25 @@ def main() -> None:
     commands = {"pynori": [*PYNORI, "serve", "--log-level=warn"]}
     if options.ravendb:
         commands["ravendb"] = options.ravendb
-    chosen = {name: row for name, row in ROWS.items() if any(word in name for word in options.words)}
+    chosen = [name for name in ROWS if any(word in name for word in options.words)]
     table: Table = {}
     failed = []
     with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as stack:
-        servers = []
+        servers = {}
         for name, command in commands.items():
             folder = (options.data_dir or Path(scratch)).resolve() / f"{name}-{shop.orders}"
-            servers.append(Server(command, folder / "data", stack))
-            fill(servers[-1], shop, folder)
-            print(f"{name}: {shop.orders:,} orders, process {servers[-1].process.pid}", file=sys.stderr)
-        for name, row in sorted(chosen.items(), key=lambda named: named[1].is_write):
-            dice = random.Random(name)
-            count = options.requests if options.rounds else CHECKED_OPERATIONS + 1
-            operations = [row.operation(Draw(shop, dice)) for _ in range(count)]
+            servers[name] = Server(command, folder / "data", stack)
+            fill(servers[name], shop, folder)
+            print(f"{name}: {shop.orders:,} orders, process {servers[name].process.pid}", file=sys.stderr)
+        if options.ravendb and options.rounds:
+            warm_up_runtime(servers["ravendb"], shop, Path(scratch))
+        for name in chosen:
             try:
-                counts = check(servers, row, operations)
-            except Incomparable as error:
-                print(f"{name}: {error}", file=sys.stderr)
+                if figures := run_row(name, servers, Path(scratch), options):
+                    table[name] = figures
+            except (Incomparable, subprocess.CalledProcessError) as error:
+                print(f"{name}: NOT MEASURED: {error}", file=sys.stderr)
                 failed.append(name)
-                continue
-            if not options.rounds:
-                print(f"{name}: {dict(counts)}", file=sys.stderr)
-                continue
-            load = Replay(Path(scratch), ([request.encode() for request in operation] for operation in operations))
-            table[name] = measure(servers, load, options)
-            print(format_row(name, table[name]), file=sys.stderr)
     if options.save:
         saved = {name: [server_figures._asdict() for server_figures in figures] for name, figures in table.items()}
         options.save.write_text(json.dumps(saved, indent=1))

@@ -8,22 +8,23 @@ large one, unless it asks for a status or a word.
 from __future__ import annotations
 
 import random
+import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from functools import cached_property
 from typing import Any
 
 Json = dict[str, Any]
 Step = tuple[str, str, Json | bytes]  # method, path below the database, body
 
 PRODUCTS = 2_000
-EXTENDED = 200  # The first customers and products have counters, attachments, time series and revisions.
+CARTS = 2_000
+EXTENDED = 200  # how many products, contracts and customers have extensions, revisions and compare-exchange values
 ORDERS_OF_CUSTOMER = 6
 ORDERS_OF_STORE = 140
 SERIES_ENTRIES = 1_152  # four days
 SERIES_STEP = timedelta(minutes=5)
-REVISIONS = 5
+REVISIONS = 2  # the most that RavenDB keeps without a licence key
 ATTACHMENT_BYTES = 20_000
 VECTOR_DIMENSIONS = 32
 BATCH_COMMANDS = 500
@@ -66,7 +67,7 @@ INDEXES: list[Json] = [
             "Name": {"Indexing": "Search", "Suggestions": True},
             "Description": {"Indexing": "Search", "Storage": "Yes", "TermVector": "WithPositionsAndOffsets"},
         },
-        # RavenDB's other engine, Corax, lacks some of the functions.
+        # RavenDB's default engine, Corax, lacks some of the functions.
         "Configuration": {"Indexing.Static.SearchEngineType": "Lucene"},
     },
     {
@@ -77,6 +78,18 @@ INDEXES: list[Json] = [
         ],
         "Reduce": "from r in results group r by r.Product into g"
         " select new { Product = g.Key, Quantity = g.Sum(x => x.Quantity), Revenue = g.Sum(x => x.Revenue) }",
+    },
+    {
+        "Name": "Products/Words",
+        "Maps": ["from p in docs.Products select new { p.Name, p.Description, p.Category }"],
+        "Fields": {"Name": {"Indexing": "Search"}, "Description": {"Indexing": "Search"}},
+    },
+    {
+        "Name": "Customers/ByLocation",
+        "Maps": [
+            "from c in docs.Customers"
+            " select new { Location = CreateSpatialField(c.Address.Location.Latitude, c.Address.Location.Longitude) }"
+        ],
     },
     {
         "Name": "Customers/ByCity",
@@ -196,6 +209,10 @@ class Shop:
             "@metadata": {"@collection": "Events"},
         }
 
+    def cart(self, number: int) -> Json:
+        """Return a small document that no index holds and no query finds, for rows that write."""
+        return self.event(number) | {"@metadata": {"@collection": "Carts"}}
+
     def contract(self, number: int, version: int) -> Json:
         """Return one version of a document whose collection keeps revisions."""
         metadata = {"@collection": "Contracts"}
@@ -204,10 +221,11 @@ class Shop:
     def steps(self) -> Iterator[Step]:
         """Yield the requests that fill an empty database."""
         kept = {"Disabled": False, "MinimumRevisionsToKeep": REVISIONS}
-        yield "POST", "/admin/revisions/config", {"Collections": {"Contracts": kept}}
+        yield "POST", "/admin/revisions/config", {"Collections": {"Contracts": kept, "Drafts": kept}}
         for prefix, count, document in (
             ("products", PRODUCTS, self.product),
             ("customers", self.customers, self.customer),
+            ("carts", CARTS, self.cart),
             ("events", self.orders, self.event),
             ("orders", self.orders, self.order),
         ):
@@ -218,12 +236,19 @@ class Shop:
         for number in range(EXTENDED):
             yield from self.extension_steps(number)
         yield "PUT", "/admin/indexes", {"Indexes": INDEXES}
+        yield (
+            "PUT",
+            f"/subscriptions?raft-request-id={uuid.uuid4()}",
+            {"Name": "Paid", "Query": "from Orders where Status = 'Paid'"},
+        )
 
     def revision_steps(self) -> Iterator[Step]:
-        """Yield the requests that write contracts several times, and delete the second half of them."""
+        """Yield the requests that write contracts several times, attach a file to half of them, and delete the rest."""
         numbers = range(2 * EXTENDED)
         for version in range(REVISIONS):
             yield from in_batches([put(f"contracts/{number}", self.contract(number, version)) for number in numbers])
+        for number in range(EXTENDED):
+            yield "PUT", f"/attachments?id=contracts/{number}&name=scan.pdf", random.Random(number).randbytes(2_000)
         yield from in_batches([{"Id": f"contracts/{number}", "Type": "DELETE"} for number in numbers[EXTENDED:]])
 
     def extension_steps(self, number: int) -> Iterator[Step]:
@@ -246,88 +271,5 @@ class Shop:
             ]
         )
         yield "PUT", f"/attachments?id={id}&name=photo.jpg&contentType=image/jpeg", dice.randbytes(ATTACHMENT_BYTES)
-        key = f"emails/customer{number}@example.com"
-        yield "PUT", f"/cmpxchg?key={key}&index=0&raft-request-id=email-{number}", {"Object": f"customers/{number}"}
-
-
-class Draw:
-    """Random values for one request. A row names them as parameters of its query, or as fields of its URL.
-
-    A value stays the same within a draw. `draw["order2"]` is the value `order` of another draw.
-    """
-
-    def __init__(self, shop: Shop, dice: random.Random) -> None:
-        self.shop = shop
-        self.dice = dice
-
-    def __getitem__(self, name: str) -> Any:
-        if name[-1].isdigit():
-            return getattr(self.another(), name.rstrip("0123456789"))
-        return getattr(self, name)
-
-    def another(self) -> Draw:
-        return Draw(self.shop, self.dice)
-
-    @cached_property
-    def number(self) -> int:
-        return self.dice.randrange(self.shop.orders)
-
-    @cached_property
-    def order(self) -> str:
-        return f"orders/{self.number}"
-
-    @cached_property
-    def event(self) -> str:
-        return f"events/{self.number}"
-
-    @cached_property
-    def customer(self) -> str:
-        return f"customers/{self.number % self.shop.customers}"
-
-    @cached_property
-    def store(self) -> str:
-        return f"stores/{self.number % self.shop.stores}"
-
-    @cached_property
-    def product(self) -> str:
-        return f"products/{self.number % PRODUCTS}"
-
-    @cached_property
-    def featured(self) -> str:
-        """The id of a product that has counters, a time series and an attachment."""
-        return f"products/{self.number % EXTENDED}"
-
-    @cached_property
-    def status(self) -> str:
-        return self.dice.choice(STATUSES)
-
-    @cached_property
-    def country(self) -> str:
-        return self.dice.choice(COUNTRIES)
-
-    @cached_property
-    def word(self) -> str:
-        return self.dice.choice(COMMON_WORDS)
-
-    @cached_property
-    def amount(self) -> int:
-        return self.dice.randint(10, 40)
-
-    @cached_property
-    def deep(self) -> int:
-        """The start of a page far from the first."""
-        return min(5_000, self.shop.orders // 2) + self.dice.randrange(100)
-
-    @cached_property
-    def shallow(self) -> int:
-        return self.dice.randrange(100)
-
-    @cached_property
-    def start(self) -> str:
-        """A time within the first three days of the time series."""
-        return timestamp(FIRST_DAY + self.number % 864 * SERIES_STEP)
-
-    @cached_property
-    def end(self) -> str:
-        """One day after `start`."""
-        return timestamp(FIRST_DAY + self.number % 864 * SERIES_STEP + timedelta(days=1))
+        key = f"customer{number}@example.com"
+        yield "PUT", f"/cmpxchg?key={key}&index=0&raft-request-id={uuid.uuid4()}", {"Object": f"customers/{number}"}

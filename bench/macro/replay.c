@@ -36,7 +36,7 @@ static const char **operations;
 static size_t operation_count;
 static const char SERIAL[] = "SERIALOFOPERATION";
 static int has_serials;
-static unsigned long long last_serial; /* begins at the time in microseconds, so that runs do not overlap */
+static unsigned long long last_serial; /* begins at the time in units of 100 ns, so that runs do not overlap */
 
 static void fail(const char *what, const char *data, size_t size) {
     fprintf(stderr, "%s: %.*s\n", what, size < 600 ? (int)size : 600, data);
@@ -95,16 +95,17 @@ static void begin_operation(Connection *connection, size_t number, double due) {
     send_request(connection, operations[number % operation_count]);
 }
 
-static int is_whole_http(const char *data, size_t size) {
+static int is_whole_http(const char *request, const char *data, size_t size) {
     const char *body = memmem(data, size, "\r\n\r\n", 4);
     if (!body) return 0;
     if (data[9] != '2' && memcmp(data + 9, "304", 3)) fail("a request failed", data, size);
+    if (!memcmp(request, "HEAD ", 5)) return 1;
     const char *length = memmem(data, body - data, "\r\nContent-Length:", 17);
     if (length) return data + size >= body + 4 + atol(length + 17);
     return !memmem(data, body - data, "chunked", 7) || !memcmp(data + size - 7, "\r\n0\r\n\r\n", 7);
 }
 
-static int is_whole_mongodb(const char *data, size_t size) {
+static int is_whole_mongodb(const char *request, const char *data, size_t size) {
     static const char ok[] = "\x01ok\0\0\0\0\0\0\0\xf0\x3f"; /* the last field of a good response */
     if (size < 4 || size < word(data)) return 0;
     if (memcmp(data + size - sizeof ok, ok, sizeof ok) || (size < 1024 && memmem(data, size, "Error", 5)))
@@ -131,12 +132,13 @@ static int by_value(const void *left, const void *right) {
 
 int main(int count, char **arguments) {
     if (count != 8 || atoi(arguments[4]) > CONNECTIONS_MAX) fail("see the first lines of replay.c", "", 0);
-    int (*is_whole)(const char *, size_t) = strcmp(arguments[1], "http") ? is_whole_mongodb : is_whole_http;
+    int (*is_whole)(const char *, const char *, size_t) =
+        strcmp(arguments[1], "http") ? is_whole_mongodb : is_whole_http;
     int all = atoi(arguments[4]), idle_count = all, poller = connect_all(atoi(arguments[2]), all);
     read_operations(arguments[3]);
     struct timespec wall;
     clock_gettime(CLOCK_REALTIME, &wall);
-    last_serial = wall.tv_sec * 1000000ULL + wall.tv_nsec / 1000;
+    last_serial = wall.tv_sec * 10000000ULL + wall.tv_nsec / 100;
     float *latencies = malloc(SAMPLES_MAX * sizeof *latencies);
     double rate = atof(arguments[6]), began = now(), end = began + atof(arguments[5]), sum = 0, time;
     size_t first = atol(arguments[7]), sent = 0, done = 0;
@@ -155,7 +157,7 @@ int main(int count, char **arguments) {
             Connection *each = events[ready].data.ptr;
             ssize_t size = read(each->socket, each->response + each->received, RESPONSE_MAX - each->received);
             if (size <= 0) fail("the connection ended", each->response, each->received);
-            if (!is_whole(each->response, each->received += size)) continue;
+            if (!is_whole(each->request + 4, each->response, each->received += size)) continue;
             if (word(each->request) >> 31) {
                 send_request(each, after(each->request));
                 continue;

@@ -64,9 +64,10 @@ class Replay:
         return Figures(count / taken_s, mean_ms, p99_ms, (processor_seconds(pid) - before_s) / count * 1e6)
 
 
-def with_serial(request: bytes) -> bytes:
-    """Return a request with a new number in the place of `SERIAL`, to be sent without replay.c."""
-    return request.replace(SERIAL.encode(), b"%017d" % (time.time_ns() // 1_000))
+def with_serial(operation: Operation) -> list[bytes]:
+    """Return the requests with a new number in the place of `SERIAL`, to be sent without replay.c."""
+    digits = b"%017d" % (time.time_ns() // 100)
+    return [request.replace(SERIAL.encode(), digits) for request in operation]
 
 
 def http_request(method: str, target: str, headers: Mapping[str, object], body: bytes = b"") -> bytes:
