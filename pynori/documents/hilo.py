@@ -7,11 +7,16 @@ first.
 An import may bring an older HiLo document, or documents without one. So the same transaction also stores N as a
 position of the database, and the higher of the two numbers counts. A range also begins after the ids of existing
 documents.
+
+Requests for one tag wait in a queue. Those that have arrived during one commit share the next one, and none of them
+gets its range before that commit is durable.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, Protocol
 
@@ -30,6 +35,7 @@ RANGE_SIZE_MAX = 2**20
 GROW_BELOW_S = 30.0  # a client that comes back sooner gets twice as much
 SHRINK_ABOVE_S = 60.0  # one that comes back later gets half
 NUMBER_MAX = 2**53  # beyond it JavaScript clients count wrong
+CHANGES_PER_COMMIT_MAX = 256  # they are computed in one go, on the event loop
 
 
 class HiloRange(msgspec.Struct, frozen=True):
@@ -53,17 +59,25 @@ class HiloDatabase(NumberedDocuments, Protocol):
     def submit(self, batch: Batch) -> asyncio.Future[Any]: ...
 
 
+class _Change(msgspec.Struct, frozen=True):
+    """A request that waits to change the Max of a tag."""
+
+    tag: str
+    step: Callable[[int], int | None]  # returns the new Max for the present one, or None to leave it
+    result: asyncio.Future[int]  # the Max after this change
+
+
 class HiloRanges:
     """Gives and takes back the ranges of one database."""
 
-    __slots__ = ("_clock", "_database", "_turns")
+    __slots__ = ("_clock", "_database", "_queues", "_tasks")
 
     def __init__(self, database: HiloDatabase, clock: Clock) -> None:
         self._database = database
         self._clock = clock
-        # For each tag in lower case, a lock and the number of requests that use it. Requests of this process run one
-        # after another, so that only other writers can make a put fail.
-        self._turns: dict[str, tuple[asyncio.Lock, int]] = {}
+        # By tag in lower case. One task empties each queue, so that only other writers can make a put fail.
+        self._queues: dict[str, deque[_Change]] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
 
     async def next(
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
@@ -90,22 +104,40 @@ class HiloRanges:
 
         await self._change(tag, retreat)
 
-    async def _change(self, tag: str, step: Any) -> int:
+    def _change(self, tag: str, step: Callable[[int], int | None]) -> asyncio.Future[int]:
+        """Replace the tag's Max with `step(Max)`, unless that is None. The future gets the new Max."""
         if not tag:
             raise InvalidArgument("a HiLo range needs a tag")
         key = lower(tag)
-        lock, users = self._turns.get(key, (asyncio.Lock(), 0))
-        self._turns[key] = (lock, users + 1)
-        try:
-            async with lock:
-                return await self._change_in_turn(tag, step)
-        finally:
-            lock, users = self._turns.pop(key)
-            if users > 1:
-                self._turns[key] = (lock, users - 1)
+        loop = asyncio.get_running_loop()
+        if key not in self._queues:
+            self._queues[key] = deque()
+            self._tasks[key] = loop.create_task(self._empty_queue(key))
+        change = _Change(tag, step, loop.create_future())
+        self._queues[key].append(change)
+        return change.result
 
-    async def _change_in_turn(self, tag: str, step: Any) -> int:
-        """Replace the tag's Max with `step(Max)`, unless that is None, and return the new Max."""
+    async def _empty_queue(self, key: str) -> None:
+        """Commit the changes of one tag until none is left, and resolve their futures."""
+        queue = self._queues[key]
+        changes: list[_Change] = []
+        try:
+            while changes := _take_changes(queue):
+                try:
+                    outcomes = await self._commit(changes)
+                except Exception as error:
+                    outcomes = [error] * len(changes)
+                for change, outcome in zip(changes, outcomes, strict=True):
+                    _resolve(change.result, outcome)
+        finally:
+            del self._queues[key]
+            del self._tasks[key]
+            for change in (*changes, *queue):  # there are some only if this task was cancelled
+                change.result.cancel()
+
+    async def _commit(self, changes: list[_Change]) -> list[int | Exception]:
+        """Apply changes in their order as one transaction. Return for each the Max after it, or its own error."""
+        tag = changes[0].tag
         id = ID_PREFIX + tag
         for _ in range(limits.HILO_TRIES_MAX):
             stored = self._database.get(id)
@@ -113,9 +145,9 @@ class HiloRanges:
             maximum = document.get("Max")
             maximum = maximum if isinstance(maximum, int) and not isinstance(maximum, bool) else 0
             maximum = max(maximum, self._database.position(POSITION_PREFIX + tag))
-            changed: int | None = step(maximum)
+            changed, outcomes = _run_steps(changes, maximum)
             if changed is None:
-                return maximum
+                return outcomes
             body = msgspec.json.encode({"Max": changed} | {key: document[key] for key in document if key != "Max"})
             batch = Batch()
             # A tag that ends with a slash cannot have a document, so only its position is kept.
@@ -124,10 +156,50 @@ class HiloRanges:
             batch.set_position(POSITION_PREFIX + tag, changed)
             try:
                 await self._database.submit(batch)
-                return changed
+                return outcomes
             except ConcurrencyError:
                 continue
         raise ConcurrencyError(f"{id} is being changed by too many other writers (HILO_TRIES_MAX). Try again.")
+
+
+def _take_changes(queue: deque[_Change]) -> list[_Change]:
+    """Remove the changes of the next commit from a queue, without those whose callers were cancelled.
+
+    They all spell the tag alike, since the spelling is part of the id that is written.
+    """
+    changes: list[_Change] = []
+    while queue and len(changes) < CHANGES_PER_COMMIT_MAX:
+        if changes and queue[0].tag != changes[0].tag:
+            break
+        change = queue.popleft()
+        if not change.result.cancelled():
+            changes.append(change)
+    return changes
+
+
+def _run_steps(changes: list[_Change], maximum: int) -> tuple[int | None, list[int | Exception]]:
+    """Return the Max to store, or None if no step has changed it, and the outcome of each change."""
+    changed = None
+    outcomes: list[int | Exception] = []
+    for change in changes:
+        try:
+            stepped = change.step(maximum)
+        except Exception as error:
+            outcomes.append(error)
+            continue
+        if stepped is not None:
+            maximum = changed = stepped
+        outcomes.append(maximum)
+    return changed, outcomes
+
+
+def _resolve(result: asyncio.Future[int], outcome: int | Exception) -> None:
+    if result.cancelled():
+        return
+    if isinstance(outcome, Exception):
+        result.set_exception(outcome)
+    else:
+        result.set_result(outcome)
 
 
 def range_size(last_size: int, last_range_at: str | None, now: datetime) -> int:

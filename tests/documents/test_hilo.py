@@ -160,3 +160,41 @@ def test_what_is_refused() -> None:
             await database.next_hilo("users", 0, None, "/", 2**53)
 
     with_database(body)
+
+
+def test_waiting_requests_share_a_commit_and_keep_their_own_outcomes() -> None:
+    """A refused and a cancelled request take no numbers, and a returned range is given again to the next one."""
+
+    async def body(database: Database) -> None:
+        before, _ = database.write_counts()
+        calls = [
+            database.next_hilo("users", 0, None, "/", 0),
+            database.next_hilo("users", 0, None, "/", 2**53),
+            database.next_hilo("users", 0, None, "/", 5_000),
+            database.return_hilo("users", 32, 10),
+            database.next_hilo("users", 0, None, "/", 0),
+        ]
+        tasks = [asyncio.ensure_future(call) for call in calls]
+        await asyncio.sleep(0)  # all five now wait in the queue
+        tasks[2].cancel()
+        first, refused, cancelled, _, last = await asyncio.gather(*tasks, return_exceptions=True)
+        assert isinstance(refused, errors.InvalidArgument) and isinstance(cancelled, asyncio.CancelledError)
+        assert (first.low, last.low, stored(database, "users")["Max"]) == (1, 11, 42)
+        assert database.write_counts()[0] == before + 1
+
+    with_database(body)
+
+
+def test_no_range_is_given_when_its_commit_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(database: Database, batch: object) -> None:
+        raise errors.StorageFailed("the disk has failed")
+
+    async def body(database: Database) -> None:
+        with monkeypatch.context() as patches:
+            patches.setattr(Database, "submit", fail)
+            requests = [database.next_hilo("users", 0, None, "/", 0) for _ in range(300)]
+            outcomes = await asyncio.gather(*requests, return_exceptions=True)
+        assert all(isinstance(outcome, errors.StorageFailed) for outcome in outcomes)
+        assert (await database.next_hilo("users", 0, None, "/", 0)).low == 1
+
+    with_database(body)
