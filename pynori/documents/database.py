@@ -433,6 +433,11 @@ class Database:
         self._dispatcher.unlisten(listener)
 
     @with_our_errors
+    def document_count(self) -> int:
+        """Return the number of documents, which is much cheaper than all of `statistics`."""
+        return self._store.counts()[0]
+
+    @with_our_errors
     def collections(self) -> dict[str, int]:
         """The number of documents of each collection that has any, by the spelling that came first."""
         return {name: documents for name, documents, _, _ in self._store.collections() if documents}
@@ -690,7 +695,10 @@ class Database:
     @property
     def conflict_count(self) -> int:
         """How many ids are in conflict."""
-        return with_our_errors(self._store.conflict_counts)()[0]
+        try:
+            return self._store.conflict_counts()[0]
+        except EngineError as error:
+            raise from_engine(error) from error
 
     @with_our_errors
     def conflicted(self, after: str, count: int) -> list[str]:

@@ -24,7 +24,7 @@ def statistics(request: Request) -> Response:
     database = request.open_database().database
     return json_response(
         {
-            "CountOfDocuments": database.statistics().documents,
+            "CountOfDocuments": database.document_count(),
             "CountOfConflicts": database.conflict_count,
             "Collections": database.collections(),
         }
@@ -38,7 +38,7 @@ async def statistics_detailed(request: Request) -> Response:
     spaces = {each["name"]: each for each in measured.collections}
     return json_response(
         {
-            "CountOfDocuments": database.statistics().documents,
+            "CountOfDocuments": database.document_count(),
             "CountOfConflicts": database.conflict_count,
             "Collections": {
                 name: {"Name": name, "CountOfDocuments": count, **_sizes(spaces.get(name, {}))}
