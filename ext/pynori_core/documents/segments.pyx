@@ -13,6 +13,7 @@ cdef enum:
     TAG_NONE = 1
     TAG_FOLLOWS = 2                    # from the next whole byte on: size, text
     TAG_EARLIER = 3                    # plus the offset of its size
+    LENGTH_PEEKED_MAX = 42             # a number of so many bits fits into one `peek_bits`, together with its length
 
 cdef double[SCALE_FLOAT] SCALE_FACTORS = [1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9]
 
@@ -177,21 +178,29 @@ cdef inline uint64_t take_bits(const Segment* segment, SegmentCoder* coder, int 
     return peek_bits(segment, coder.position - count) & ((<uint64_t>1 << count) - 1)
 
 
-cdef uint64_t take_unsigned(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+cdef inline uint64_t take_unsigned(const Segment* segment, SegmentCoder* coder) noexcept nogil:
     """Bits that are no number lead behind the end."""
     cdef uint64_t bits = peek_bits(segment, coder.position)
     cdef int zeros = trailing_zeros64(bits | 128)
     cdef int length = <int>(1 << zeros | bits >> (zeros + 1) & ((1 << zeros) - 1)) - 1
-    coder.position += 2 * zeros + 1
-    if length <= 1:
-        return length
-    if length <= 33:
-        return <uint64_t>1 << (length - 1) | take_bits(segment, coder, length - 1)
+    cdef uint64_t highest
+    if length > LENGTH_PEEKED_MAX:
+        coder.position += 2 * zeros + 1
+        return take_long_unsigned(segment, coder, length)
+    # The highest bit is not stored. There are no branches for the number 0, which has none, since it is frequent.
+    highest = <uint64_t>1 << length >> 1
+    coder.position += 2 * zeros + 1 + length - (length != 0)
+    return highest | bits >> (2 * zeros + 1) & (highest - (length != 0))
+
+
+cdef uint64_t take_long_unsigned(const Segment* segment, SegmentCoder* coder, int length) noexcept nogil:
+    """Take the bits of a number whose length is known, and is above LENGTH_PEEKED_MAX."""
+    cdef uint64_t low_bits
     if length > 64:
         coder.position += segment.size * 8
         return 0
-    bits = take_bits(segment, coder, 32)
-    return <uint64_t>1 << (length - 1) | take_bits(segment, coder, length - 33) << 32 | bits
+    low_bits = take_bits(segment, coder, 32)
+    return <uint64_t>1 << (length - 1) | take_bits(segment, coder, length - 33) << 32 | low_bits
 
 
 cdef inline uint64_t take_signed(const Segment* segment, SegmentCoder* coder) noexcept nogil:

@@ -15,6 +15,7 @@ from pynori.documents.series.times import Range, time_text
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import encode_json
+from pynori.http.core.stream import PAGE_SIZE_MAX
 from pynori.limits import LOOP_EXTENSIONS_MAX, QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.text.filters import lower
 
@@ -58,7 +59,7 @@ class Pager:
         self._included: set[str] = set()  # lower-case ids that an earlier range has brought
 
     def take(self, series: Series, part: Range) -> Iterator[bytes]:
-        """Count a range at once; its JSON is made piece by piece."""
+        """Take a range from the page at once. Its JSON is made piece by piece."""
         low, high = part.low, part.high
         head: dict[str, Any] = part.ends()
         whole = None if series.extent(0, low - 1, 1).entries or series.first(high + 1) is not None else series.extent()
@@ -69,6 +70,8 @@ class Pager:
             self._skip -= skipped.entries
             low, whole = skipped.last + 1, None
             head["From"] = time_text(series.first(low, high) or low)
+        if self.left >= PAGE_SIZE_MAX:  # no page ends, so the entries need not be counted
+            return self._pieces(series, head, low, high)
         taken = whole if whole is not None and whole.entries <= self.left else series.extent(low, high, self.left)
         self.left -= taken.entries
         last = taken.last if taken.entries else low - 1
