@@ -67,6 +67,11 @@ class QueryRequest:
         return count > LOOP_ITEMS_MAX or len(self.text) > QUERY_SHORT_TEXT_SIZE_MAX
 
     @property
+    def reads_series(self) -> bool:
+        """Whether it may select or include time series."""
+        return "timeseries" in self.text.lower()
+
+    @property
     def fingerprint(self) -> bytes:
         """A text that differs when requests differ."""
         return _encode(replace(self, trace_id="") if self.trace_id else self)

@@ -54,7 +54,7 @@ _VARIES_EACH_TIME: Final = re.compile(
 _VARIES_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
 # These fields of a request are passed to `result_etag` directly. `etag_seed` covers the others, its options.
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
-_IN_NO_ETAG: Final = ("time_series_names",)  # Node's client always asks for them, and shares prepared queries
+_IN_NO_ETAG: Final = ("time_series_names",)  # the URL has this option, and clients cache by URL
 _options_of = attrgetter(
     *(field.name for field in fields(QueryRequest) if field.name not in _IN_EACH_ETAG + _IN_NO_ETAG)
 )
@@ -231,7 +231,7 @@ class PlannedQuery:
                 highlights = highlightings_of(query, self.values, view.analyzer, indexed.words.searched)
         facts = Facts(running_query.index_name, self._database.options.node_tag, self.result_etag)
         facts.is_stale = view is not None and view.is_stale
-        if projector is None and "timeseries" in request.text.lower():
+        if projector is None and request.reads_series:
             projector = self._series_projector(scripts, sources, facts)
         filter = None if query.filter is None else Filter(query, self.values, documents, scripts)
         return Execution(
@@ -284,8 +284,9 @@ def etag_seed(
 ) -> int:
     """Hash everything that a response depends on, except for the other arguments of `result_etag`."""
     index_etag = 0 if index is None else index.etag
+    series = database.series_configuration if request.reads_series else None
     return etag_number(
-        database.id, database.last_etag, index_etag, _options_of(request), raft_index_seen, sorters, timestamp
+        database.id, database.last_etag, index_etag, _options_of(request), raft_index_seen, sorters, timestamp, series
     )
 
 
@@ -342,7 +343,7 @@ async def plan_query(
     if query_plan.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):
             index = await open_index(indexes, query_plan, request.wait_ms)
-    reads_cluster_state = any(word in request.text.lower() for word in ("cmpxchg", "timeseries"))
+    reads_cluster_state = "cmpxchg" in request.text.lower()
     raft_index_seen = raft_index if reads_cluster_state else 0
     sorters = indexes.sorters()
     return PlannedQuery(

@@ -39,6 +39,12 @@ class TooLongForTheLoop(Exception):
     """A query has used up its time on the event loop."""
 
 
+def leave_the_loop() -> None:
+    """If the event loop runs this query, make it begin again in a thread."""
+    if asyncio._get_running_loop() is not None:
+        raise TooLongForTheLoop
+
+
 class QueryThreads:
     """The threads for the queries of a server. pace: knows which queries need none."""
 

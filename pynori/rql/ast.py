@@ -442,6 +442,14 @@ def included(query: Query, name: str) -> list[Call]:
     return [each for each in query.includes if is_call(each, name)]
 
 
+def has_series_queries(query: Query) -> bool:
+    """Return whether a query declares a time-series query, or has one among its selected fields."""
+    fields = () if query.select is None else query.select.fields
+    if any(isinstance(selected.expression, TimeSeriesQuery) for selected in fields):
+        return True
+    return any(isinstance(declaration, TimeSeriesDeclaration) for declaration in query.declarations)
+
+
 def declared_functions(query: Query) -> frozenset[str]:
     """The names of the functions in JavaScript that a query declares."""
     return frozenset(each.name for each in query.declarations if isinstance(each, FunctionDeclaration))

@@ -9,9 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterator
+from contextlib import closing
 
 from pynori_core.bulk import write_scan
-from pynori_core.documents import SnapshotScan
+from pynori_core.documents import DocumentSnapshot, SnapshotScan
 
 from pynori.documents.database import Database
 from pynori.errors import with_our_errors
@@ -19,11 +20,14 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse
 from pynori.http.core.response import as_async as as_async
 from pynori.http.core.response import close_chunks as close_chunks
-from pynori.limits import GIL_STEP_SIZE_BYTES, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import GIL_STEP_SIZE_BYTES, KIB, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries import threads
 from pynori.runtime.scheduling import gil
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
+# Up to these bounds, reading documents on the event loop costs less than starting a thread for them.
+FEW_DOCUMENTS_MAX = 128
+FEW_DOCUMENTS_SIZE_BYTES = 128 * KIB
 
 
 async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
@@ -120,15 +124,42 @@ def prefix_stream(request: Request, database: Database, between: bytes = b"") ->
 
     between: joins the documents of a piece; without it each document is a piece.
     """
-    start, count = request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
+    return _scanned(_scan_of(request, database.snapshot(), ends_snapshot=True), between)
+
+
+@with_our_errors
+def few_documents(request: Request, database: Database) -> list[bytes] | None:
+    """Return all documents of `prefix_stream` if the event loop can read them at once, and otherwise None."""
+    skips_many = request.number("start", 0) > LOOP_ITEMS_MAX or request.text("matches") or request.text("exclude")
+    if skips_many or database.cold_reads.are_likely:
+        return None
+    ids: list[str] = []
+    size_bytes = 0
+    with closing(database.snapshot()) as snapshot, _scan_of(request, snapshot, ends_snapshot=False) as scan:
+        for head in iter(scan.next_head, None):
+            ids.append(head.id)
+            size_bytes += head.size_bytes
+            if size_bytes > FEW_DOCUMENTS_SIZE_BYTES or len(ids) > FEW_DOCUMENTS_MAX:
+                return None
+        return [document.json for document in map(snapshot.get, ids) if document is not None]
+
+
+@with_our_errors
+def _scan_of(request: Request, snapshot: DocumentSnapshot, ends_snapshot: bool) -> SnapshotScan:
+    """Begin the scan that the query string asks for. With `ends_snapshot`, its end closes the snapshot."""
+    start = request.number("start", 0)
+    count = request.number("pagesize", PAGE_SIZE_MAX)
     if "startswith" not in request.query:
-        scan = with_our_errors(database.snapshot().recent)(start=start, count=count, ends_snapshot=True)
-    else:
-        scan = with_our_errors(database.snapshot().by_prefix)(
-            request.text("startswith"), matches=request.text("matches"), exclude=request.text("exclude"),
-            start_after=request.text("startafter"), start=start, count=count, ends_snapshot=True,
-        )  # fmt: skip
-    return _scanned(scan, between)
+        return snapshot.recent(start=start, count=count, ends_snapshot=ends_snapshot)
+    return snapshot.by_prefix(
+        request.text("startswith"),
+        matches=request.text("matches"),
+        exclude=request.text("exclude"),
+        start_after=request.text("startafter"),
+        start=start,
+        count=count,
+        ends_snapshot=ends_snapshot,
+    )
 
 
 def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:

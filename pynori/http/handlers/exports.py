@@ -13,7 +13,7 @@ from pynori.documents.export.writing import exported_text
 from pynori.errors import InvalidArgument, from_engine
 from pynori.http.core.request import Request
 from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json_response
-from pynori.http.core.stream import as_lines, as_object, made_in_thread, prefix_stream
+from pynori.http.core.stream import as_lines, as_object, few_documents, made_in_thread, prefix_stream
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
 from pynori.text.filters import lower
@@ -52,12 +52,17 @@ async def post_extensions(request: Request) -> Response:
     return json_response({"Refused": await store_lines(request.open_database().database, pieces())})
 
 
-def documents(request: Request) -> StreamResponse:
-    """Return documents as a stream, in the order of their ids."""
+def documents(request: Request) -> Response | StreamResponse:
+    """Return documents as a stream, in the order of their ids. A few documents are sent at once, without a thread."""
     form = request.text("format", "json").lower()
     if form not in ("json", "jsonl"):
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{form[:40]}'")
-    chunks = prefix_stream(request, request.open_database().database, b"\n" if form == "jsonl" else b",")
+    database = request.open_database().database
+    if (few := few_documents(request, database)) is not None:
+        if form == "jsonl":
+            return Response(200, b"".join(as_lines(iter(few))), content_type=JSON_LINES)
+        return Response(200, b'{"Results":[%b]}' % b",".join(few))
+    chunks = prefix_stream(request, database, b"\n" if form == "jsonl" else b",")
     if form == "jsonl":
         return StreamResponse(made_in_thread(as_lines(chunks)), JSON_LINES)
     return StreamResponse(made_in_thread(as_object(chunks)))

@@ -2,6 +2,7 @@
 
 A `POST` first tries the prepared query of its shape (`queries/prepared/`). All other requests take the general path
 (`queries/service.py`). A short response is sent at once, a long one as a stream, and an unchanged one as status 304.
+The routes that stream do the same, except that they never respond with 304.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -17,6 +18,7 @@ from typing import Any, Final
 
 from pynori_core.plans import Call, Fallback, PreparedResult, is_metadata_only
 
+from pynori.documents.database import Database
 from pynori.errors import (
     IndexDoesNotExist,
     InvalidArgument,
@@ -45,12 +47,14 @@ from pynori.http.handlers.batches import Waits
 from pynori.queries import by_query
 from pynori.queries.json_text import fields_of
 from pynori.queries.plan.planner import explanation
+from pynori.queries.prepared import streams
+from pynori.queries.prepared.cache import PreparedQueries
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
 from pynori.queries.service import PlannedQuery, parsed, plan_query
-from pynori.queries.threads import gather, threaded
+from pynori.queries.threads import gather, leave_the_loop, threaded
 from pynori.runtime.clock import wire_time
 from pynori.runtime.durations import timespan_ms
 
@@ -59,7 +63,10 @@ CSV: Final = b"text/csv; charset=utf-8"
 
 log = logging.getLogger("pynori.http")
 
+FORMAT_OPTION = re.compile(r"(?:^|&)format=[^&]*")
 TRACEPARENT = re.compile(rb"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-")
+
+Respond = Callable[[Request, PreparedResult], Response]  # makes a route's response of a prepared query's result
 
 
 def post(request: Request) -> Reply:
@@ -68,45 +75,68 @@ def post(request: Request) -> Reply:
     if metadata_only is None:  # the URL has an option that prepared queries do not know
         return run_on_general_path(request, query_in_body(request))
     opened = request.open_database()
+    wants_names = "addtimeseriesnames=true" in request.query_text.lower().split("&")
+    queries = opened.prepared_queries_with_names if wants_names else opened.prepared_queries
+    cached_etag = request.fields.get(b"if-none-match")
+    return try_prepared(request, opened.database, queries, prepared_response, metadata_only, cached_etag)
+
+
+def try_prepared(
+    request: Request,
+    database: Database,
+    queries: PreparedQueries,
+    respond: Respond,
+    metadata_only: bool,
+    cached_etag: bytes | None = None,
+) -> Reply:
+    """Run the query in the request body as a prepared query if there is one, and otherwise on the general path."""
     threads = request.listener.server.query_threads
-    queries = opened.prepared_queries
     if queries.turns is None:
         queries.turns = threads.shares.turns
-    is_cold = opened.database.cold_reads.are_likely  # a read may wait for the disk, which the event loop must not
+    is_cold = database.cold_reads.are_likely  # a read may wait for the disk, which the event loop must not
     if not is_cold:
-        outcome = queries.try_run(request.body, metadata_only, threads.workers, request.fields.get(b"if-none-match"))
+        outcome = queries.try_run(request.body, metadata_only, threads.workers, cached_etag)
         if type(outcome) is PreparedResult:
-            return tagged_response(request, outcome.body, str(outcome.etag))
+            return respond(request, outcome)
         if isinstance(outcome, asyncio.Future):
-            return Deferred(outcome, partial(prepared_response, request), partial(retry_declined_query, request))
+            retry = partial(retry_declined_query, request, queries)
+            return Deferred(outcome, partial(respond, request), retry)
         if outcome is Fallback.GENERAL_PATH:
-            return run_on_general_path(request, query_in_body(request))
+            return fall_back(request, queries)
     call = queries.call_for_thread(request.body, metadata_only, is_cold)
     if call is None:
-        return run_on_general_path(request, query_in_body(request))
-    return run_prepared_in_thread(request, call, metadata_only)
+        return fall_back(request, queries)
+    return run_prepared_in_thread(request, queries, respond, call, metadata_only)
+
+
+def fall_back(request: Request, queries: PreparedQueries) -> Coroutine[Any, Any, Answer]:
+    """Use the general path for a request that these prepared queries do not serve."""
+    query = query_in_body(request)
+    return stream(request, query) if queries.streams else run_on_general_path(request, query)
 
 
 def query_in_body(request: Request) -> QueryRequest:
     return with_flags(request, from_body(request.json_object(), request.body))
 
 
-async def run_prepared_in_thread(request: Request, call: Call, metadata_only: bool) -> Answer:
+async def run_prepared_in_thread(
+    request: Request, queries: PreparedQueries, respond: Respond, call: Call, metadata_only: bool
+) -> Answer:
     """Run a prepared query that is too slow for the event loop. If it is declined, use the general path."""
-    opened = request.open_database()
-    result = await opened.prepared_queries.run_in_pool(
-        request.server.query_threads, opened.running_queries, call, request.body, metadata_only, trace_id_of(request)
+    running_queries = request.open_database().running_queries
+    result = await queries.run_in_pool(
+        request.server.query_threads, running_queries, call, request.body, metadata_only, trace_id_of(request)
     )
     if result is None:
-        return await run_on_general_path(request, query_in_body(request))
-    return prepared_response(request, result)
+        return await fall_back(request, queries)
+    return respond(request, result)
 
 
-async def retry_declined_query(request: Request, error: BaseException) -> Answer:
+async def retry_declined_query(request: Request, queries: PreparedQueries, error: BaseException) -> Answer:
     """Use the general path for a prepared query that a worker has declined. Raise any other error."""
     if not isinstance(error, OperationCanceled):
         raise error
-    return await run_on_general_path(request, query_in_body(request))
+    return await fall_back(request, queries)
 
 
 def prepared_response(request: Request, result: PreparedResult) -> Response:
@@ -118,9 +148,23 @@ async def get(request: Request) -> Answer:
     return await run_on_general_path(request, query_in_url(request))
 
 
-async def post_stream(request: Request) -> Answer:
+def post_stream(request: Request) -> Reply:
     """Run the query in the request body, and stream its results as JSON, JSON Lines or CSV."""
-    return await stream(request, query_in_body(request))
+    metadata_only = is_metadata_only(FORMAT_OPTION.sub("", request.query_text))
+    form = request.text("format", "json").lower()
+    if metadata_only is None or form not in ("json", "jsonl"):
+        return stream(request, query_in_body(request))
+    opened = request.open_database()
+    respond = prepared_stream_lines if form == "jsonl" else prepared_stream_object
+    return try_prepared(request, opened.database, opened.prepared_streams, respond, metadata_only)
+
+
+def prepared_stream_object(request: Request, result: PreparedResult) -> Response:
+    return Response(200, streams.as_object(result.body))
+
+
+def prepared_stream_lines(request: Request, result: PreparedResult) -> Response:
+    return Response(200, streams.as_lines(result.body), content_type=JSON_LINES)
 
 
 async def get_stream(request: Request) -> Answer:
@@ -170,27 +214,40 @@ def with_flags(request: Request, query: QueryRequest) -> QueryRequest:
 
 async def run_on_general_path(request: Request, query: QueryRequest) -> Answer:
     """Plan and execute a query. Its response is streamed unless it is short."""
-    threads = request.server.query_threads
     planned = await plan_request(request, query)
     if query.debug == "explain":
         return json_response({"Results": explanation(planned.plan)})
     fields = etag_field(str(planned.result_etag)) + (NO_CACHE if planned.is_volatile else b"")
     if request.has_cached(str(planned.result_etag)):
         return Response(304, fields=fields)
+    return await execute(request, planned, Execution.pieces, JSON, fields)
+
+
+async def execute(
+    request: Request,
+    planned: PlannedQuery,
+    write: Callable[[Execution], Iterator[bytes]],
+    content_type: bytes,
+    fields: bytes = b"",
+) -> Answer:
+    """Execute a query, whose response `write` yields in pieces. It is streamed unless it is short."""
+    threads = request.server.query_threads
+    query = planned.request
 
     def begin() -> tuple[Execution, Iterator[bytes], bytes, bool]:
         execution = planned.begin()
-        pieces = execution.pieces()
+        pieces = write(execution)
         return execution, pieces, *gather_or_close(execution, pieces)
 
     if query.is_long or request.open_database().database.cold_reads.are_likely:  # however short it was before
         execution, pieces, first, ended = await threads.run(begin, planned.job)
     else:
-        execution, pieces, first, ended = await threads.answer(query.text, request.server.clock, begin, planned.job)
+        timed_as = f"stream of {query.text}" if query.streams else query.text
+        execution, pieces, first, ended = await threads.answer(timed_as, request.server.clock, begin, planned.job)
     if ended:
         execution.close()
-        return Response(200, first, fields)
-    return StreamResponse(threaded(threads, chain(first, pieces), execution.close, planned.job), JSON, fields)
+        return Response(200, first, fields, content_type)
+    return StreamResponse(threaded(threads, chain(first, pieces), execution.close, planned.job), content_type, fields)
 
 
 async def plan_request(request: Request, query: QueryRequest) -> PlannedQuery:
@@ -301,16 +358,17 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
         raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
     if form == "csv":
         return await stream_table(request, replace(query, streams=True, time_series_names=True))
-    threads = request.server.query_threads
     planned = await plan_request(request, replace(query, streams=True))
-    execution = await threads.run(planned.begin, planned.job)
-    pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
-    if form == "jsonl" and request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici")):
-        pieces = with_failure_for_node(pieces, request.url)
-    elif execution.query.select or execution.query.filter:  # the scans of Pynori 0.1.0 overlook an error at the end
-        pieces = with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
-    chunks = threaded(threads, pieces, execution.close, planned.job)
-    return StreamResponse(chunks, JSON_LINES if form == "jsonl" else JSON)
+
+    def write(execution: Execution) -> Iterator[bytes]:
+        pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
+        if form == "jsonl" and request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici")):
+            return with_failure_for_node(pieces, request.url)
+        if execution.query.select or execution.query.filter:  # the scans of Pynori 0.1.0 overlook an error at the end
+            return with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
+        return pieces
+
+    return await execute(request, planned, write, JSON_LINES if form == "jsonl" else JSON)
 
 
 def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Iterator[bytes]:
@@ -318,6 +376,7 @@ def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Itera
     try:
         yield from pieces
     except (InvalidQuery, JavaScriptError, LimitExceeded) as error:
+        leave_the_loop()  # there, any error may only mean that the time is up
         known = as_pynori_error(error, url)
         yield ending % encode_json(f"{known.wire_name}: {known.message}")
 
@@ -331,26 +390,36 @@ def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
     try:
         yield from pieces
     except Exception as error:
+        leave_the_loop()  # there, any error may only mean that the time is up
         log.error("a streamed query failed: %s", as_pynori_error(error, url).message)
         yield b"Failed, see the log"
 
 
 async def stream_table(request: Request, query: QueryRequest) -> Answer:
-    """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all."""
+    """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all.
+
+    If that run has few results, it keeps them, and no second one is needed.
+    """
     threads = request.server.query_threads
     named = request.texts("field")
     planned = await plan_request(request, query)
-
-    def all_columns() -> list[str]:
-        with closing(planned.begin()) as first:
-            return tables.columns_of(tables.rows_of(first.results(), first.series_names), not first.series_names)
-
-    columns = named or await threads.run(all_columns, planned.job)
-    execution = await threads.run(planned.begin, planned.job)
-    rows = tables.rows_of(execution.results(), execution.series_names)
-    lines = tables.lines_of((tables.chosen(row, named) for row in rows), columns)
     fields = b'Content-Disposition: attachment; filename="results.csv"\r\n'
-    return StreamResponse(threaded(threads, lines, execution.close, planned.job), CSV, fields)
+
+    def first_run() -> tuple[list[str], bytes | None]:
+        with closing(planned.begin()) as first:
+            return tables.survey(tables.rows_of(first.results(), first.series_names), not first.series_names)
+
+    columns = named
+    if not named:
+        columns, whole_table = await threads.run(first_run, planned.job)
+        if whole_table is not None:
+            return Response(200, whole_table, fields, CSV)
+
+    def write(execution: Execution) -> Iterator[bytes]:
+        rows = tables.rows_of(execution.results(), execution.series_names)
+        return tables.lines_of((tables.chosen(row, named) for row in rows), columns)
+
+    return await execute(request, planned, write, CSV, fields)
 
 
 def running(request: Request) -> Response:

@@ -10,4 +10,6 @@ plan         translates a shape into a `PreparedQuery` of the engine
 index_plans  compiles its conditions for the fields that the index has at present
 results      facets and simple scripts, which Python computes for the engine
 rows         all other results that the engine cannot write, such as those with `load`
+series       time series in `select`, for `rows`
+streams      turns the response of a query into that of a short stream
 """

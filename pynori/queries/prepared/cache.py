@@ -102,13 +102,24 @@ class Shape(CacheEntry):
 
 
 class PreparedQueries(PreparedRequests):
-    """The prepared queries of one database. Only its event loop may call this object."""
+    """The prepared queries of one database. Only its event loop may call this object.
+
+    `streams` and `time_series_names` are as in `QueryRequest`, and hold for all requests that this object gets.
+    """
 
     decoding_errors = DECODING_ERRORS
     declining_errors = DECLINING_ERRORS
     blocking_errors = (ScriptWouldBlock,)
 
-    def __init__(self, database: Database, indexes: Indexes, clock: Clock) -> None:
+    def __init__(
+        self,
+        database: Database,
+        indexes: Indexes,
+        clock: Clock,
+        *,
+        streams: bool = False,
+        time_series_names: bool = False,
+    ) -> None:
         decode = msgspec.json.Decoder(QueryBody).decode
         now_ms = None if type(clock) is SystemClock else clock.monotonic_ms
         super().__init__(database.store, QUERY_SHORT_TEXT_SIZE_MAX, decode, encode, now_ms, indexes)
@@ -122,6 +133,8 @@ class PreparedQueries(PreparedRequests):
         self._database = database
         self._indexes = indexes
         self._clock = clock
+        self.streams = streams
+        self._time_series_names = time_series_names
 
     def add_shape(self, key: Hashable) -> None:
         """Note a new shape, which is planned if it comes again. A full cache drops its oldest shape."""
@@ -160,7 +173,12 @@ class PreparedQueries(PreparedRequests):
         try:
             if shape.plan is None:
                 require(not body.exact_numbers)  # the engine's plans take numbers as doubles
-                request = replace(from_body(msgspec.to_builtins(body)), metadata_only=metadata_only)
+                request = replace(
+                    from_body(msgspec.to_builtins(body)),
+                    metadata_only=metadata_only,
+                    streams=self.streams,
+                    time_series_names=self._time_series_names,
+                )
                 shape.plan = PreparedPlan(request, self._clock)
             if self._clock.monotonic_ms() >= shape.valid_until_ms or shape.index_changes != self._indexes.changes:
                 self._choose_index(shape, shape.plan)
@@ -176,7 +194,8 @@ class PreparedQueries(PreparedRequests):
             self.back_off(shape)
             return False
         shape.response_fields = shape.fields_before_is_stale + (b"true" if is_stale else b"false")
-        shape.document_commits = document_commits
+        # The configuration of time series is part of the etag, and changes without a commit. So each request refreshes.
+        shape.document_commits = 0 if shape.plan.reads_series else document_commits
         shape.stale_index = index if is_stale else None
         shape.stale_progress = progress
         return True

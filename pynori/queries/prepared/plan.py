@@ -25,7 +25,7 @@ from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of, omits_missing, stored_names
 from pynori.queries.service import is_volatile, parsed, unranked_score
 from pynori.queries.values import Values
-from pynori.rql.ast import Comparison, In, Path, Query, included, is_id
+from pynori.rql.ast import Comparison, In, Path, Query, has_series_queries, included, is_id
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from pynori.runtime.clock import Clock
 
 PLAIN_NAME = re.compile(r"\w+(\[\])?")  # a part of an `include` path that the engine can follow
-NEEDS_WHOLE_REQUEST = re.compile(r"timeseries|\bargs\b", re.IGNORECASE)  # these need more than a shape knows
+NEEDS_WHOLE_REQUEST = re.compile(r"\bargs\b", re.IGNORECASE)  # a script that reads this needs more than a shape knows
 
 
 class PreparedPlan:
@@ -62,8 +62,12 @@ class PreparedPlan:
         self.name_without_index = way(self._plan)  # the `IndexName` of a response that has used no index
         self.included_paths = [path.without(query.source.alias).text for path in self._include_paths]
         self.may_need_much_memory = self._has_facets or self._is_distinct
+        self.reads_series = has_series_queries(query) or bool(included(query, "timeseries"))
         require(not (query.filter or query.filter_limit))
         require(not included(query, "explanations"))
+        if request.streams:  # a stream states its total before its results, and these would count it from them
+            require(not self._is_distinct)
+            require(query.filter is None or self._plan.access in (Access.INDEX, Access.AUTO_INDEX))
 
     def find_index(self, indexes: Indexes) -> Index | None:
         """Return the index that serves the query at present, or None if it needs none."""
@@ -150,7 +154,7 @@ class PreparedPlan:
         paths = self.included_paths
         is_reduced = index is not None and index.is_reduced
         behavior = self.request.projection
-        require(not (query.declarations or query.loads or self.request.metadata_only))
+        require(not (query.declarations or query.loads or self.request.metadata_only or self.reads_series))
         require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
         require(len(paths) == len(query.includes))  # no counters, highlights or other calls are included
         require(not (paths and (is_reduced or self._is_distinct)))

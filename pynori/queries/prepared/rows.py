@@ -17,6 +17,7 @@ from pynori.queries.json_text import encode
 from pynori.queries.match.native import Compiler, require
 from pynori.queries.match.rows import Row, load_documents
 from pynori.queries.prepared.results import UNUSED_TIME, run_within_deadline
+from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
 from pynori.queries.request import QueryRequest, names_passed_on
 from pynori.queries.results.includes import Includes
 from pynori.queries.results.names import omits_missing
@@ -25,7 +26,7 @@ from pynori.queries.scripts import QueryScripts
 from pynori.queries.service import FROM_DOCUMENTS, unranked_score
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
-from pynori.rql.ast import Query, included
+from pynori.rql.ast import Query, declared_functions, has_series_queries, included
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
@@ -74,7 +75,11 @@ class RowResults:
         self._default_score = unranked_score(query, index)
         self._projected_parameters = names_passed_on(request.text)  # those whose values may appear in results
         self._is_timed = bool(included(query, "timings"))
-        self._has_scripts = bool(query.declarations or (query.select and query.select.script))
+        self._has_scripts = bool(declared_functions(query) or (query.select and query.select.script))
+        require(not (self._has_scripts and request.reads_series))  # only the general path lets scripts read time series
+        self._series = SeriesProjection(query, request, database) if has_series_queries(query) else None
+        if self._series is not None:
+            self._projected_parameters = self._series.projected_parameters
         other_include_count = len(query.includes) - (1 if self._is_timed else 0)
         self._may_include = self._has_scripts or other_include_count > 0
         self._constant_projector: Projector | None = None  # kept if it depends on nothing in the request
@@ -88,7 +93,7 @@ class RowResults:
         timings = Timings(self._clock) if self._is_timed else None
         if timings is not None:
             timings.add_earlier("Match", matched_ms)
-        values = Values(parameters, UNUSED_TIME)
+        values = Values(parameters, UNUSED_TIME if self._series is None else self._clock.now())
         return run_within_deadline(partial(self._write, _decode_matches(matches_json), documents, values, timings))
 
     def _write(
@@ -122,6 +127,8 @@ class RowResults:
             further_members["Highlightings"] = self._highlights(self._highlight_plans.compiler, values, shown_rows)
         if timings is not None:
             further_members["Timings"] = timings.as_json()
+        if self._request.time_series_names and isinstance(projector, ShortSeriesFields):
+            further_members["TimeSeriesFields"] = projector.names
         if further_members:
             pieces.append(b"," + encode(further_members)[1:-1])
         response_part = b"".join(pieces)
@@ -143,6 +150,8 @@ class RowResults:
         sources = Sources(
             values, runner, self._reads_stored, self._request.projection, is_distinct, self._omits_missing
         )
+        if self._series is not None:
+            return self._series.projector(sources)
         projector = projector_of(self._query, sources)
         if self._request.metadata_only:
             projector = MetadataOnly()

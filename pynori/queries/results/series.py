@@ -65,7 +65,8 @@ class SeriesFunctions:
         return msgspec.Raw(b"{%b}" % self.call(snapshot, id, name, arguments).members())
 
     def run(self, node: Expression, row: Row) -> SeriesResult:
-        document = decode(row.json or b"{}")
+        reads_document = isinstance(node, Call) or self._query.source.alias is not None
+        document = decode(row.json or b"{}") if reads_document else None
         documents = decode(encode(row.loaded))
         if self._query.source.alias is not None:
             documents[self._query.source.alias] = document

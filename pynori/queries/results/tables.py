@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 import msgspec
 
 from pynori.errors import LimitExceeded
-from pynori.limits import QUERY_CSV_COLUMNS_MAX
+from pynori.limits import QUERY_CSV_COLUMNS_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import METADATA, decode, encode, fields_of
 from pynori.runtime.scheduling import jobs
 
@@ -61,6 +62,19 @@ def _add(cells: Cells, column: str, value: bytes) -> None:
         return
     for name, inner in fields_of(value).items():
         _add(cells, f"{column}.{name}", bytes(inner))
+
+
+def survey(rows: Iterator[Cells], metadata_last: bool) -> tuple[list[str], bytes | None]:
+    """Return the columns of all rows, and the whole table if it is short."""
+    kept: list[Cells] = []
+    size_bytes = 0
+    for cells in rows:
+        kept.append(cells)
+        size_bytes += sum(map(len, cells)) + sum(map(len, cells.values())) + 1
+        if size_bytes > QUERY_PIECES_SIZE_BYTES or len(kept) > QUERY_ROWS_BATCH:
+            return columns_of(chain(kept, rows), metadata_last), None
+    columns = columns_of(kept, metadata_last)
+    return columns, b"".join(lines_of(kept, columns))
 
 
 def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:

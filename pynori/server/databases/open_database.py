@@ -81,6 +81,8 @@ class OpenDatabase:
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.prepared_queries = PreparedQueries(database, self.indexes, clock)
+        self.prepared_queries_with_names = PreparedQueries(database, self.indexes, clock, time_series_names=True)
+        self.prepared_streams = PreparedQueries(database, self.indexes, clock, streams=True)
         self.transactions = parts.add(ClusterTransactions(database, record, state))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         parts.add(ReplicationHealth(database, self.replication, clock))

@@ -122,7 +122,8 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
         operations.add_metric([instance.name], instance.operations.running())
         repeated.add_metric([instance.name], instance.database.patches.repeated)
         long.add_metric([instance.name], instance.database.patches.long)
-        fallbacks.add_metric([instance.name], instance.prepared_queries.fallback_count)
+        caches = (instance.prepared_queries, instance.prepared_queries_with_names, instance.prepared_streams)
+        fallbacks.add_metric([instance.name], sum(cache.fallback_count for cache in caches))
     yield operations
     yield repeated
     yield long
