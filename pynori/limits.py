@@ -284,6 +284,7 @@ QUERY_BRIEF_MS_MAX: Final = 2  # the highest mean for a worker, since workers ne
 QUERY_WORKER_MS_MAX: Final = 50  # after this time in a worker, a query begins again in a thread
 QUERY_ROWS_BATCH: Final = 256  # rows that become results together
 QUERY_PIECES_SIZE_BYTES: Final = 256 * KIB  # a thread hands an answer over in pieces of this size
+QUERY_PREPARED_SIZE_BYTES_MAX: Final = 1 * MIB  # of a prepared query's response; a larger one takes the general path
 QUERY_SCAN_SIZE_BYTES: Final = 768 * KIB  # such a piece of a whole collection, which is made fastest
 QUERY_INCLUDED_DOCUMENTS_MAX: Final = 100_000
 QUERY_SORTED_STEP: Final = 4_096  # entries whose values are read together, for a sorter of the user's

@@ -233,7 +233,7 @@ class PlannedQuery:
         facts.is_stale = view is not None and view.is_stale
         if projector is None and request.reads_series:
             projector = self._series_projector(scripts, sources, facts)
-        filter = None if query.filter is None else Filter(query, self.values, documents, scripts)
+        filter = None if query.filter is None else Filter(query, self.values, scripts)
         return Execution(
             self.plan,
             matches,

@@ -67,7 +67,7 @@ class Renderer:
         self._scripts = scripts = QueryScripts(
             query, {}, snapshot, database.scripts, {}, database.value_of, database.id
         )
-        self._filter = None if query.filter is None else Filter(query, values, snapshot, scripts)
+        self._filter = None if query.filter is None else Filter(query, values, scripts)
         self._projector = projector_of(query, Sources(values, scripts.runner))
         self._are_whole = isinstance(self._projector, WholeDocuments)
         are_documents = self._are_whole and not query.source.revisions
@@ -89,7 +89,7 @@ class Renderer:
         snapshot, includes = self._snapshot, self._includes
         rows = passed = [Row(snapshot, each.id, stored=each) for each in versions]
         if self._filter is not None:
-            passed = [row for row, passes in self._filter.decided(iter(rows)) if passes]
+            passed = self._filter.passing(rows)
         for row in passed if self._query.loads else ():
             if not row.loaded:
                 load_documents(row, self._query, self._values)

@@ -16,6 +16,7 @@ import pytest
 from pynori_core.plans import Fallback, NotNative, PreparedResult
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
+from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
 from tests.http.test_time_rules import NOON
 
 VALUES = [None, True, False, 0, 7, 7.5, -3, 2**70, "7", "true", "ada", "Ada", "É", 'a"},', "", "2024-05-01", "00:00:07"]
@@ -93,6 +94,12 @@ TEXTS = [
     "from Users where Age = 1 and A != $a select Home.Zip[].Town, Words.Length",
     "from index 'Stored' as u where u.A = $a select { Town: u.Home_Town } limit 3",
     "from index 'Counted' as c where c.Age != $a select { Twice: c.Count * 2 } limit 3",
+    "from Users filter A = $a or B in ($b, 7) limit $skip, $take",
+    "from Users where search(Words, 'gr* red') filter A >= $a and Home.Town != $b select A limit 4 filter_limit $take",
+    "from Users where startsWith(id(), 'users/1') filter startsWith(A, $a) or Age between 2 and $b include Friend",
+    "from Users as u where u.Age > 2 load u.Friend as f filter u.A != $a select { Age: u.Age } limit $skip, $take",
+    "from index 'Counted' filter Count > $b or Age = $a limit $skip, $take",
+    "from index 'Fanned' where Word != 'red' order by Word filter A != $a limit $skip, $take",
 ]
 # Merging this into two responses hides the fields that differ from run to run.
 TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
@@ -348,7 +355,7 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
 
 def test_long_answers_take_the_general_way(desk):
     async def test(desk):
-        await desk.put("users/1", "Users", Age=1, Text="x" * 300_000)
+        await desk.put("users/1", "Users", Age=1, Text="x" * QUERY_PREPARED_SIZE_BYTES_MAX)
         await desk.put("users/2", "Users", Age=2)
         await desk.put("users/3", "Users", Age=3, Friend="users/1")
         await desk.ask(BY_AGE, p={"age": 1})

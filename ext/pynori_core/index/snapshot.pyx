@@ -438,11 +438,21 @@ cdef class IndexSnapshot:
         """(count, sum, min, max) of all numbers of the field."""
         cdef Aggregate found
         cdef View view
+        cdef ColumnArray numbers
         cdef int code
         self.field_flags(field)
         self.enter(&view)
+        try:
+            numbers = numbers_array(self.columns, &view.trees, field, within.count)
+        except BaseException:
+            self.exit()
+            raise
         with nogil:
-            code = values_aggregate(&view.trees, field, within.ids, within.count, &found)
+            if numbers is None:
+                code = values_aggregate(&view.trees, field, within.ids, within.count, &found)
+            else:
+                code = numbers_aggregate(&view.trees, field, numbers.values, numbers.count, within.ids, within.count,
+                                         &found)
         self.leave(&view, code)
         return found.count, found.sum, found.low, found.high
 

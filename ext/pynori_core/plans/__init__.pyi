@@ -1,9 +1,11 @@
 import asyncio
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from enum import Enum
 from typing import Any, ClassVar, Final, Protocol, final, overload
 
-from pynori_core.documents import DocumentSnapshot, DocumentStore
+from pynori_core.documents import DocumentSnapshot, DocumentStore, SnapshotScan, StoredDocument
+from pynori_core.encoding import Document
+from pynori_core.expressions import Program
 from pynori_core.index import IndexSnapshot, IndexStore, Matches, Ordered, Scalar, SortKey
 
 # ---- plan
@@ -52,7 +54,61 @@ class Plan:
         self, snapshot: IndexSnapshot, parameters: dict[str, Any], within: Matches | None = None
     ) -> Matches: ...
 
+# ---- buckets
+
+def matches_by_value(snapshot: IndexSnapshot, field: int, values: list[Scalar], within: Matches) -> list[Matches]:
+    """Return for each value the entries of `within` whose field equals it."""
+
+# ---- filters
+
+@final
+class DocumentFilter:
+    """The condition of a `filter` with its parameters. Its methods raise ExpressionError if the condition fails."""
+
+    def __init__(self, program: Program, parameters: Document, reads_metadata: bool) -> None:
+        """With `reads_metadata`, the condition also sees the metadata that the server adds to a document."""
+    def test_entries(
+        self, index: IndexSnapshot, documents: DocumentSnapshot, ids: Matches | Ordered, are_groups: bool
+    ) -> tuple[list[int], Ordered]:
+        """Return the positions in `ids` of the entries that pass, and those entries with their scores."""
+    def test_scan(self, scan: SnapshotScan, count_max: int) -> tuple[list[int], list[StoredDocument], int]:
+        """Test the next documents. Return the positions of those that pass, those documents, and the number tested."""
+
+# ---- fragments
+
+class _Token(Protocol):
+    @property
+    def text(self) -> str: ...
+    @property
+    def start(self) -> int: ...
+    @property
+    def end(self) -> int: ...
+
+@final
+class Highlighter:
+    """Cuts the fragments of one `highlight()`. Lengths count characters."""
+
+    def __init__(
+        self,
+        words: Iterable[str],
+        analyzer: int | Callable[[str], Iterable[_Token]],
+        analyzed_length_max: int,
+        fragment_length: int,
+        fragment_count: int,
+        pre_tags: Iterable[str],
+        post_tags: Iterable[str],
+    ) -> None:
+        """`words` are the tokens of the search, and may have `*` and `?`. The nth word gets the nth pair of tags.
+
+        `analyzer` is one of the engine's, or a function that returns the tokens of a text.
+        """
+    def fragments(self, text: str) -> list[str]:
+        """Return the best fragments of a text, with their tags."""
+
 # ---- prepared
+
+# A field that the engine highlights: its name as `"name":`, the names on its path in the document, and its highlighter.
+Highlighted = tuple[bytes, tuple[bytes, ...], Highlighter]
 
 # A field of `select`: its name in the result, the names under which the index may store it, its path in the document,
 # and whether it is left out where it is missing. Each name is written as `"name":`.
@@ -95,6 +151,10 @@ class PreparedQuery:
 
         With `is_once`, a document that has several matching entries counts once, by the first of them.
         """
+    def filter_by(self, filter_for: Callable[[dict[str, Any]], DocumentFilter], limit: Slot) -> None:
+        """Leave out the matches that fail the filter for a request's parameters, and test at most `limit` of them."""
+    def highlight_by(self, highlights_for: Callable[[dict[str, Any]], tuple[Highlighted, ...] | None]) -> None:
+        """Highlight some fields of the results of an index. If the function returns None, `finish_by` takes over."""
     def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None:
         """Write only these fields of each result."""
     def include_at(self, paths: tuple[bytes, ...]) -> None:

@@ -1,7 +1,7 @@
 """Lifts the literals out of a query's text, so that queries which differ only in their values share one plan.
 
-Plain strings and numbers in `where` and `limit` become the parameters `$__0`, `$__1` and so on. The scanner knows no
-grammar. Where it takes a name for a value, the new text gets no plan, and the general path reads the original one.
+Plain strings and numbers in `where`, `filter` and `limit` become the parameters `$__0`, `$__1` and so on. The scanner
+knows no grammar. Where it takes a name for a value, the new text gets no plan, and the general path reads the original.
 """
 
 from cpython.unicode cimport PyUnicode_DecodeUTF8
@@ -21,7 +21,7 @@ cdef enum:
 
 cdef enum Clause:
     BEFORE_WHERE
-    IN_WHERE
+    IN_WHERE                           # or in `filter`
     IN_LIMIT
     ELSEWHERE
 
@@ -130,9 +130,9 @@ cdef void scanner_step(Scanner* scanner, const uint8_t* token, size_t size) noex
     scanner.is_after_in = is_word(token, size, b"in")
     if is_word(token, size, b"limit") or is_word(token, size, b"offset"):
         scanner.clause, takes_value = IN_LIMIT, True
-    elif is_word(token, size, b"where") and scanner.clause == BEFORE_WHERE:
+    elif (is_word(token, size, b"where") or is_word(token, size, b"filter")) and scanner.clause == BEFORE_WHERE:
         scanner.clause = IN_WHERE
-    elif is_word(token, size, b"select") or is_word(token, size, b"include") or is_word(token, size, b"filter"):
+    elif is_word(token, size, b"select") or is_word(token, size, b"include"):
         scanner.clause = ELSEWHERE
     elif is_word(token, size, b"between") or (scanner.is_between and is_word(token, size, b"and")):
         scanner.is_between, takes_value = size > 3, True

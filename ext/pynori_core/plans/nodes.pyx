@@ -132,6 +132,24 @@ cdef void finding_release(Finding* finding) noexcept:
     free(finding.distances)
 
 
+cdef void page_clear(Finding* finding) noexcept nogil:
+    """Forget the page, so that a longer one can be found."""
+    finding.page.count = 0
+    free(finding.scores)
+    free(finding.distances)
+    finding.scores = NULL
+    finding.distances = NULL
+
+
+cdef inline void page_move(Finding* finding, size_t old_position, size_t new_position) noexcept nogil:
+    """Copy an entry to another position of the page, with its score and its distance."""
+    finding.page.ids[new_position] = finding.page.ids[old_position]
+    if finding.scores != NULL:
+        finding.scores[new_position] = finding.scores[old_position]
+    if finding.distances != NULL:
+        finding.distances[new_position] = finding.distances[old_position]
+
+
 cdef inline uint64_t page_end(const Finding* finding) noexcept nogil:
     return finding.skip + min(finding.limit, ~finding.skip)
 

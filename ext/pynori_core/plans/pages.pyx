@@ -7,7 +7,7 @@ from libc.math cimport INFINITY, isfinite
 from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc, qsort
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, load64
 from pynori_core.index cimport (
@@ -21,6 +21,7 @@ from pynori_core.trees cimport Cursor, cursor_next, cursor_previous
 
 cdef enum:
     NARROWED_SPARE = 4                 # so many entries beyond the page are sorted sooner than they are struck out
+    DEEP_SKIP_MIN = 32                 # likewise for entries before the page
     RARE_ENTRIES = 4096                # ESTIMATE_LIMIT of pynori/queries/match/matcher.py
     WALKED_NS = 120                    # an id on a walk of terms, times the risk that the matches lie together
 
@@ -32,6 +33,7 @@ cdef struct Placed:
 cdef int page_find(Finding* finding) noexcept nogil:
     """Fill `total`, `page`, `scores` and `distances`. E_BUSY: only the general path can tell the scores."""
     cdef IndexTrees* trees = finding.trees
+    cdef uint64_t skip = finding.skip  # it falls for a time, as matches before the page are struck out
     cdef EntrySet found
     cdef int code = page_prepare(finding)
     if code != OK:
@@ -46,11 +48,13 @@ cdef int page_find(Finding* finding) noexcept nogil:
     set_init(&found, trees)
     code = run_find(finding, &found) if finding.has_run else E_BUSY
     if code == E_BUSY:
+        finding.skip = skip
         code = tree_match(finding, NULL, &found)
         finding.total = found.count
     if code == OK and finding.limit and finding.skip < found.count:
         code = page_take(finding, &found)
     set_clear(&found)
+    finding.skip = skip
     return code
 
 
@@ -110,7 +114,9 @@ cdef int page_by_keys(Finding* finding, EntrySet* found) noexcept nogil:
     cdef int code = OK
     if bound != NULL and is_plain_range(finding.trees, bound) and not finding.keys[0].collation:
         code = range_narrow(finding, bound.test, found)
-    code = code or set_to_list(finding.trees, found) or (matches_narrow(finding, &found.list) if narrows else OK)
+    code = code or set_to_list(finding.trees, found)
+    if narrows:
+        code = code or skipped_strike(finding, &found.list) or matches_narrow(finding, &found.list)
     return code or order_entries(finding.trees, finding.keys, finding.key_count, found.list.ids, found.list.count, True,
                                  finding.skip, finding.limit, &finding.page)
 
@@ -152,6 +158,68 @@ cdef int range_narrow(const Finding* finding, const TermTest* test, EntrySet* fo
         code = cursor_previous(&cursor) if descending else cursor_next(&cursor)
     set_clear(&first)
     return OK if code == E_NOT_FOUND else code
+
+
+cdef int skipped_strike(Finding* finding, IdList* ids) noexcept nogil:
+    """Strike out the entries that the column of the first key puts before a deep page, and reduce `finding.skip`."""
+    cdef IndexTrees* trees = finding.trees
+    cdef const SortKey* key = &finding.keys[0]
+    cdef uint64_t turn = UINT64_MAX if key.descending else 0
+    cdef uint64_t* prefixes
+    cdef uint64_t first_prefix
+    cdef size_t index
+    cdef size_t kept_count = 0
+    cdef Column column
+    if not DEEP_SKIP_MIN <= finding.skip < ids.count or not sorts_by_column(trees, key):
+        return OK
+    prefixes = <uint64_t*>malloc(2 * ids.count * sizeof(uint64_t))
+    if prefixes == NULL:
+        return out_of_memory(trees)
+    column_open(&column, trees, key.field)
+    for index in range(ids.count):
+        prefixes[index] = tie_prefix(column_read(&column, ids.ids[index])) ^ turn
+    memcpy(prefixes + ids.count, prefixes, ids.count * sizeof(uint64_t))
+    first_prefix = key_select(prefixes + ids.count, ids.count, finding.skip)
+    for index in range(ids.count):
+        ids.ids[kept_count] = ids.ids[index]
+        kept_count += prefixes[index] >= first_prefix
+    finding.skip -= ids.count - kept_count
+    ids.count = kept_count
+    free(prefixes)
+    return trees.txn.error.code or trees_in_time(trees)
+
+
+cdef uint64_t key_select(uint64_t* keys, size_t count, size_t rank) noexcept nogil:
+    """Return the key that would be at index `rank` after sorting, and overwrite the keys.
+
+    This is a radix selection. Each round keeps the keys that have the right value in the highest bits that differ.
+    """
+    cdef size_t counts[256]
+    cdef size_t index, kept_count
+    cdef uint64_t differing_bits
+    cdef uint8_t digit
+    cdef int shift
+    while True:
+        differing_bits = 0
+        for index in range(count):
+            differing_bits |= keys[index] ^ keys[0]
+        if differing_bits == 0:
+            return keys[0]
+        shift = 0
+        while differing_bits >> shift > 255:
+            shift += 1
+        memset(counts, 0, sizeof(counts))
+        for index in range(count):
+            counts[<uint8_t>(keys[index] >> shift)] += 1
+        digit = 0
+        while rank >= counts[digit]:
+            rank -= counts[digit]
+            digit += 1
+        kept_count = 0
+        for index in range(count):
+            keys[kept_count] = keys[index]
+            kept_count += <uint8_t>(keys[index] >> shift) == digit
+        count = kept_count
 
 
 cdef int matches_narrow(const Finding* finding, IdList* ties) noexcept nogil:

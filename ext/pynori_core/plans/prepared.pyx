@@ -32,6 +32,7 @@ cdef enum:
     SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a query keeps for reuse
     PLAIN_FACETS_MAX = 32              # with more facets, Python computes them
     THREAD_SCAN_NS_MAX = 1000000000    # a read without an index cannot be cancelled, so it ends after this time
+    FILTER_STEPS_MAX = 50000           # for one document, about 2 ms; the general path allows more
 
 cdef bytes NO_INCLUDES = b'],"Includes":{}'
 
@@ -104,6 +105,7 @@ cdef class PreparedQuery:
     cdef bytes score                   # the JSON of the score of results that nothing ranks
     cdef bint is_distinct
     cdef tuple facet_names
+    cdef object highlights_for         # returns the highlighted fields for some parameters; None without any
     # Python callables for the results that the engine cannot write itself, or None.
     cdef object project, aggregate, finish
     # Where results come from.
@@ -117,6 +119,8 @@ cdef class PreparedQuery:
     cdef Plan plan                     # its last result,
     cdef uint64_t plan_txn_id          # which is valid for this commit of the index
     cdef list spare_snapshots          # of finished runs; the trees that they have opened can be used again
+    cdef object filter_for             # returns the DocumentFilter for some parameters; None without a filter
+    cdef object filter_limit           # a slot
 
     def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max):
         self.documents = documents
@@ -146,6 +150,13 @@ cdef class PreparedQuery:
         self.is_reduced = is_reduced
         self.is_once = is_once
 
+    def filter_by(self, filter_for not None, limit):
+        self.filter_for = filter_for
+        self.filter_limit = limit
+
+    def highlight_by(self, highlights_for not None):
+        self.highlights_for = highlights_for
+
     def select(self, tuple fields not None, bint is_distinct):
         self.fields = selection_checked(fields)
         self.is_distinct = is_distinct
@@ -171,6 +182,8 @@ cdef class PreparedQuery:
 cdef struct Work:                      # all that step 2 of a run needs
     Answering answer                   # the page that is found, and the output that it is written to
     Source source
+    HighlightedField highlighted[HIGHLIGHTED_FIELDS_MAX]
+    size_t highlighted_count
     int code                           # OK, or why the step has failed
     # Used only when a worker does the step.
     Work* next                         # in the workers' queue
@@ -190,6 +203,8 @@ cdef class Run:
     cdef View view                     # of `index`
     cdef DocumentSnapshot documents    # None if the run has begun a bare snapshot in `work.answer.documents`
     cdef tuple keys                    # keeps the bytes alive that `work.source.keys` points to
+    cdef DocumentFilter filter         # likewise for `work.answer.filtering`
+    cdef tuple highlighted             # and for `work.highlighted`
     cdef uint32_t facet_fields[PLAIN_FACETS_MAX]
     cdef uint64_t limit                # of the query's `limit` clause, whatever the page size of the request is
     cdef uint64_t etag
@@ -320,11 +335,17 @@ cdef int run_begin(Run run, Form form) except -1:
         answer.fields = NULL if query.fields is None else <void*>query.fields
         answer.includes = NULL if query.includes is None else <void*>query.includes
     # Duplicates exist only if some document has several entries. They are not removed for `limit 0`, by which
-    # RavenDB's clients count, because those expect the number of entries.
-    answer.is_once = query.is_once and run.limit and run.index.trees.state.entries != run.index.trees.state.documents
+    # RavenDB's clients count, because those expect the number of entries. A filter always sees a document once.
+    answer.is_once = query.is_once and (run.limit or query.filter_for is not None) and is_fanned_out(run.index)
+    if query.filter_for is not None:
+        run_bind_filter(run)
     answer.output = store_take_output(query.documents)
     if answer.is_once or answer.is_distinct:   # the page is known only after duplicates are dropped
         finding_init(&answer.finding, 0, INT32_MAX)
+    elif answer.is_filtered and query.access == OF_INDEX:
+        finding_init(&answer.finding, answer.skip, filtered_first_count(answer))
+    elif answer.is_filtered:
+        finding_init(&answer.finding, answer.skip, answer.tested_max)
     else:
         finding_init(&answer.finding, answer.skip, answer.take)
     output_init(&answer.whole, 0)
@@ -333,6 +354,47 @@ cdef int run_begin(Run run, Form form) except -1:
     answer.start = answer.output.size
     if form != AS_MATCHES:
         run_bind(run)
+    return 0
+
+
+cdef inline bint is_fanned_out(IndexSnapshot index) noexcept:
+    """Return whether some document has several entries."""
+    return index.trees.state.entries != index.trees.state.documents
+
+
+cdef int run_bind_filter(Run run) except -1:
+    """Give the filter the call's parameters."""
+    cdef PreparedQuery query = run.call.query
+    cdef Answering* answer = &run.work.answer
+    if answer.take == 0 and answer.form != AS_RESULTS:
+        raise NotNative("counts that depend on a projection")
+    answer.tested_max = min(count_in(query.filter_limit, run.call.parameters, INT32_MAX), <uint64_t>INT32_MAX)
+    run.filter = <DocumentFilter?>query.filter_for(run.call.parameters)
+    answer.is_filtered = True
+    filtering_open(&answer.filtering, run.filter)
+    answer.filtering.evaluation.steps_max = FILTER_STEPS_MAX
+    return 0
+
+
+cdef int run_bind_highlights(Run run) except -1:
+    """Find out which words the call highlights, or note that Python has to collect the fragments."""
+    cdef HighlightedField* field
+    cdef Highlighter highlighter
+    cdef bytes name
+    cdef tuple path
+    cdef bint may_repeat_documents = is_fanned_out(run.index) and not run.call.query.is_once
+    run.highlighted = run.call.query.highlights_for(run.call.parameters)
+    if run.highlighted is None or len(run.highlighted) > HIGHLIGHTED_FIELDS_MAX or may_repeat_documents:
+        run.work.code = E_INVALID
+        return 0
+    for name, path, highlighter in run.highlighted:
+        if highlighter.tokenize is not None or not all([type(part) is bytes for part in path]):
+            raise ValueError("a highlighted field needs an analyzer of the engine, and a path of bytes")
+        field = &run.work.highlighted[run.work.highlighted_count]
+        field.name = Text(name, len(name))
+        field.path = <void*>path
+        field.highlighting = &highlighter.highlighting
+        run.work.highlighted_count += 1
     return 0
 
 
@@ -358,7 +420,9 @@ cdef int run_bind(Run run) except -1:
                 run.facet_fields[position] = field
             source.facet_names = <void*>query.facet_names
             source.facet_fields = run.facet_fields
-        if plan.keys:
+        if query.highlights_for is not None and run.work.answer.form == AS_RESULTS:
+            run_bind_highlights(run)
+        if plan.keys and run.work.code == OK:
             run.work.code = page_prepare(&run.work.answer.finding)
     elif query.access == OF_IDS:
         run.keys = keys_in(query.ids, parameters)
@@ -370,11 +434,13 @@ cdef int run_bind(Run run) except -1:
 
 
 cdef void work_execute(Work* work) noexcept nogil:
-    """Step 2: find the page, and write its results and included documents."""
+    """Step 2: find the page, and write its results, included documents and highlights."""
     if work.code == OK:
         work.code = source_write(&work.answer, &work.source)
     if work.code == OK and work.answer.form in (AS_RESULTS, AS_FACETS):
         work.code = includes_write(&work.answer)
+    if work.code == OK and work.highlighted_count:
+        work.code = highlights_write(&work.answer, work.highlighted, work.highlighted_count, work.source.deadline_ns)
 
 
 cdef int run_aggregate(Run run, bint keeps_gil) except -1:
@@ -410,9 +476,12 @@ cdef PreparedResult run_end(Run run):
     elif answer.form == AS_ROWS:
         rows = b"[" + output.data[answer.start:output.size] + b"]"
         matched_ms = (monotonic_ns() - run.began_ns) / 1e6
-        results, answer.skipped = call.query.finish(rows, run.documents, call.parameters, matched_ms)
+        results, dropped_count = call.query.finish(rows, run.documents, call.parameters, matched_ms)
+        if dropped_count and answer.is_filtered:
+            raise NotNative("the filter has to find more results")
+        answer.skipped += <uint64_t>dropped_count
         results_replace(answer, results)
-    if response_end_write(answer, run.limit, run.etag, call.response_fields) != OK:
+    if response_end_write(answer, run.work.source.access, run.limit, run.etag, call.response_fields) != OK:
         raise NotNative("the general path has to answer")
     return result_new(output.data[:output.size], run.etag)
 
@@ -430,6 +499,8 @@ cdef void run_close(Run run) noexcept:
     """Release whatever the run has acquired, however far it has got."""
     cdef PreparedQuery query = run.call.query
     cdef Answering* answer = &run.work.answer
+    if answer.is_filtered:
+        filtering_close(&answer.filtering)
     if answer.output != NULL:
         finding_release(&answer.finding)
         output_release(&answer.whole)
@@ -461,11 +532,16 @@ cdef int results_replace(Answering* answer, bytes results) except -1:
     return 0
 
 
-cdef int response_end_write(const Answering* answer, uint64_t limit, uint64_t etag, bytes response_fields) noexcept:
+cdef int response_end_write(const Answering* answer, Access access, uint64_t limit, uint64_t etag,
+                            bytes response_fields) noexcept:
     """Write the part of the response that follows the includes: totals, etag and the fields of the shape."""
     cdef uint64_t match_count = answer.finding.total
     cdef uint64_t total = answer.seen.count if answer.is_distinct and answer.take == 0 else match_count
     cdef uint64_t count_after_skip = match_count - min(answer.skip, match_count)
+    if answer.is_filtered:
+        append_number(answer.output, b',"ScannedResults":', answer.tested)
+    if answer.is_filtered and access != OF_INDEX:      # without an index, the total is what has passed so far
+        total = answer.passed
     append_number(answer.output, b',"TotalResults":', total)
     append_number(answer.output, b',"LongTotalResults":', total)
     append_number(answer.output, b',"SkippedResults":', answer.skipped)

@@ -16,7 +16,7 @@ from pynori_core.documents cimport (
 from pynori_core.encoding cimport json_write_double, json_write_string
 
 cdef enum:
-    INCLUDES_MAX = 1024                # ids that results name, with their own
+    INCLUDES_MAX = 4096                # ids that results name, with their own
 
 cdef enum Form:
     AS_RESULTS
@@ -42,10 +42,16 @@ cdef struct Answering:
     size_t start                       # of the first result in it
     Output whole                       # a document, before its fields are cut out
     size_t read_bytes                  # of documents and groups so far
-    uint64_t skipped                   # entries whose document is gone, and repeated results
+    uint64_t skipped                   # entries whose document is gone or fails the filter, and repeated results
     uint64_t written                   # distinct results
     Seen seen
     IncludeSet included
+    # With a `filter` clause, `skip` counts matches whether they pass or not, and `take` counts those that pass.
+    bint is_filtered
+    Filtering filtering
+    uint64_t tested_max                # of `filter_limit`
+    uint64_t tested                    # matches from `skip` on
+    uint64_t passed
 
 
 cdef int document_find(Answering* answer, Text id, Item* item) noexcept nogil:

@@ -26,7 +26,7 @@ from pynori_core.trees cimport Cursor, cursor_init
 
 cdef enum:
     RUN_ENTRIES_MIN = 256              # fewer are sorted about as fast as their run is found
-    RUN_PAGE_END_MAX = 1024            # a page that ends later gains little
+    RUN_PAGE_SIZE_MAX = 1024           # a larger page gains little
     RUN_PART = 256                     # entries that are tested together
     CHANGED_WORDS = 256                # of a filter for changed ids
 
@@ -46,14 +46,17 @@ cdef int run_prepare(Finding* finding) noexcept nogil:
 
 
 cdef int run_find(Finding* finding, EntrySet* first) noexcept nogil:
-    """`finding.total`, and at least the matches up to the end of the page. E_BUSY: no run can tell."""
+    """`finding.total`, and at least the matches of the page. E_BUSY: no run can tell.
+
+    Matches that surely come before the page are left out, and `finding.skip` is reduced by their number.
+    """
     cdef RunUse* use = &finding.run
     cdef int code = OK
     if use.owner == NULL or use.is_old:
         code = run_renew(use)
         if code == E_CLOSED and use.owner == NULL:
             run_postpone(use)
-    code = code or run_match(finding.trees, use.run, use.conditions, page_end(finding), &first.list, &finding.total)
+    code = code or run_match(finding, use.run, use.conditions, &first.list)
     return code or set_finish(finding.trees, first)
 
 
@@ -62,7 +65,7 @@ cdef int run_fits(RunUse* use) noexcept nogil:
     cdef const Node* node = use.conditions
     cdef int code = OK
     if (node == NULL or node.kind != NODE_VALUE or node.estimate < RUN_ENTRIES_MIN
-            or page_end(use.finding) > RUN_PAGE_END_MAX or not sorts_by_column(trees, use.finding.keys)):
+            or use.finding.limit > RUN_PAGE_SIZE_MAX or not sorts_by_column(trees, use.finding.keys)):
         return E_BUSY
     use.lists = 2
     while node != NULL:
@@ -285,9 +288,9 @@ cdef int run_sort(IndexTrees* trees, const SortKey* key, uint64_t* run) noexcept
     return code
 
 
-cdef int run_match(IndexTrees* trees, const uint64_t* run, const Node* conditions, uint64_t wanted, IdList* first,
-                   uint64_t* total) noexcept nogil:
-    """Count the matches. `first` gets the first `wanted` and those that tie with the last of them."""
+cdef int run_match(Finding* finding, const uint64_t* run, const Node* conditions, IdList* first) noexcept nogil:
+    """Count the matches. `first` gets those of the page, and those that tie with its first or its last one."""
+    cdef IndexTrees* trees = finding.trees
     cdef size_t count = run[0]
     cdef const uint64_t* ids = run + 1
     cdef const uint64_t* order = ids + count
@@ -297,7 +300,7 @@ cdef int run_match(IndexTrees* trees, const uint64_t* run, const Node* condition
     cdef size_t start = 0
     cdef size_t index, part, passed, lists
     cdef int code = OK
-    total[0] = count
+    finding.total = count
     while start < count and code == OK:
         passed = part = min(count - start, <size_t>RUN_PART)
         memset(passes, 1, RUN_PART)
@@ -308,10 +311,13 @@ cdef int run_match(IndexTrees* trees, const uint64_t* run, const Node* condition
                 code = run_test_part(trees, node.test, ids + start, ids + lists * count + start, part, passes, &passed)
                 lists += 1
             node = node.next
-        total[0] -= part - passed
+        finding.total -= part - passed
         index = 0
-        while index < part and (first.count < wanted or order[start + index] == last):
+        while index < part and (first.count < page_end(finding) or order[start + index] == last):
             if passes[index]:
+                if order[start + index] != last and first.count <= finding.skip:
+                    finding.skip -= first.count
+                    first.count = 0
                 ids_add(first, ids[start + index])
                 last = order[start + index]
             index += 1

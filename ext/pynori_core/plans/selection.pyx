@@ -5,7 +5,7 @@ The text is the engine's own or that of an encoder: without blanks, and without 
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
-from libc.string cimport memcmp, strlen
+from libc.string cimport memchr, memcmp, strlen
 
 from pynori_core.base cimport E_INVALID, OK, Output, output_append, output_byte
 from pynori_core.documents cimport Text
@@ -36,14 +36,27 @@ cdef inline void append(Output* output, const char* text) noexcept nogil:
     output_append(output, text, strlen(text))
 
 
+cdef inline const uint8_t* closing_quote(const uint8_t* opening, const uint8_t* end) noexcept nogil:
+    """Return the quote that ends a string, or `end`. A quote after an odd number of backslashes is part of it."""
+    cdef const uint8_t* quote = opening
+    cdef const uint8_t* escapes
+    while True:
+        quote = <const uint8_t*>memchr(quote + 1, c'"', end - quote - 1)
+        if quote == NULL:
+            return end
+        escapes = quote
+        while (escapes - 1)[0] == c'\\':
+            escapes -= 1
+        if (quote - escapes) % 2 == 0:
+            return quote
+
+
 cdef const uint8_t* member_end(const uint8_t* here, const uint8_t* end) noexcept nogil:
     """The comma behind the property that begins here, or `end`."""
     cdef int depth = 0
     while here < end and (depth or here[0] != c','):
         if here[0] == c'"':
-            here += 1
-            while here < end and here[0] != c'"':
-                here += 1 + (here[0] == c'\\')
+            here = closing_quote(here, end)
         elif here[0] == c'{' or here[0] == c'[':
             depth += 1
         elif here[0] == c'}' or here[0] == c']':

@@ -11,13 +11,15 @@ from pynori_core.documents cimport (
     ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, monotonic_ns,
     snapshot_find, walk_collection, walk_next, walk_prefix,
 )
-from pynori_core.index cimport EntryView, entry_read, trees_in_time, trees_step
+from pynori_core.index cimport EntryView, IdList, entry_read, ids_add, ids_init, ids_release, trees_in_time, trees_step
 from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_init, cursor_next, cursor_seek, cursor_value
 
 cdef enum:
     SKIPPED_MAX = 1048576              # documents of a collection; no deadline ends that count
     RESULTS_UNTIMED = 16               # between two looks at the clock, where the size of the response sets no end
     KEYS_UNTIMED = 1024
+    FILTERED_FIRST = 256               # matches that are ordered at first for a filter, beyond those of a full page
+    FILTERED_GROWTH = 8                # if too few of them pass, so many times as many are ordered
 
 cdef enum Access:
     OF_INDEX
@@ -40,8 +42,10 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
     cdef int code = OK
     if answer.form == AS_FACETS:
         return facets_write(answer, source.facet_names, source.facet_fields)
+    if source.access == OF_INDEX and answer.is_filtered:
+        return filtered_page_find(answer) or entries_write(answer)
     if source.access == OF_INDEX:
-        return page_find(&answer.finding) or (firsts_keep(answer) if answer.is_once else OK) or entries_write(answer)
+        return matches_page_find(answer, answer.take) or entries_write(answer)
     if source.collection.size:
         code = collection_find(&answer.documents.tables, source.collection.data, source.collection.size, &number)
     if code == OK and source.access == OF_COLLECTION:
@@ -53,7 +57,43 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
     return OK if code == E_NOT_FOUND else code
 
 
+cdef inline bint filter_is_done(const Answering* answer) noexcept nogil:
+    """Whether a filter has filled the page. An empty page is never full, since it asks only for the counts."""
+    return answer.take != 0 and answer.passed == answer.take
+
+
+cdef inline uint64_t filtered_first_count(const Answering* answer) noexcept nogil:
+    """Return how many matches of an index are ordered for the first attempt to fill the page."""
+    if answer.take == 0:
+        return answer.tested_max
+    return min(answer.tested_max, answer.take + FILTERED_FIRST)
+
+
+cdef inline bint test_count(Answering* answer, bint passes) noexcept nogil:
+    """Count a match that the filter has tested, and return whether it is a result."""
+    answer.tested += 1
+    if passes:
+        answer.passed += 1
+    else:
+        answer.skipped += 1
+    return passes and answer.take != 0
+
+
 # ---- without an index
+
+cdef int document_write(Answering* answer, const Source* source, const Item* item, size_t index) noexcept nogil:
+    """Write the result of a document, unless the filter leaves it out."""
+    cdef Text id = Text(item.id, item.header.id_size)
+    cdef bint passes = False
+    if answer.is_filtered:
+        if monotonic_ns() > source.deadline_ns:
+            return E_CLOSED
+        if document_test(&answer.filtering, &answer.documents, id, item, &passes) != OK:
+            return E_BUSY
+        if not test_count(answer, passes):
+            return OK
+    return result_write(answer, item, Text(NULL, 0), index)
+
 
 cdef int collection_write(Answering* answer, const Source* source, uint32_t number) noexcept nogil:
     cdef Finding* finding = &answer.finding
@@ -66,8 +106,8 @@ cdef int collection_write(Answering* answer, const Source* source, uint32_t numb
     finding.total = record.documents if code == OK else 0
     code = code or walk_collection(&walk, &answer.documents, source.collection.data, source.collection.size,
                                    finding.skip, finding.limit, False)
-    while code == OK and not is_full(answer):
-        code = walk_next(&walk) or result_write(answer, &walk.item, Text(NULL, 0), index)
+    while code == OK and not is_full(answer) and not filter_is_done(answer):
+        code = walk_next(&walk) or document_write(answer, source, &walk.item, index)
         index += 1
         if answer.is_distinct and index % RESULTS_UNTIMED == 0 and monotonic_ns() > source.deadline_ns:
             return E_CLOSED
@@ -78,7 +118,7 @@ cdef inline bint next_is_wanted(Answering* answer) noexcept nogil:
     """Count a document; whether it belongs to the page."""
     cdef Finding* finding = &answer.finding
     finding.total += 1
-    return finding.skip < finding.total <= page_end(finding) and not is_full(answer)
+    return finding.skip < finding.total <= page_end(finding) and not is_full(answer) and not filter_is_done(answer)
 
 
 cdef int named_write(Answering* answer, const Source* source, uint32_t number) noexcept nogil:
@@ -90,7 +130,7 @@ cdef int named_write(Answering* answer, const Source* source, uint32_t number) n
         key = text_at(source.keys, index)
         code = snapshot_find(&answer.documents, key.data, key.size, &item)
         if code == OK and (item.header.collection == number or not source.collection.size) and next_is_wanted(answer):
-            code = result_write(answer, &item, Text(NULL, 0), answer.finding.total - 1)
+            code = document_write(answer, source, &item, answer.finding.total - 1)
         if code != OK and code != E_NOT_FOUND:
             return code
         if index % RESULTS_UNTIMED == RESULTS_UNTIMED - 1 and monotonic_ns() > source.deadline_ns:
@@ -117,7 +157,7 @@ cdef int beginning_write(Answering* answer, const Source* source, uint32_t numbe
                 and next_is_wanted(answer)):
             if snapshot_find(&answer.documents, walk.cursor.key, walk.cursor.key_size, &walk.item) != OK:
                 return E_BUSY
-            code = result_write(answer, &walk.item, Text(NULL, 0), answer.finding.total - 1)
+            code = document_write(answer, source, &walk.item, answer.finding.total - 1)
             steps += KEYS_UNTIMED // RESULTS_UNTIMED
         if steps >= KEYS_UNTIMED:
             code, steps = code or (E_CLOSED if monotonic_ns() > source.deadline_ns else OK), 0
@@ -127,7 +167,60 @@ cdef int beginning_write(Answering* answer, const Source* source, uint32_t numbe
 
 # ---- with one
 
-cdef int firsts_keep(Answering* answer) noexcept nogil:
+cdef int matches_page_find(Answering* answer, uint64_t count_max) noexcept nogil:
+    """Find a page of matches. If documents count once, it is cut to `count_max` only after duplicates are dropped."""
+    cdef int code = page_find(&answer.finding)
+    if code == OK and answer.is_once:
+        return firsts_keep(answer, count_max)
+    return code
+
+
+cdef int filtered_page_find(Answering* answer) noexcept nogil:
+    """Find the page of the matches that pass the filter. Only about as many are ordered as have to be tested."""
+    cdef Finding* finding = &answer.finding
+    cdef bint may_repeat = not answer.is_once and finding.bonus_count == 0     # both keep state from a search
+    cdef IdList positions
+    cdef size_t index
+    cdef int code
+    if finding.bonus_count and not answer.is_once:
+        finding.limit = answer.tested_max
+    ids_init(&positions)
+    while True:
+        code = matches_page_find(answer, answer.tested_max) or page_test(answer, &positions)
+        if code != OK or filter_is_done(answer) or not may_repeat:
+            break
+        if finding.limit == answer.tested_max or page_end(finding) >= finding.total:
+            break
+        page_clear(finding)
+        finding.limit = min(answer.tested_max, finding.limit * FILTERED_GROWTH)
+    if code == OK:
+        for index in range(positions.count):
+            page_move(finding, positions.ids[index], index)
+        finding.page.count = positions.count
+    ids_release(&positions)
+    return code
+
+
+cdef int page_test(Answering* answer, IdList* positions) noexcept nogil:
+    """Test the entries of the page that are not tested yet, and note the positions of those that are results."""
+    cdef Finding* finding = &answer.finding
+    cdef Cursor cursor
+    cdef EntryView entry
+    cdef bint passes = False
+    cdef size_t position
+    cursor_init(&cursor, &finding.trees.entries)
+    for position in range(answer.tested, finding.page.count):
+        if filter_is_done(answer):
+            break
+        if (trees_in_time(finding.trees) or entry_read(finding.trees, &cursor, finding.page.ids[position], &entry)
+                or entry_test(&answer.filtering, &answer.documents, &entry, answer.is_reduced, &passes)):
+            return E_BUSY
+        if test_count(answer, passes):
+            ids_add(positions, position)
+    return E_BUSY if positions.failed else OK
+
+
+cdef int firsts_keep(Answering* answer, uint64_t count_max) noexcept nogil:
     """Of all matches in their order, keep the page of those that are the first of their documents."""
     cdef Finding* finding = &answer.finding
     cdef Cursor cursor
@@ -141,12 +234,8 @@ cdef int firsts_keep(Answering* answer) noexcept nogil:
                 or seen_add(&answer.seen, Text(entry.id, entry.id_size), &is_new))
         if code != OK:
             return E_BUSY
-        if is_new and answer.seen.count > answer.skip and kept < answer.take:
-            finding.page.ids[kept] = finding.page.ids[index]
-            if finding.scores != NULL:
-                finding.scores[kept] = finding.scores[index]
-            if finding.distances != NULL:
-                finding.distances[kept] = finding.distances[index]
+        if is_new and answer.seen.count > answer.skip and kept < count_max:
+            page_move(finding, index, kept)
             kept += 1
     finding.page.count, finding.total = kept, answer.seen.count
     return OK

@@ -6,49 +6,75 @@ Documents that it loads come from the query's own snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from pynori_core.encoding import Document
+from pynori_core.plans import DocumentFilter
 
 from pynori.expr.compile import compile
 from pynori.queries.json_text import METADATA
-from pynori.queries.match.rows import Row
 from pynori.queries.values import Scalar, Values, check_scalar
 from pynori.rql.ast import Between, Call, Comparison, Expression, In, Parameter, Path, Query, walk
 from pynori.rql.lower import Lowering
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
-
-Condition = Callable[[Row], bool]
+    from pynori.queries.match.rows import Row
 
 
-def condition_of(query: Query, values: Values, snapshot: DocumentSnapshot) -> Condition:
-    """The test that the `filter` of a query makes of a row. Raises InvalidQuery for what a filter cannot test."""
-    node = query.filter
-    assert node is not None
-    used = [*walk(node), *(load.path for load in query.loads)]
-    for each in used:
-        _check_values(each, values)
+class CompiledFilter:
+    """The `filter` of a query as a program that does not depend on parameters. Any thread may use it.
 
-    def constant(call: Call) -> Scalar:
-        return check_scalar(values.of(call))
+    The program holds the values of calls such as `now()`, which are taken from `values`. The constructor raises
+    InvalidQuery for what a filter cannot test.
+    """
 
-    lowering = Lowering(query.source.alias, query.loads, constant, is_grouped=bool(query.group_by))
-    program = compile(lowering.condition(node))
-    given = {each.name: values.of(each) for each in used if isinstance(each, Parameter)}
-    # An array of one stands for what is in it, wherever one value is compared.
-    plain = {name: each[0] if isinstance(each, list) and len(each) == 1 else each for name, each in given.items()}
-    parameters = Document.from_python(plain)
-    needs_metadata = any(isinstance(each, Path) and METADATA in each.text for each in used)
+    def __init__(self, query: Query, values: Values) -> None:
+        assert query.filter is not None
+        nodes = [*walk(query.filter), *(load.path for load in query.loads)]
+        for node in nodes:
+            _check_values(node, values)
 
-    def holds(row: Row) -> bool:
-        stored = None if row.is_group or needs_metadata else row.stored
+        def constant(call: Call) -> Scalar:
+            return check_scalar(values.of(call))
+
+        lowering = Lowering(query.source.alias, query.loads, constant, is_grouped=bool(query.group_by))
+        self.program = compile(lowering.condition(query.filter))
+        self.reads_metadata = any(isinstance(node, Path) and METADATA in node.text for node in nodes)
+        self._parameters = [node for node in nodes if isinstance(node, Parameter)]
+        self._comparisons = [node for node in nodes if isinstance(node, Comparison | Between | In)]
+
+    def bind(self, values: Values) -> Condition:
+        """Return the condition for the parameters of a request. Raise InvalidQuery if one is missing or unsuitable."""
+        parameters = {}
+        has_arrays = False
+        for parameter in self._parameters:
+            value = values.of(parameter)
+            if isinstance(value, list):
+                has_arrays = True
+                if len(value) == 1:  # it stands for its item, wherever one value is compared
+                    value = value[0]
+            parameters[parameter.name] = value
+        if has_arrays:
+            for comparison in self._comparisons:
+                _check_values(comparison, values)
+        return Condition(self, Document.from_python(parameters))
+
+
+class Condition:
+    """A filter with the parameters of one request. `native` tests matches before they have rows."""
+
+    __slots__ = ("_compiled", "_parameters", "native")
+
+    def __init__(self, compiled: CompiledFilter, parameters: Document) -> None:
+        self._compiled = compiled
+        self._parameters = parameters
+        self.native = DocumentFilter(compiled.program, parameters, compiled.reads_metadata)
+
+    def holds(self, row: Row) -> bool:
+        """Return whether the condition holds for the document or the group of a row."""
+        stored = None if row.is_group or self._compiled.reads_metadata else row.stored
         source = Document.from_json(row.json or b"{}") if stored is None else stored.body
-        return program.test(source, id=row.id, parameters=parameters, snapshot=snapshot)
-
-    return holds
+        return self._compiled.program.test(source, id=row.id, parameters=self._parameters, snapshot=row.snapshot)
 
 
 def _check_values(node: Expression, values: Values) -> None:

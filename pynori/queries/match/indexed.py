@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -12,6 +12,7 @@ from pynori_core.index import Ordered
 
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries import memory
+from pynori.queries.match.candidates import EntryCandidates
 from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.fulltext import FullText
@@ -140,11 +141,17 @@ class IndexedQuery:
         except DECLINED:
             return None
         is_plain = not self.view.reduced and ids.scores is None and place_order(query.order_by) is None
-        return Found(ids.total or 0, self._rows(ids), (index, ids) if is_plain else None)
+        return self._found_entries(ids.total or 0, ids, is_plain)
 
     def _found(self, total: int, ids: Ids) -> Found:
         known = self.view.reduced or self.words.ranks or place_order(self.plan.query.order_by) is not None
-        return Found(total, self._rows(ids), None if known else (self.view.snapshot, ids))
+        return self._found_entries(total, ids, not known)
+
+    def _found_entries(self, total: int, ids: Ids, is_plain: bool) -> Found:
+        """Describe the entries of a page. They are plain if their rows would hold nothing but their documents."""
+        entries = (self.view.snapshot, ids) if is_plain else None
+        candidates = partial(EntryCandidates, self.view, self.documents, ids, self._rows)
+        return Found(total, self._rows(ids), entries, candidates=candidates)
 
     @property
     def _is_fanned_out(self) -> bool:

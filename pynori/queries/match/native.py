@@ -7,7 +7,7 @@ the same.
 
 from __future__ import annotations
 
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final
 
 from pynori_core.plans import NotNative, Plan
@@ -48,6 +48,7 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.view import IndexView
     from pynori.spatial.options import SpatialOptions
+    from pynori.text.analyzers import Analyzer
 
 
 # What compiling and running a plan raise beyond the plain case. The general path words the errors among them. Any other
@@ -100,6 +101,14 @@ class Compiler:
     def searched(self, values: Values) -> dict[str, list[str]]:
         """As in FullText, for values that a plan has taken."""
         found: dict[str, list[str]] = {}
+        for name, analyzer, text in self._searches:
+            found.setdefault(name, []).extend(plain_words(values.text(text, "a search"), analyzer))
+        return found
+
+    @cached_property
+    def _searches(self) -> tuple[tuple[str, Analyzer, Expression], ...]:
+        """The field, the analyzer and the text of each search that is not negated."""
+        searches = []
         waiting = [] if self._where is None else [(self._where, False)]
         while waiting:
             node, exact = waiting.pop()
@@ -108,9 +117,8 @@ class Compiler:
                 waiting += [(each, exact or is_call(node, "exact")) for each in reversed(inner)]
             elif (path := as_path(node.arguments[0])) is not None:
                 analyzer = self.analyzer(self._field(path, exact, search=True).name)
-                noted = found.setdefault(path.without(self._names.alias).text, [])
-                noted += plain_words(values.text(node.arguments[1], "a search"), analyzer)
-        return found
+                searches.append((path.without(self._names.alias).text, analyzer, node.arguments[1]))
+        return tuple(searches)
 
     def unordered(self, condition: Expression) -> Plan:
         """The plan of another condition."""

@@ -7,7 +7,7 @@ whole query sees.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
 from pynori.queries import memory
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, SnapshotScan, StoredDocument
     from pynori_core.index import IndexSnapshot
 
+    from pynori.queries.match.candidates import Candidates
     from pynori.queries.match.entries import Ids
 
 NOT_READ: Any = object()
@@ -134,15 +135,21 @@ class Found:
     """What matching found: the number of all results, and the rows of the page.
 
     entries: those of the rows, when an index has them and nothing but their documents matters. scan: what the rows
-    are made of, when they are all its documents; it is read in their place.
+    are made of, when they are all its documents; it is read in their place. candidates: returns the same matches for a
+    filter, if the engine can test them without their rows.
     """
 
-    __slots__ = ("entries", "rows", "scan", "total")
+    __slots__ = ("candidates", "entries", "rows", "scan", "total")
 
     def __init__(
-        self, total: int, rows: Iterator[Row], entries: tuple[IndexSnapshot, Ids] | None = None,
+        self,
+        total: int,
+        rows: Iterator[Row],
+        entries: tuple[IndexSnapshot, Ids] | None = None,
         scan: SnapshotScan | None = None,
-    ) -> None:  # fmt: skip
+        candidates: Callable[[], Candidates] | None = None,
+    ) -> None:
+        self.candidates = candidates
         self.scan = scan
         self.total = total
         self.rows = rows

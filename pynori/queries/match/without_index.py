@@ -6,9 +6,11 @@ A collection comes in the order of its last changes, ids in the order of their t
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from pynori.queries.match.candidates import CollectionCandidates
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.plan.planner import Access, Page, Plan
 from pynori.runtime.scheduling.jobs import checked
@@ -33,7 +35,8 @@ def without_index(plan: Plan, snapshot: DocumentSnapshot, page: Page) -> Found:
     if not total:
         return Found(0, iter(()))
     scan = snapshot.of_collection(plan.collection, start=page.skip, count=page.take)
-    return Found(total, (Row(snapshot, each.id, stored=each) for each in checked(scan)), scan=scan)
+    rows = (Row(snapshot, each.id, stored=each) for each in checked(scan))
+    return Found(total, rows, scan=scan, candidates=partial(CollectionCandidates, snapshot, plan.collection, total))
 
 
 def everything(snapshot: DocumentSnapshot, page: Page) -> Found:

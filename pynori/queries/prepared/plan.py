@@ -11,11 +11,11 @@ from __future__ import annotations
 
 import contextlib
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from pynori_core.plans import NotNative, PreparedQuery
 
-from pynori.limits import QUERY_PIECES_SIZE_BYTES
+from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
 from pynori.queries.json_text import METADATA, encode, quoted
 from pynori.queries.match.native import require, slot_of
 from pynori.queries.plan.grouping import grouped_path
@@ -24,12 +24,14 @@ from pynori.queries.prepared.index_plans import IndexPlans
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of, omits_missing, stored_names
 from pynori.queries.service import is_volatile, parsed, unranked_score
-from pynori.queries.values import Values
-from pynori.rql.ast import Comparison, In, Path, Query, has_series_queries, included, is_id
+from pynori.queries.values import FUNCTIONS, Values
+from pynori.rql.ast import Call, Comparison, In, Path, Query, declared_functions, has_series_queries, included, is_id, walk
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
-    from pynori_core.plans import Selected
+    from collections.abc import Callable
+
+    from pynori_core.plans import DocumentFilter, Selected
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
@@ -63,11 +65,26 @@ class PreparedPlan:
         self.included_paths = [path.without(query.source.alias).text for path in self._include_paths]
         self.may_need_much_memory = self._has_facets or self._is_distinct
         self.reads_series = has_series_queries(query) or bool(included(query, "timeseries"))
-        require(not (query.filter or query.filter_limit))
+        require(query.filter is not None or query.filter_limit is None)
+        self._filter_for = None if query.filter is None else self._compile_filter()
         require(not included(query, "explanations"))
         if request.streams:  # a stream states its total before its results, and these would count it from them
             require(not self._is_distinct)
             require(query.filter is None or self._plan.access in (Access.INDEX, Access.AUTO_INDEX))
+
+    def _compile_filter(self) -> Callable[[dict[str, Any]], DocumentFilter]:
+        """Return a function that gives the filter a request's parameters. Scripts and `now()` are declined."""
+        from pynori.queries.match.filter import CompiledFilter
+
+        query = self._query
+        assert query.filter is not None
+        require(not (self._has_facets or self._is_distinct))
+        scripted = declared_functions(query)
+        calls = [node.name for node in walk(query.filter) if isinstance(node, Call)]
+        require(all(name not in scripted and name not in FUNCTIONS for name in calls))
+        now = self._clock.now()
+        compiled = CompiledFilter(query, Values(self.request.parameters, now))
+        return lambda parameters: compiled.bind(Values(parameters, now)).native
 
     def find_index(self, indexes: Indexes) -> Index | None:
         """Return the index that serves the query at present, or None if it needs none."""
@@ -92,8 +109,10 @@ class PreparedPlan:
         query = self._query
         score_json = b"" if score is None else encode(score)
         prepared = PreparedQuery(
-            database.store, slot_of(query.skip), slot_of(query.take), score_json, QUERY_PIECES_SIZE_BYTES
+            database.store, slot_of(query.skip), slot_of(query.take), score_json, QUERY_PREPARED_SIZE_BYTES_MAX
         )
+        if self._filter_for is not None:
+            prepared.filter_by(self._filter_for, slot_of(query.filter_limit))
         if index is None:
             self._configure_results(prepared, database, None)
             self._configure_document_source(prepared)
@@ -128,12 +147,12 @@ class PreparedPlan:
             self._configure_facets(prepared, plans)
             return
         try:
-            self._configure_engine_results(prepared, None if plans is None else plans.index)
+            self._configure_engine_results(prepared, plans)
         except NotNative:
             prepared.finish_by(self._row_results(database, plans), always=True)
             return
-        if self._query.select is not None:
-            # The engine may still meet a document that it cannot project. Python then takes over, if it can.
+        if self._query.select is not None or included(self._query, "highlight"):
+            # The engine may still meet a document that it cannot project or highlight. Python then takes over.
             with contextlib.suppress(NotNative):
                 prepared.finish_by(self._row_results(database, plans), always=False)
 
@@ -147,22 +166,27 @@ class PreparedPlan:
         plans.facets = facets
         prepared.aggregate_by(facets, tuple(encode(facet.name) for facet in facets.plain_facets))
 
-    def _configure_engine_results(self, prepared: PreparedQuery, index: OpenIndex | None) -> None:
+    def _configure_engine_results(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
         """Let the engine write the results and includes. If that raises NotNative, `prepared` is unchanged."""
         query = self._query
+        index = None if plans is None else plans.index
+        highlights = included(query, "highlight")
         select = query.select
         paths = self.included_paths
         is_reduced = index is not None and index.is_reduced
         behavior = self.request.projection
         require(not (query.declarations or query.loads or self.request.metadata_only or self.reads_series))
         require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
-        require(len(paths) == len(query.includes))  # no counters, highlights or other calls are included
+        require(len(paths) + len(highlights) == len(query.includes))  # no counters or other calls are included
+        if highlights:
+            require(index is not None and not is_reduced)
+            require(not (self._is_distinct or is_volatile(self.request.text)))
         require(not (paths and (is_reduced or self._is_distinct)))
         require(all(PLAIN_NAME.fullmatch(name) for path in self._include_paths for name in path.names))
         if select is not None and select.script is not None:
             from pynori.queries.prepared.results import ScriptProjection
 
-            require(not (is_reduced or paths or self._is_distinct))
+            require(not (is_reduced or paths or highlights or self._is_distinct))
             prepared.project_by(ScriptProjection(query, select.script.text, unranked_score(query, index)))
         elif select is not None:
             fields = _selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)
@@ -170,6 +194,10 @@ class PreparedPlan:
             prepared.select(fields, self._is_distinct)
         if paths:
             prepared.include_at(tuple(path.encode() for path in paths))
+        if highlights and plans is not None:
+            from pynori.queries.prepared.highlights import HighlightedFields
+
+            prepared.highlight_by(HighlightedFields(query, plans))
 
     def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
         from pynori.queries.prepared.rows import RowResults

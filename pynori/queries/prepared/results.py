@@ -21,13 +21,14 @@ from pynori.queries.results.facets import Facet, Facets, facets_of
 from pynori.queries.results.projection import metadata_end
 from pynori.queries.scripts import UNNAMED
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Parameter, Query, walk
+from pynori.rql.ast import Call, Expression, Parameter, Query, walk
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pynori_core.index import IndexSnapshot, Matches
+    from pynori_core.plans import Plan
 
     from pynori.queries.match.names import IndexNames
 
@@ -104,6 +105,8 @@ class FacetResults:
         self._constant_facets = [] if has_parameters else self._facets_for({})
         are_all_plain = all(facet.path and facet == Facet(facet.name, facet.path) for facet in self._constant_facets)
         self.plain_facets = self._constant_facets if are_all_plain else []
+        # A compiler, and its plans for the ranges by the ids of their nodes. One tuple, so that threads replace both.
+        self._range_plans: tuple[Compiler, dict[int, Plan]] | None = None
 
     def plain_field_numbers(self, names: IndexNames) -> tuple[int, ...]:
         """Return the numbers of the plain facets' fields, leaving out those that the index does not have."""
@@ -116,7 +119,7 @@ class FacetResults:
         calculator = Facets(
             snapshot,
             compiler.names.find,
-            lambda condition, within: compiler.unordered(condition).matches(snapshot, parameters, within),
+            lambda condition, within: self._range_plan(compiler, condition).matches(snapshot, parameters, within),
         )
 
         def compute() -> list[bytes]:
@@ -124,6 +127,16 @@ class FacetResults:
             return [encode(calculator.answer(facet, matches)) for facet in facets]
 
         return run_within_deadline(compute)
+
+    def _range_plan(self, compiler: Compiler, condition: Expression) -> Plan:
+        """Return the plan of a range. Its condition is a node of the query, so its id stays the same."""
+        known = self._range_plans
+        plans = known[1] if known is not None and known[0] is compiler else {}
+        plan = plans.get(id(condition))
+        if plan is None:
+            plan = compiler.unordered(condition)
+            self._range_plans = (compiler, plans | {id(condition): plan})
+        return plan
 
     def _facets_for(self, parameters: dict[str, Any]) -> list[Facet]:
         return facets_of(self._query, Values(parameters, UNUSED_TIME), _decline_setup_document)

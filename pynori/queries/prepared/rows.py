@@ -1,6 +1,6 @@
 """Makes the results of a prepared query in Python, with the projectors of the general path.
 
-This serves what the engine cannot copy out of documents: `load`, scripts, counters, highlights and other includes. The
+This serves what the engine cannot copy out of documents: `load`, scripts, counters and other includes. The
 engine has already matched, ordered and counted, and hands over the rows of one page.
 """
 
@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import msgspec
 from pynori_core.plans import NotNative
 
-from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
+from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import Compiler, require
 from pynori.queries.match.rows import Row, load_documents
@@ -132,7 +132,7 @@ class RowResults:
         if further_members:
             pieces.append(b"," + encode(further_members)[1:-1])
         response_part = b"".join(pieces)
-        require(len(response_part) <= QUERY_PIECES_SIZE_BYTES)
+        require(len(response_part) <= QUERY_PREPARED_SIZE_BYTES_MAX)
         return response_part, len(rows) - len(results)
 
     def _scripts_for(self, documents: DocumentSnapshot, values: Values) -> QueryScripts:
@@ -188,7 +188,7 @@ def _included_documents(includes: Includes, documents: DocumentSnapshot) -> list
     size_bytes = 0
     for piece in includes.write(documents):
         size_bytes += len(piece)
-        require(size_bytes <= QUERY_PIECES_SIZE_BYTES)
+        require(size_bytes <= QUERY_PREPARED_SIZE_BYTES_MAX)
         pieces.append(piece)
     return pieces
 

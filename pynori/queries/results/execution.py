@@ -6,10 +6,12 @@ rows and the ids to include, however many results there are.
 
 from __future__ import annotations
 
+import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from functools import partial
+from itertools import chain, islice
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -19,6 +21,7 @@ from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import encode
+from pynori.queries.match.candidates import Outcome, RowCandidates, passed_rows
 from pynori.queries.match.rows import Found, Row, load_documents
 from pynori.queries.options import Options
 from pynori.queries.plan.planner import Access
@@ -36,7 +39,6 @@ from pynori.runtime.scheduling import gil
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
-    from pynori.queries.match.rows import Row
     from pynori.queries.plan.planner import Plan
     from pynori.queries.results.highlights import Highlightings
     from pynori.queries.running import RunningQuery
@@ -260,7 +262,8 @@ class Execution:
         """The id of each document of the page. Usable once. Only a filter reads the documents."""
         if self._found.scan is not None and not self._paged_late:
             return (head.id for head in iter(self._found.scan.next_head, None))
-        return islice((row.id for row, passes in self._looked_at() if self._counted(passes)), self._page.take)
+        rows = self._counted(chain.from_iterable(self._looked_at()))
+        return islice((row.id for row in rows), self._page.take)
 
     def _made(self) -> Iterator[tuple[Row, bytes]]:
         """Each result from the start of the page on, with its row.
@@ -268,11 +271,9 @@ class Execution:
         What is left out on the way is counted as skipped just before the next result. A client that goes on behind its
         results and the skipped ones misses none.
         """
-        for rows in self._ahead(self._batches(self._looked_at()), lambda batch: [row for row, _ in batch]):
-            results = iter(self._rendered([row for row, passes in rows if passes]))
-            for row, passes in rows:
-                if not self._counted(passes):
-                    continue
+        for outcomes in self._ahead(self._looked_at(), passed_rows):
+            results = iter(self._rendered(passed_rows(outcomes)))
+            for row in self._counted(outcomes):
                 result = next(results)
                 several = result if isinstance(result, list) else [result]
                 self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
@@ -282,59 +283,68 @@ class Execution:
                     else:
                         yield row, one
 
-    def _looked_at(self) -> Iterator[tuple[Row, bool]]:
-        """The rows from the start of the page on, and whether each passes the filter.
+    def _looked_at(self) -> Iterator[Sequence[Outcome]]:
+        """The matches from the start of the page on, in batches. Those that fail the filter are only counted.
 
         The start counts documents, whatever became of them. Those before it tell which results are known.
         """
-        rows = self._found.rows
-        if self._paged_late:
-            before = islice(rows, self._page.skip)
-            if self._distinct is None:
-                deque(before, maxlen=0)
-            else:
-                self._learn(before, self._distinct)
+        found = self._found
         if self._filter is None:
-            return ((row, True) for row in rows)
-        return self._filter.decided(islice(rows, self._filter_limit))
+            if self._distinct is not None:
+                self._learn(self._batches(islice(found.rows, self._page.skip)), self._distinct)
+            return self._batches(found.rows)
+        candidates = RowCandidates(found.rows) if found.candidates is None else found.candidates()
+        test = partial(self._filter.test, candidates)
+        if self._distinct is None:
+            candidates.skip(self._page.skip)
+        else:
+            self._learn(self._read_batches(test, self._page.skip), self._distinct)
+        return self._read_batches(test, self._filter_limit)
 
-    def _learn(self, before: Iterator[Row], known: Distinct) -> None:
+    def _learn(self, batches: Iterator[Sequence[Outcome]], known: Distinct) -> None:
         """Take in the results of earlier pages."""
-        if self._filter is not None:
-            before = (row for row, passes in self._filter.decided(before) if passes)
-        for rows in self._batches(before):
-            for result in self._rendered(rows):
+        for outcomes in batches:
+            for result in self._rendered(passed_rows(outcomes)):
                 for one in result if isinstance(result, list) else [result]:
                     if one is not None:
                         known.is_new(one)
 
-    def _counted(self, passes: bool) -> bool:
-        """Count a row that was looked at; returns whether it passes."""
+    def _counted(self, outcomes: Iterable[Outcome]) -> Iterator[Row]:
+        """Yield the rows that have passed, and count all matches up to each of them."""
         facts = self.facts
-        if facts.scanned is not None:
-            facts.scanned += 1
-            facts.skipped += not passes
-            facts.total += self._counts_passed and passes
-        return passes
+        for outcome in outcomes:
+            if isinstance(outcome, Row):
+                if facts.scanned is not None:
+                    facts.scanned += 1
+                    facts.total += self._counts_passed
+                yield outcome
+            elif facts.scanned is not None:
+                facts.scanned += outcome
+                facts.skipped += outcome
 
-    def _batches(self, rows: Iterator[Item]) -> Iterator[list[Item]]:
-        """Rows in growing batches: the first results come at once, and scripts like many rows in one call."""
+    def _batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
+        return self._read_batches(lambda count: list(islice(rows, count)), None)
+
+    def _read_batches(self, read: Callable[[int], list[Item]], count_max: int | None) -> Iterator[list[Item]]:
+        """Read matches in growing batches: the first results come at once, and scripts like many rows in one call."""
         size = 1
-        while True:
+        count_left = sys.maxsize if count_max is None else count_max
+        while count_left > 0:
             if self._running is not None:
                 self._running.check()
             with span(self._timings, "Retrieve"):
-                batch = list(islice(rows, size))
+                batch = read(min(size, count_left))
             if not batch:
                 return
             yield batch
+            count_left -= size
             if memory.lets_batches_grow():
                 size = min(QUERY_ROWS_BATCH, size * 8)
 
-    def _ahead(self, batches: Iterator[list[Item]], rows_of: Callable[[list[Item]], list[Row]]) -> Iterator[list[Item]]:
+    def _ahead(self, batches: Iterator[Item], rows_of: Callable[[Item], list[Row]]) -> Iterator[Item]:
         """The same batches. While child processes project some, the next ones are read."""
         projector = None if self._paged_late or memory.is_limited() else self._projector
-        waiting: deque[list[Item]] = deque()
+        waiting: deque[Item] = deque()
         for batch in batches:
             waiting.append(batch)
             goes_on = isinstance(projector, ScriptResults) and projector.begin(rows_of(batch))

@@ -16,6 +16,7 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.base import let_go
+from pynori_core.plans import matches_by_value
 
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import QUERY_FACET_VALUES_MAX, QUERY_FACETS_MAX
@@ -50,6 +51,7 @@ ALL_RESULTS = "@AllResults"  # name of the facet, and of its range, that is abou
 NULL_TERM = "NULL_VALUE"
 EMPTY_TERM = "EMPTY_STRING"
 AGGREGATES = {"sum": "Sum", "avg": "Average", "average": "Average", "min": "Min", "max": "Max"}
+BUCKETS_STEP = 256  # terms whose matches are in memory at the same time
 
 Load = Callable[[str], Mapping[str, Any] | None]  # a document by its id
 Term = tuple[str, int, Scalar]  # its text, its count, and itself
@@ -351,8 +353,11 @@ class Facets:
             )
         values: list[dict[str, Any]] = []
         if facet.aggregates and found is not None:
-            for text, count, term in page:
-                values += self._rows(facet, text, count, self._snapshot.equal(found.number, term, within=matches))
+            for start in range(0, len(page), BUCKETS_STEP):
+                step = page[start : start + BUCKETS_STEP]
+                buckets = matches_by_value(self._snapshot, found.number, [term for _, _, term in step], matches)
+                for (text, count, _), bucket in zip(step, buckets, strict=True):
+                    values += self._rows(facet, text, count, bucket)
         else:
             values = [{"Name": None, "Range": text, "Count": count} for text, count, _ in page]
         hits = counted.hits - sum(map(itemgetter(1), terms[:end]))

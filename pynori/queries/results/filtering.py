@@ -7,15 +7,14 @@ many rows in one call, so these are decided some at a time.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable
 from dataclasses import replace
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_ROWS_BATCH
-from pynori.queries import memory
 from pynori.queries.json_text import encode
+from pynori.queries.match.candidates import Candidates, Outcome, RowCandidates, passed_rows
 from pynori.queries.match.rows import Row, load_documents
 from pynori.queries.results.projection import script_text
 from pynori.queries.scripts import QueryScripts
@@ -27,6 +26,7 @@ from pynori.rql.ast import (
     Comparison,
     Expression,
     In,
+    Literal,
     Not,
     Or,
     Query,
@@ -36,8 +36,6 @@ from pynori.rql.ast import (
 )
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
-
     from pynori.queries.match.filter import Condition
 
 OPERATORS: Final = {"=": "===", "!=": "!=="}  # the others are JavaScript's too
@@ -47,50 +45,46 @@ GIVEN: Final = "__given"  # of a script: an array of what its native conditions 
 class Filter:
     """The `filter` clause of one query. Raises InvalidQuery for what it cannot test."""
 
-    def __init__(self, query: Query, values: Values, snapshot: DocumentSnapshot, scripts: QueryScripts) -> None:
+    def __init__(self, query: Query, values: Values, scripts: QueryScripts) -> None:
         assert query.filter is not None
         self._query = query
         self._values = values
-        self._snapshot = snapshot
         self._scripted = declared_functions(query) | {"regex"}
         operands = query.filter.operands if isinstance(query.filter, And) else (query.filter,)
         plain = tuple(each for each in operands if not self._is_scripted(each))
         asked = tuple(each for each in operands if self._is_scripted(each))
-        self._first = self._condition(And(plain)) if plain else None
+        self._first = self._condition(And(plain) if plain else Literal(True))
         self._given: list[Condition] = []  # native conditions within the script
         self._runner = scripts.runner(self._text(And(asked)), GIVEN) if asked else None
 
-    def decided(self, rows: Iterator[Row]) -> Iterator[tuple[Row, bool]]:
-        """Each row in order, and whether it passes. A document that is gone does not."""
-        if self._runner is None:
-            return ((row, self._may_pass(row)) for row in rows)
-        return self._decided_by_script(rows)
+    def test(self, candidates: Candidates, count: int) -> list[Outcome]:
+        """Test the next `count` matches, and return nothing if there are none."""
+        outcomes = candidates.test(self._first, count)
+        if self._runner is None or not outcomes:
+            return outcomes
+        rows = passed_rows(outcomes)
+        for row in rows:
+            load_documents(row, self._query, self._values)
+        given = [encode([condition.holds(row) for condition in self._given]) for row in rows]
+        answers = self._runner.run(rows, given)
+        rejected = {row for row, answer in zip(rows, answers, strict=True) if answer != b"true"}
+        return [1 if outcome in rejected else outcome for outcome in outcomes]
 
-    def _may_pass(self, row: Row) -> bool:
-        is_there = row.is_group or row.stored is not None
-        return is_there and (self._first is None or self._first(row))
-
-    def _decided_by_script(self, rows: Iterator[Row]) -> Iterator[tuple[Row, bool]]:
-        assert self._runner is not None
-        batch = 1
-        while some := list(islice(rows, batch)):
-            left = [row for row in some if self._may_pass(row)]
-            for row in left:
-                load_documents(row, self._query, self._values)
-            given = [encode([condition(row) for condition in self._given]) for row in left]
-            answers = self._runner.run(left, given)
-            passed = {id(row) for row, answer in zip(left, answers, strict=True) if answer == b"true"}
-            yield from ((row, id(row) in passed) for row in some)
-            if memory.lets_batches_grow():
-                batch = min(QUERY_ROWS_BATCH, batch * 8)
+    def passing(self, rows: Iterable[Row]) -> list[Row]:
+        """Return the rows that pass."""
+        candidates = RowCandidates(iter(rows))
+        passed: list[Row] = []
+        while outcomes := self.test(candidates, QUERY_ROWS_BATCH):
+            passed += passed_rows(outcomes)
+        return passed
 
     def _is_scripted(self, node: Expression) -> bool:
         return any(isinstance(each, Call) and each.name in self._scripted for each in walk(node))
 
     def _condition(self, node: Expression) -> Condition:
-        from pynori.queries.match.filter import condition_of
+        from pynori.queries.match.filter import CompiledFilter
 
-        return condition_of(replace(self._query, filter=node), self._values, self._snapshot)
+        return CompiledFilter(replace(self._query, filter=node), self._values).bind(self._values)
 
     # ---- conditions in JavaScript
 

@@ -1,0 +1,289 @@
+"""Tests stored documents and groups against the condition of a `filter` clause, without a Python object for any of them.
+
+The condition is a program of `pynori_core.expressions`. A `DocumentFilter` holds it with the parameters of one request,
+and never changes. A `Filtering` is the memory that one thread needs to evaluate it.
+"""
+
+cimport cython
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t, uint64_t
+from libc.stdlib cimport free, malloc
+from libc.string cimport memset
+
+from pynori_core.base cimport (
+    E_CONFLICT, E_NO_MEMORY, E_NOT_FOUND, OK, Output, atomic_store64, compare_swap64, error_clear,
+    output_append, output_clear, output_init, output_release, raise_error,
+)
+from pynori_core.documents cimport (
+    FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, DocumentSnapshot, Item, Snapshot, SnapshotScan, Text, Walk,
+    identifier_key, item_write, snapshot_exception, snapshot_find, snapshot_view, stored_document, walk_next,
+)
+from pynori_core.encoding cimport (
+    FIELD_TRUE, BlittableValue, Builder, FieldValue, blittable_root, builder_init, builder_release, document_view,
+    json_parse,
+)
+from pynori_core.expressions cimport (
+    Evaluation, Program, document_input, evaluation_close, evaluation_open, program_value, set_blittable,
+)
+from pynori_core.index cimport (
+    EntryView, IdList, IndexSnapshot, IndexTrees, Ordered, View, entry_read, ids_add, ids_init, ids_of, ids_release,
+    ordered_take,
+)
+from pynori_core.trees cimport Cursor, cursor_init
+
+cdef Text EMPTY_GROUP = Text(<const uint8_t*>b"{}", 2)
+
+cdef struct Filtering:
+    Evaluation evaluation              # `evaluation.work.error` has a code if the condition has failed
+    FieldValue parameters
+    bint reads_metadata
+    Output json                        # a document with the metadata that the server adds
+    Builder* builder                   # turns JSON into a binary document; NULL until it is needed
+
+cdef struct Batch:                     # the outcome of testing some consecutive matches
+    size_t tested_count
+    IdList positions                   # of those that have passed, ascending
+    int index_code                     # a failure of the index
+
+
+@cython.final
+cdef class DocumentFilter:
+    """A condition with its parameters. Any thread may use it."""
+    cdef Program program
+    cdef object parameters             # a Document, which owns the bytes of `parameters_root`
+    cdef BlittableValue parameters_root
+    cdef bint reads_metadata
+
+    def __cinit__(self, Program program not None, parameters not None, bint reads_metadata):
+        if program.is_map:
+            raise TypeError("a filter needs the program of a condition, got that of a map")
+        document_view(parameters, &self.parameters_root)
+        self.program = program
+        self.parameters = parameters
+        self.reads_metadata = reads_metadata
+
+    def test_entries(self, IndexSnapshot index not None, DocumentSnapshot documents not None, ids not None,
+                     bint are_groups):
+        cdef const uint64_t* entries = NULL
+        cdef size_t entry_count = 0
+        cdef Filtering filtering
+        cdef Batch batch
+        cdef Snapshot view
+        cdef View index_view
+        cdef int code
+        ids_of(ids, &entries, &entry_count)
+        memset(&filtering, 0, sizeof(Filtering))
+        batch_init(&batch)
+        documents.enter()
+        try:
+            filtering_open(&filtering, self)
+            snapshot_view(&documents.snapshot, &view)
+            index.enter(&index_view)
+            with nogil:
+                code = entries_test(&filtering, &index_view.trees, &view, entries, entry_count, are_groups, &batch)
+            if batch.index_code == E_NOT_FOUND:
+                index.exit()
+                raise IndexError(f"the index has no entry {entries[batch.tested_count]}")
+            index.leave(&index_view, batch.index_code)
+            batch_check(&batch, &filtering, &view, code)
+            return batch_positions(&batch), batch_entries(&batch, ids, entries)
+        finally:
+            ids_release(&batch.positions)
+            filtering_close(&filtering)
+            documents.leave()
+
+    def test_scan(self, SnapshotScan scan not None, size_t count_max):
+        cdef Filtering filtering
+        cdef Batch batch
+        cdef Output items
+        cdef int code
+        if scan.ended:
+            return [], [], 0
+        scan.owner.enter()
+        if scan.gives_items or not compare_swap64(&scan.busy, 0, 1):
+            scan.owner.leave()
+            raise ValueError("this scan returns no documents, or another thread is using it")
+        memset(&filtering, 0, sizeof(Filtering))
+        batch_init(&batch)
+        output_init(&items, 0)
+        try:
+            filtering_open(&filtering, self)
+            with nogil:
+                code = walk_test(&filtering, &scan.walk, count_max, &batch, &items)
+            batch_check(&batch, &filtering, &scan.view, code)
+            documents = [
+                stored_document(scan.owner.store, &scan.view, <const Item*>items.data + number, FORM_FULL)
+                for number in range(batch.positions.count)
+            ]
+            return batch_positions(&batch), documents, batch.tested_count
+        finally:
+            output_release(&items)
+            ids_release(&batch.positions)
+            filtering_close(&filtering)
+            atomic_store64(&scan.busy, 0)
+            scan.owner.leave()
+
+
+# ---- one test
+
+cdef int filtering_open(Filtering* filtering, DocumentFilter condition) except -1:
+    """Set up a Filtering that is all zero. The caller keeps the condition alive, and closes it even after an error."""
+    output_init(&filtering.json, 0)
+    set_blittable(&filtering.parameters, &condition.parameters_root)
+    filtering.reads_metadata = condition.reads_metadata
+    if evaluation_open(&filtering.evaluation, &condition.program.code) != OK:
+        raise MemoryError()
+    return 0
+
+
+cdef void filtering_close(Filtering* filtering) noexcept nogil:
+    evaluation_close(&filtering.evaluation)
+    output_release(&filtering.json)
+    if filtering.builder != NULL:
+        builder_release(filtering.builder)
+        free(filtering.builder)
+
+
+cdef int body_test(Filtering* filtering, Snapshot* documents, Text id, Text body, bint* passes) noexcept nogil:
+    """Evaluate the condition over a binary document."""
+    cdef BlittableValue root
+    cdef FieldValue document, value
+    cdef int code = blittable_root(body.data, body.size, &root)
+    if code != OK:
+        return code
+    document_input(&document, &root, id.data, id.size, 0)
+    code = program_value(&filtering.evaluation, &document, &filtering.parameters, documents, &value)
+    if code != OK:
+        filtering.evaluation.work.error.code = code
+        return code
+    passes[0] = value.kind == FIELD_TRUE
+    return OK
+
+
+cdef int json_test(Filtering* filtering, Snapshot* documents, Text id, Text json, bint* passes) noexcept nogil:
+    """Evaluate the condition over a JSON object."""
+    cdef Builder* builder = filtering.builder
+    cdef int code
+    if builder == NULL:
+        builder = <Builder*>malloc(sizeof(Builder))
+        if builder == NULL or builder_init(builder) != OK:
+            free(builder)
+            return E_NO_MEMORY
+        filtering.builder = builder
+    code = json_parse(builder, json.data, json.size, 0, NULL, &filtering.evaluation.work.error)
+    return code or body_test(filtering, documents, id, Text(builder.data, builder.size), passes)
+
+
+cdef int document_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item,
+                       bint* passes) noexcept nogil:
+    """Evaluate the condition over a stored document. Part of its metadata exists only in its JSON."""
+    cdef Output* json = &filtering.json
+    cdef int code
+    if not filtering.reads_metadata:
+        return body_test(filtering, documents, id, Text(item.body, item.body_size), passes)
+    output_clear(json)
+    code = item_write(&documents.tables, item, FORM_FULL, json, NULL, NULL) or json.failure
+    return code or json_test(filtering, documents, id, Text(json.data, json.size), passes)
+
+
+cdef int entry_test(Filtering* filtering, Snapshot* documents, const EntryView* entry, bint is_group,
+                    bint* passes) noexcept nogil:
+    """Evaluate the condition over an entry's group or document. A document that is gone or in conflict fails it."""
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef Text group = EMPTY_GROUP
+    cdef Item item
+    cdef int code = E_NOT_FOUND
+    if is_group:
+        if entry.stored != NULL and entry.stored_size:
+            group = Text(entry.stored, entry.stored_size)
+        return json_test(filtering, documents, Text(<const uint8_t*>b"", 0), group, passes)
+    if 0 < entry.id_size <= ID_SIZE_MAX:
+        code = snapshot_find(documents, key, identifier_key(entry.id, entry.id_size, key), &item)
+    if code == E_NOT_FOUND or code == E_CONFLICT:
+        error_clear(&documents.txn.error)
+        passes[0] = False
+        return OK
+    return code or document_test(filtering, documents, Text(entry.id, entry.id_size), &item, passes)
+
+
+# ---- batches, for the general path
+
+cdef void batch_init(Batch* batch) noexcept nogil:
+    batch.tested_count = 0
+    batch.index_code = OK
+    ids_init(&batch.positions)
+
+
+cdef int entries_test(Filtering* filtering, IndexTrees* trees, Snapshot* documents, const uint64_t* entries,
+                      size_t entry_count, bint are_groups, Batch* batch) noexcept nogil:
+    cdef Cursor cursor
+    cdef EntryView entry
+    cdef bint passes = False
+    cdef int code
+    cursor_init(&cursor, &trees.entries)
+    while batch.tested_count < entry_count:
+        batch.index_code = entry_read(trees, &cursor, entries[batch.tested_count], &entry)
+        if batch.index_code != OK:
+            break
+        code = entry_test(filtering, documents, &entry, are_groups, &passes)
+        if code != OK:
+            return code
+        if passes:
+            ids_add(&batch.positions, batch.tested_count)
+        batch.tested_count += 1
+    return OK
+
+
+cdef int walk_test(Filtering* filtering, Walk* walk, size_t count_max, Batch* batch, Output* items) noexcept nogil:
+    """Test the next documents of a walk, and append the Item of each one that passes to `items`."""
+    cdef const Item* item = &walk.item
+    cdef bint passes = False
+    cdef int code
+    while batch.tested_count < count_max:
+        code = walk_next(walk)
+        if code == E_NOT_FOUND:
+            break
+        code = code or document_test(filtering, walk.snapshot, Text(item.id, item.header.id_size), item, &passes)
+        if code != OK:
+            return code
+        if passes:
+            ids_add(&batch.positions, batch.tested_count)
+            output_append(items, item, sizeof(Item))
+        batch.tested_count += 1
+    return items.failure
+
+
+cdef int batch_check(const Batch* batch, Filtering* filtering, Snapshot* documents, int code) except -1:
+    """Raise the error that has ended a batch, if there is one."""
+    if code != OK and filtering.evaluation.work.error.code != OK:
+        raise_error(&filtering.evaluation.work.error)
+    if code != OK:
+        raise snapshot_exception(documents, code)
+    if batch.positions.failed:
+        raise MemoryError()
+    return 0
+
+
+cdef list batch_positions(const Batch* batch):
+    return [batch.positions.ids[number] for number in range(batch.positions.count)]
+
+
+cdef Ordered batch_entries(const Batch* batch, ids, const uint64_t* entries):
+    """Return the entries that have passed, with their scores if `ids` has any."""
+    cdef const double* scores = (<Ordered>ids).values if type(ids) is Ordered else NULL
+    cdef double* kept_scores = NULL
+    cdef IdList kept
+    cdef size_t number
+    ids_init(&kept)
+    for number in range(batch.positions.count):
+        ids_add(&kept, entries[batch.positions.ids[number]])
+    if scores != NULL:
+        kept_scores = <double*>malloc((kept.count + 1) * sizeof(double))
+    if kept.failed or (scores != NULL and kept_scores == NULL):
+        ids_release(&kept)
+        free(kept_scores)
+        raise MemoryError()
+    if scores != NULL:
+        for number in range(kept.count):
+            kept_scores[number] = scores[batch.positions.ids[number]]
+    return ordered_take(&kept, kept_scores, batch.positions.count)

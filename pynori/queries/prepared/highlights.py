@@ -1,0 +1,46 @@
+"""Tells the engine what to highlight in the results of a prepared query.
+
+The engine reads a field from the stored document, so the field's path must consist of plain names. Other highlights,
+and those with a `GroupKey` or an analyzer in Python, are collected by rows.py.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+from pynori.queries.json_text import quoted
+from pynori.queries.prepared.results import UNUSED_TIME
+from pynori.queries.results.highlights import highlighters_of
+from pynori.queries.values import Values
+
+if TYPE_CHECKING:
+    from pynori_core.plans import Highlighted
+
+    from pynori.queries.prepared.index_plans import IndexPlans
+    from pynori.rql.ast import Query
+
+PLAIN_PATH: Final = re.compile(r"\w+(?:\.\w+)*")
+
+
+class HighlightedFields:
+    """A callable that returns the highlighted fields for the parameters of a request. Any thread may call it."""
+
+    def __init__(self, query: Query, plans: IndexPlans) -> None:
+        self._query = query
+        self._plans = plans
+
+    def __call__(self, parameters: dict[str, Any]) -> tuple[Highlighted, ...] | None:
+        """Return None if the engine cannot write these highlights. Raise InvalidQuery if they are wrong."""
+        compiler = self._plans.compiler
+        values = Values(parameters, UNUSED_TIME)
+        highlighters = highlighters_of(self._query, values, compiler.analyzer, compiler.searched(values))
+        fields: dict[str, Highlighted] = {}
+        for highlight, highlighter in highlighters:
+            name = highlight.path.text
+            if name in fields or highlight.group_key is not None or not PLAIN_PATH.fullmatch(name):
+                return None
+            if compiler.analyzer(name).native is None:
+                return None
+            fields[name] = (quoted(name) + b":", tuple(name.encode().split(b".")), highlighter)
+        return tuple(fields.values())
