@@ -189,6 +189,7 @@ def test_a_token_with_spaces_always_gets_its_fragment() -> None:
 def test_prepared_queries_highlight_as_the_general_path_does(desk) -> None:
     """This holds for arrays, nested and missing values, options, and for what the engine leaves to Python."""
     dice = random.Random(5)
+    ignored = TIMES | {"ResultEtag": 0}  # after `select`, only the general path hashes how an object was written
     texts = [
         "from Posts where search(Body, $words) include highlight(Body, 30, 2) limit 2, 9",
         "from Posts where search(Body, $words) or Title = 'red' select Title "
@@ -212,6 +213,7 @@ def test_prepared_queries_highlight_as_the_general_path_does(desk) -> None:
                 await desk.ask(text, p=parameters)
                 await settled(desk)
                 general = await desk.ask(text, flags="metadataOnly=false", p=parameters)
-                assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES, (text, words)
+                prepared = run_prepared(desk, text, **parameters)
+                assert prepared | ignored == general | ignored, (text, words)
 
     desk(test)

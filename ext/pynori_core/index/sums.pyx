@@ -1,8 +1,8 @@
 """Sums up the numbers of many entries through an array in memory, which saves reading the record of each.
 
-A column cannot serve, since it lacks the last byte of a number. The array has one slot for each entry id, and is kept in
-the cache of columns.pxd. It begins empty, and a slot is filled when its entry is first summed up. Threads that fill the
-same slot write the same value. After a commit, a copy without the changed entries takes the place of the array.
+A column cannot serve, since it lacks the last byte of a number. The array has one slot for each entry id, and is kept
+in the cache of columns.pxd. It begins empty, and a slot is filled when its entry is first summed up. Threads that fill
+the same slot write the same value. After a commit, a copy without the changed entries replaces the array.
 
 A slot holds the inverted bits of the entry's number, or of NaN if it has none. So zero means that it is not filled yet.
 """

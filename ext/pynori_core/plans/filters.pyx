@@ -1,4 +1,4 @@
-"""Tests stored documents and groups against the condition of a `filter` clause, without a Python object for any of them.
+"""Tests stored documents and groups against a `filter` clause, without a Python object for any of them.
 
 The condition is a program of `pynori_core.expressions`. A `DocumentFilter` holds it with the parameters of one request,
 and never changes. A `Filtering` is the memory that one thread needs to evaluate it.

@@ -1,8 +1,8 @@
 """Highlighting: cuts the fragments that hold the words of a search out of a text, and puts tags around those words.
 
-A *mark* is a token of the text that the search looks for. A fragment begins at a word shortly before its first mark, and
-ends with the last word that fits. Fragments do not overlap. Those with the most different words come first, then those
-with the most marks, then the earlier ones.
+A *mark* is a token of the text that the search looks for. A fragment begins at a word shortly before its first mark,
+and ends with the last word that fits. Fragments do not overlap. Those with the most different words come first, then
+those with the most marks, then the earlier ones.
 
 Texts are valid UTF-8. Lengths count characters, and offsets count bytes.
 """

@@ -15,13 +15,14 @@ from pynori.queries import memory
 from pynori.queries.match.candidates import EntryCandidates
 from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import Column, Ids
+from pynori.queries.match.found import Found
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import DECLINED, Compiler
 from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
-from pynori.queries.match.rows import Found, Row
+from pynori.queries.match.rows import Row
 from pynori.queries.match.vectors import Vectors
 from pynori.queries.match.view import IndexView
 from pynori.queries.plan.grouping import order_of

@@ -7,7 +7,7 @@ whole query sees.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
 from pynori.queries import memory
@@ -16,11 +16,8 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Load, Parameter, Query
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot, SnapshotScan, StoredDocument
-    from pynori_core.index import IndexSnapshot
+    from pynori_core.documents import DocumentSnapshot, StoredDocument
 
-    from pynori.queries.match.candidates import Candidates
-    from pynori.queries.match.entries import Ids
 
 NOT_READ: Any = object()
 
@@ -129,31 +126,6 @@ class Row:
         raw = self.fields.get(METADATA)
         found: dict[str, Any] = {} if raw is None else decode(raw)
         return found
-
-
-class Found:
-    """What matching found: the number of all results, and the rows of the page.
-
-    entries: those of the rows, when an index has them and nothing but their documents matters. scan: what the rows
-    are made of, when they are all its documents; it is read in their place. candidates: returns the same matches for a
-    filter, if the engine can test them without their rows.
-    """
-
-    __slots__ = ("candidates", "entries", "rows", "scan", "total")
-
-    def __init__(
-        self,
-        total: int,
-        rows: Iterator[Row],
-        entries: tuple[IndexSnapshot, Ids] | None = None,
-        scan: SnapshotScan | None = None,
-        candidates: Callable[[], Candidates] | None = None,
-    ) -> None:
-        self.candidates = candidates
-        self.scan = scan
-        self.total = total
-        self.rows = rows
-        self.entries = entries
 
 
 def load_documents(row: Row, query: Query, values: Values) -> None:

@@ -11,7 +11,8 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from pynori.queries.match.candidates import CollectionCandidates
-from pynori.queries.match.rows import Found, Row
+from pynori.queries.match.found import Found
+from pynori.queries.match.rows import Row
 from pynori.queries.plan.planner import Access, Page, Plan
 from pynori.runtime.scheduling.jobs import checked
 from pynori.text.filters import lower

@@ -13,8 +13,9 @@ import msgspec
 from pynori_core.index import Ordered
 
 from pynori.queries.json_text import encode
+from pynori.queries.match.found import Found
 from pynori.queries.match.indexed import IndexedQuery
-from pynori.queries.match.rows import Found, Row
+from pynori.queries.match.rows import Row
 from pynori.rql.ast import Call, Path
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower

@@ -22,7 +22,8 @@ from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROW
 from pynori.queries import memory
 from pynori.queries.json_text import encode
 from pynori.queries.match.candidates import Outcome, RowCandidates, passed_rows
-from pynori.queries.match.rows import Found, Row, load_documents
+from pynori.queries.match.found import Found
+from pynori.queries.match.rows import Row, load_documents
 from pynori.queries.options import Options
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import PAGE_SIZE_MAX
