@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from pynori_core.plans import NotNative, PreparedQuery
 
-from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
+from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_PREPARED_SIZE_BYTES_MAX
 from pynori.queries.json_text import METADATA, encode, quoted
 from pynori.queries.match.native import require, slot_of
 from pynori.queries.plan.grouping import grouped_path
@@ -25,7 +25,18 @@ from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of, omits_missing, stored_names
 from pynori.queries.service import is_volatile, parsed, unranked_score
 from pynori.queries.values import FUNCTIONS, Values
-from pynori.rql.ast import Call, Comparison, In, Path, Query, declared_functions, has_series_queries, included, is_id, walk
+from pynori.rql.ast import (
+    Call,
+    Comparison,
+    In,
+    Path,
+    Query,
+    declared_functions,
+    has_series_queries,
+    included,
+    is_id,
+    walk,
+)
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
@@ -108,9 +119,8 @@ class PreparedPlan:
     def _build_query(self, database: Database, index: OpenIndex | None, score: float | None) -> PreparedQuery:
         query = self._query
         score_json = b"" if score is None else encode(score)
-        prepared = PreparedQuery(
-            database.store, slot_of(query.skip), slot_of(query.take), score_json, QUERY_PREPARED_SIZE_BYTES_MAX
-        )
+        size_bytes_max = QUERY_PIECES_SIZE_BYTES if self.request.streams else QUERY_PREPARED_SIZE_BYTES_MAX
+        prepared = PreparedQuery(database.store, slot_of(query.skip), slot_of(query.take), score_json, size_bytes_max)
         if self._filter_for is not None:
             prepared.filter_by(self._filter_for, slot_of(query.filter_limit))
         if index is None:
