@@ -228,7 +228,7 @@ WRITES = {
     "save, ten orders": save(lambda d: [put_order(d.another()) for _ in range(10)]),
     "save, new small document": save(lambda d: [put(f"carts/{SERIAL}", cart(d)) | {"ChangeVector": ""}]),
     "save with an id from the server": save(lambda d: [put("carts/", cart(d))]),
-    "save with an identity": write("POST", f"/bulk_docs?{RAFT_ID}", lambda d: {"Commands": [put("carts|", cart(d))]}),
+    "save with an identity": write("POST", f"/bulk_docs?{RAFT_ID}", lambda d: {"Commands": [put("bills|", cart(d))]}),
     "save with a revision": save(
         lambda d: [put(f"drafts/{d.shallow}", in_collection("Drafts", changed_order(d) | {"Version": SERIAL}))]),
     "save, waiting for indexes": write(
