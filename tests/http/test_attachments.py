@@ -149,6 +149,25 @@ def test_a_batch_is_stored_whole_or_not_at_all(shelf) -> None:
     shelf(steps)
 
 
+@pytest.mark.parametrize("last_size", [0, 1, CHUNK_SIZE_BYTES + 1, limits.LOOP_BODY_SIZE_BYTES_MAX])
+def test_several_attachments_follow_their_listing_whether_streamed_or_not(shelf, last_size: int) -> None:
+    contents = {"empty": b"", "text": "zażółć".encode() * 900, "last": random.Random(2).randbytes(last_size)}
+
+    async def steps(api: Any) -> None:
+        for name, content in contents.items():
+            await api.json("PUT", FILE + name, content, 201)
+        asked = ["text", "missing", "empty", "last", "text"]
+        named = {"Attachments": [{"DocumentId": "a", "Name": name} for name in asked]}
+        response = await api.call("POST", f"{DB}/attachments/bulk", named, accept_encoding="gzip")
+        found = [name for name in asked if name in contents]
+        expected = b"".join(contents[name] for name in found)
+        assert response.body.endswith(expected)
+        listing = json.loads(response.body.removesuffix(expected))
+        assert [attachment["Name"] for attachment in listing["AttachmentsMetadata"]] == found
+
+    shelf(steps)
+
+
 @pytest.mark.parametrize("step", [1, 2, 7, 1000])
 def test_parts_however_they_arrive(run, step: int) -> None:
     """What only looks like the beginning of a boundary is content."""

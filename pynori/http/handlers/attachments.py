@@ -39,7 +39,12 @@ from pynori.http.core.response import (
     field_value,
     json_response,
 )
-from pynori.limits import DOCUMENTS_PER_REQUEST_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import (
+    DOCUMENTS_PER_REQUEST_MAX,
+    LOOP_BODY_SIZE_BYTES_MAX,
+    LOOP_EXTENSIONS_MAX,
+    STREAM_CHUNK_SIZE_BYTES,
+)
 from pynori.server.base.bodies import not_supported
 
 RANGE = re.compile(rb"bytes=\s*(\d{0,19})-(\d{0,19})\s*", re.IGNORECASE)
@@ -127,8 +132,21 @@ async def get_many(request: Request) -> Answer:
             for each in named_attachments(request)
             if (attachment := find_attachment(snapshot, each.document_id, each.name)) is not None
         ]
-    listing = encode_json({"AttachmentsMetadata": [described(*each) for each in found]})
-    return await stream(database.contents, listing, [(each.content, 0, each.content.size_bytes) for _, each in found])
+        listing = encode_json({"AttachmentsMetadata": [described(*each) for each in found]})
+        contents = [attachment.content for _, attachment in found]
+        size_bytes = sum(content.size_bytes for content in contents)
+        is_small = len(contents) <= LOOP_EXTENSIONS_MAX and size_bytes <= LOOP_BODY_SIZE_BYTES_MAX
+        if is_small and not database.cold_reads.are_likely:
+            return joined_response(snapshot, listing, contents)
+    return await stream(database.contents, listing, [(content, 0, content.size_bytes) for content in contents])
+
+
+@with_our_errors
+def joined_response(snapshot: DocumentSnapshot, listing: bytes, contents: Sequence[Content]) -> Response:
+    """Return a listing and some small contents as one body, which costs far less than a stream."""
+    response = Response(200, b"".join([listing, *(read_content(snapshot, content) for content in contents)]))
+    response.is_encodable = False
+    return response
 
 
 def delete_many(request: Request) -> Reply:
