@@ -254,9 +254,9 @@ class AutoIndexDefinition:
 
         Fields with vectors must be the same, so that a bad vector or a slow model does not affect other queries.
         """
-        if self.vector_fields != other.vector_fields:
+        if lower(self.collection) != lower(other.collection) or set(self.group_by) != set(other.group_by):
             return False
-        return lower(self.collection) == lower(other.collection) and set(self.group_by) == set(other.group_by)
+        return self.vector_fields == other.vector_fields
 
     def covers(self, other: AutoIndexDefinition) -> bool:
         """Whether an index of this definition answers what the other one does."""
