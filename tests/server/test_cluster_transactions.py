@@ -9,7 +9,8 @@ import uvloop
 
 from pynori import limits
 from pynori.config import Settings
-from pynori.errors import ClusterTransactionConcurrency, NoLeader
+from pynori.documents.database import Database
+from pynori.errors import ClusterTransactionConcurrency, NoLeader, StorageFailed
 from pynori.server.parts.cluster_transactions import POSITION
 from pynori.server.server import Server
 from tests.waiting import until
@@ -159,6 +160,39 @@ def test_a_report_that_fails_does_not_fail_what_was_applied(tmp_path: Path, monk
             indexes.append(index)
             await until(lambda: not found.transactions.is_busy())
         assert told == indexes
+        await server.stop()
+
+    uvloop.run(main())
+
+
+def test_callers_that_wait_together_get_their_own_results_or_errors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """There are more of them than one step applies. While writes fail, none is told that it was applied."""
+    count = 2 * limits.CLUSTER_TRANSACTIONS_STEP + 5
+
+    async def fail(database: Database, batch: object) -> None:
+        raise StorageFailed("the disk has failed")
+
+    async def main() -> None:
+        server = await started(tmp_path)
+        await server.databases.create({"DatabaseName": "db"}, 1)
+        opened = server.databases.find("db")
+
+        async def save(id: str) -> list[str]:
+            proposal = server.state.transactions.propose("db", [], [document(id, "Users")], True)
+            _, results = await opened.transactions.run(proposal)
+            assert opened.database.head(id) is not None
+            return [result.id for result in results]
+
+        with monkeypatch.context() as patches:
+            patches.setattr(Database, "submit_accepted", fail)
+            errors = await asyncio.gather(*(save(f"early/{n}") for n in range(count)), return_exceptions=True)
+        assert all(isinstance(error, StorageFailed) for error in errors)
+        for prefix in ("repaired", "late"):
+            ids = [f"{prefix}/{number}" for number in range(count)]
+            assert await asyncio.gather(*map(save, ids)) == [[id] for id in ids]
+        assert opened.database.collections() == {"Users": 3 * count} and not opened.transactions.problems()
         await server.stop()
 
     uvloop.run(main())

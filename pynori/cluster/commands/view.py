@@ -9,6 +9,7 @@ from pynori.cluster.model.records import Record
 from pynori.errors import DatabaseDoesNotExist
 
 Fields = Mapping[str, Any]  # of a command
+_READ_VALUES_KEPT = 16  # enough for a usual transaction; a value may be large
 
 
 class LargeTables(Protocol):
@@ -26,7 +27,7 @@ class View:
     A command must not change a value in place, since readers of the state may share it: it puts a new one.
     """
 
-    __slots__ = ("_large", "_pending", "_tables", "changes", "term")
+    __slots__ = ("_large", "_pending", "_read", "_tables", "changes", "term")
 
     def __init__(
         self,
@@ -39,6 +40,7 @@ class View:
         self._large = large
         self.term = term  # in which the command was agreed on
         self._pending = pending  # changes of commands before this one in the same transaction
+        self._read: dict[tuple[str, str], bytes | None] = {}  # the last values read from large tables
         self.changes: dict[tuple[str, str], Any] = {}
 
     def get(self, table: str, key: str) -> Any:
@@ -49,7 +51,13 @@ class View:
         if place in self._pending:
             return self._pending[place]
         small = self._tables.get(table)
-        return self._large.get(table, key) if small is None else small.get(key)
+        if small is not None:
+            return small.get(key)
+        if place not in self._read:  # a command often checks a value, and reads it again when it replaces it
+            if len(self._read) >= _READ_VALUES_KEPT:
+                self._read.clear()
+            self._read[place] = self._large.get(table, key)
+        return self._read[place]
 
     def put(self, table: str, key: str, value: Any) -> None:
         self.changes[(table, key)] = value

@@ -204,8 +204,10 @@ class Store:
                 for index in range(work.first_index, work.before[0] + 1):
                     log.delete(index)
                 state.put(_BEFORE_KEY, msgspec.json.encode(work.before))
+            changed_tables = {table for table, _ in work.changes}
+            trees = {table: txn.tree(self._tree(table)) for table in changed_tables}
             for (table, key), value in work.changes.items():
-                tree = txn.tree(self._tree(table))
+                tree = trees[table]
                 if value is None:
                     tree.delete(key.encode("utf-8"))
                 else:

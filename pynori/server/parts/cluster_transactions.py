@@ -44,6 +44,7 @@ class ClusterTransactions(Part):
         self._applied = database.position(POSITION)
         self._reported = self._applied
         self._waiting = 0  # callers of `run`
+        self._caught_up: asyncio.Event | None = None  # while one of them applies transactions; set when it has ended
         self._results: dict[int, list[CommandResult | Seen]] = {}  # by raft index, while there are callers of `run`
         self._failure = ""  # why they cannot be applied; a retry is waiting
         self._is_due = self._is_closed = False
@@ -64,12 +65,32 @@ class ClusterTransactions(Part):
         self._waiting += 1
         try:
             index = await proposal
-            await self.catch_up(index)
+            await self._wait_until_applied(index)
             return index, self._results.pop(index, [])
         finally:
             self._waiting -= 1
             if not self._waiting:
                 self._results.clear()
+
+    async def _wait_until_applied(self, index: int) -> None:
+        """Apply the transactions up to a raft index, or wait for another caller that is applying them.
+
+        Those who wait go on together. If they passed the lock one by one, each would need its own pass of the event
+        loop, and the next proposals of their clients would arrive too far apart to share a sync.
+        """
+        while self._caught_up is not None and self._applied < index:
+            await self._caught_up.wait()
+        if self._failure:  # each caller tries again, and gets its own error
+            await self.catch_up(index)
+        elif self._applied < index:
+            caught_up = self._caught_up = asyncio.Event()
+            try:
+                await self.catch_up(index)
+            finally:
+                self._caught_up = None
+                caught_up.set()
+        else:
+            self._report_if_due()
 
     def seen(self, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
         """The versions that documents have now, as results of a transaction that was applied before."""
@@ -152,6 +173,9 @@ class ClusterTransactions(Part):
                 self._failed(error)
                 raise
             self._failure = ""
+        self._report_if_due()
+
+    def _report_if_due(self) -> None:
         # The state drops applied transactions many at a time, for that takes a command as well. Nobody waits for it.
         if not self._is_reporting and self._applied >= self._reported + limits.CLUSTER_TRANSACTIONS_REPORTED:
             self._is_reporting = True
