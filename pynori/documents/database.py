@@ -47,7 +47,7 @@ from pynori_core.writer import Dispatcher, DocumentWriter
 from pynori import limits
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
-from pynori.documents.kinds import ExtensionCommand, Kind, noted_count
+from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -405,12 +405,6 @@ class Database:
             return snapshot.extension_counts(kind)[0]
 
     @with_our_errors
-    def noted_total(self, id: str) -> int:
-        """Return a running total that the engine's writer keeps in a note, which is an internal row with this id."""
-        with closing(DocumentSnapshot(self._store)) as snapshot:
-            return noted_count(snapshot, id)
-
-    @with_our_errors
     def collection_etags(self) -> dict[str, int]:
         """Etag of the last change of each collection, by its lower-case name."""
         return {lower(name): last_etag for name, _, _, last_etag in self._store.collections()}
@@ -458,12 +452,17 @@ class Database:
         return counters["transactions"], counters["commits"]
 
     @with_our_errors
+    def queue_count(self) -> int:
+        """Return how many transactions wait for the writer."""
+        return self._writer.counters()["queue_count"]
+
+    @with_our_errors
     def statistics(self) -> DatabaseStatistics:
         """Counts, sizes and counters of this moment."""
         documents, tombstones, last_etag, _ = self._store.counts()
         return DatabaseStatistics.of(
             documents, tombstones, self._store.conflict_counts(), last_etag, self._store.change_vector,
-            len(self.collections()), self._size_bytes(), self._store.environment(), self._writer.counters(),
+            len(self.collections()), self.size_bytes(), self._store.environment(), self._writer.counters(),
         )  # fmt: skip
 
     @with_our_errors
@@ -479,7 +478,9 @@ class Database:
         """
         return scrub(self._store, page, pages_max)
 
-    def _size_bytes(self) -> int:
+    @with_our_errors
+    def size_bytes(self) -> int:
+        """Return what the files take on the disk, or the size of the data of a database in memory."""
         if self._directory is None:
             return self._store.environment()["file_bytes"]
         return directory_size_bytes(self._directory)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Any
 
 from pynori import limits
@@ -37,6 +38,7 @@ _COMMENT = re.compile(r"\s+|//[^\n]*|/\*.*?\*/", re.DOTALL)
 _SCRIPT_MAP = re.compile(r"(?:(counters|timeSeries)\s*\.\s*)?map\s*\(")
 _LINQ_START = re.compile(r"(?:from\s+[\w@]+\s+in\s+)?(docs|timeSeries|counters)\b", re.IGNORECASE)
 _SOURCES = {"docs": "Documents", "timeseries": "TimeSeries", "counters": "Counters"}
+_MAPS_CACHED = 256  # statistics ask for the language and the source of every index each time
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,6 +254,7 @@ def check_index_name(name: object) -> str:
     return name
 
 
+@lru_cache(_MAPS_CACHED)
 def is_script(text: str) -> bool:
     """Whether a map is JavaScript; everything else is taken for C#."""
     stripped = _without_comments(text)
@@ -260,6 +263,7 @@ def is_script(text: str) -> bool:
     return _LINQ_START.match(stripped) is None and _SCRIPT_MAP.search(text) is not None
 
 
+@lru_cache(_MAPS_CACHED)
 def source_of(text: str) -> str:
     """The source that a map reads: Documents, TimeSeries or Counters."""
     stripped = _without_comments(text)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any
 
 from pynori.documents import contents, counters
-from pynori.documents.kinds import Kind
+from pynori.documents.kinds import Kind, noted_count
+from pynori.errors import with_our_errors
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -37,38 +39,49 @@ def detailed(request: Request) -> Response:
 
 def essential(request: Request) -> Response:
     """Return only the counts of the statistics."""
-    shape = summary_shape(request)
-    kept = [name for name in shape if name.startswith("CountOf")]
-    return json_response({**{name: shape[name] for name in kept}, "Indexes": shape["Indexes"]})
+    return json_response(essential_shape(request))
+
+
+@with_our_errors
+def essential_shape(request: Request) -> dict[str, Any]:
+    """Return the counts and the indexes, for which no file has to be looked at."""
+    opened = request.open_database()
+    indexes = [index_statistics.summary(index) for index in opened.indexes.all()]
+    store = opened.database.store
+    document_count, tombstone_count, _, _ = store.counts()
+    conflict_count, version_count = store.conflict_counts()
+    with closing(opened.database.snapshot()) as snapshot:
+        return {
+            "CountOfIndexes": len(indexes),
+            "CountOfDocuments": document_count,
+            "CountOfRevisionDocuments": snapshot.extension_counts(Kind.REVISION)[0],
+            "CountOfDocumentsConflicts": conflict_count,
+            "CountOfTombstones": tombstone_count,
+            "CountOfConflicts": version_count,
+            "CountOfAttachments": snapshot.extension_counts(Kind.ATTACHMENT)[0],
+            "CountOfUniqueAttachments": noted_count(snapshot, contents.TOTAL),
+            "CountOfCounterEntries": noted_count(snapshot, counters.COUNTED_DOCUMENTS),
+            "CountOfTimeSeriesSegments": snapshot.extension_counts(Kind.SEGMENT)[0],
+            "Indexes": indexes,
+        }
 
 
 def summary_shape(request: Request) -> dict[str, Any]:
-    opened = request.open_database()
-    database = opened.database
-    statistics = database.statistics()
-    indexes = [index_statistics.summary(each) for each in opened.indexes.all()]
+    database = request.open_database().database
+    counts = essential_shape(request)
+    last_etag = database.last_etag
     return {
-        "LastDocEtag": statistics.last_etag,
-        "LastDatabaseEtag": statistics.last_etag,
-        "CountOfIndexes": len(indexes),
-        "CountOfDocuments": statistics.documents,
-        "CountOfRevisionDocuments": database.extension_count(Kind.REVISION),
-        "CountOfDocumentsConflicts": statistics.conflicts,
-        "CountOfTombstones": statistics.tombstones,
-        "CountOfConflicts": statistics.versions,
-        "CountOfAttachments": database.extension_count(Kind.ATTACHMENT),
-        "CountOfUniqueAttachments": database.noted_total(contents.TOTAL),
-        "CountOfCounterEntries": database.noted_total(counters.COUNTED_DOCUMENTS),
-        "CountOfTimeSeriesSegments": database.extension_count(Kind.SEGMENT),
-        "Indexes": indexes,
-        "DatabaseChangeVector": statistics.change_vector,
+        "LastDocEtag": last_etag,
+        "LastDatabaseEtag": last_etag,
+        **counts,
+        "DatabaseChangeVector": database.change_vector,
         "DatabaseId": database.id,
         "Is64Bit": True,
         "Pager": "mmap",
-        "LastIndexingTime": max((each["LastIndexingTime"] or "" for each in indexes), default="") or None,
-        "SizeOnDisk": size_shape(statistics.size_bytes),
+        "LastIndexingTime": max((each["LastIndexingTime"] or "" for each in counts["Indexes"]), default="") or None,
+        "SizeOnDisk": size_shape(database.size_bytes()),
         "TempBuffersSizeOnDisk": size_shape(0),
-        "NumberOfTransactionMergerQueueOperations": statistics.queue_count,
+        "NumberOfTransactionMergerQueueOperations": database.queue_count(),
     }
 
 
