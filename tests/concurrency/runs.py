@@ -30,6 +30,7 @@ PUBLISHED = {
     "ClassModel._has_good_aliases",
     "ClassModel._reads_whole",
     "Connected._expires",
+    "FacetResults._range_plans",
     "Index._covered",
     "Index._named",
     "IndexNames._lowered",
