@@ -439,13 +439,14 @@ THREAD_STACK_SIZE_BYTES_MIN: Final = (
     8 * MIB
 )  # of new threads, as glibc gives them; the expression engine recurses deeply
 SCRIPT_TIME_MS_MAX: Final = 1_000  # processor time of one call
-SCRIPT_SERVER_TIME_MS_MAX: Final = 50  # CPU time of a call in the server's process; a child repeats a longer call
+SCRIPT_SERVER_TIME_MS_MAX: Final = 10  # CPU time of a call in the server's process; a child repeats a longer call
 SCRIPT_SHORT_SOURCE_SIZE_MAX: Final = 4 * KIB  # characters of a program that may run within the server's process
 SCRIPT_SHORT_INPUT_SIZE_MAX: Final = 64 * KIB  # characters that go into such a call
 # Memory of such a call, kept small so that no string grows long. The program itself takes 0.4 MB.
 SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX: Final = 4 * MIB
 SCRIPT_SHORT_CALLS_MAX: Final = 64  # such calls in a row; more than this run in a child process
-SCRIPT_MANY_SIZE_BYTES: Final = 64 * KIB  # documents of plain calls that go into one call of the engine
+SCRIPT_MANY_SIZE_BYTES: Final = 56 * KIB  # documents of plain calls that go into one call of the engine
+SCRIPT_MANY_LOADS_SIZE_BYTES: Final = 1 * MIB  # what those calls may load in the server's process
 SCRIPT_AHEAD_SIZE_BYTES_MAX: Final = 1 * MIB  # of a batch with which a child begins while the next one is read
 SCRIPT_MANY_PAUSE_BATCHES: Final = 7  # after calls that were not plain, so many batches go call by call
 SCRIPT_LOAD_ROUNDS_MAX: Final = 64  # repeats of one call, each with the documents for which the last one asked

@@ -1,30 +1,29 @@
 """Calls programs with documents: JSON goes in, JSON comes out, and scripts may load documents.
 
-A call cannot reach out of its context. Only when it has run is it known which documents it loads. So a call that asks
-for documents it did not get is repeated with them, until it asks for nothing more. Repeating is safe, since a call
-changes nothing: its last answer says what the script wants to write. A script that loads one document after the
-other would be repeated for each of them. So after a few rounds it runs in a child that fetches them while it runs.
-
-A document goes in as its text. When the text holds a number that JavaScript would change, a slower way keeps the number
-(`run_exact` in prelude.js).
+A call in the server's process fetches each document when the script loads it. For a call in a child process, that
+would cost a round trip for each document. Such a call says which documents it did not get, and is repeated with them
+until it asks for nothing more. So is a call that loads more than the event loop has time for. Repeating is safe, since
+a call changes nothing: its last answer says what the script wants to write. A script that loads one document after the
+other would be repeated for each of them. So after a few rounds its child fetches them after all.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
-from pynori_core.encoding import has_fragile_number
 
 from pynori.errors import JavaScriptError
-from pynori.js.engine import RUN, RUN_EXACT, FetchingRunner, Program, ProgramCall, ProgramRunner
+from pynori.js.engine import RUN, Fetch, FetchingRunner, Program, ProgramCall, ProgramRunner
 from pynori.limits import (
     SCRIPT_LOAD_ROUNDS_MAX,
     SCRIPT_LOADS_MAX,
     SCRIPT_LOADS_SIZE_BYTES_MAX,
     SCRIPT_PART_SIZE_BYTES,
     SCRIPT_REPEATS,
+    SCRIPT_SHORT_INPUT_SIZE_MAX,
 )
 from pynori.runtime.scheduling import gil, jobs
 
@@ -89,15 +88,14 @@ class Input:
     def size_bytes(self) -> int:
         return sum(map(len, self._fields.values())) + self.loaded_bytes
 
-    def call(self) -> ProgramCall:
+    def call(self, fetch: Fetch | None = None) -> ProgramCall:
         """The call with the documents that are loaded so far."""
         fields = dict(self._fields)
         if self.loaded:
             fields["loaded"] = gil.joined_object(self.loaded)
         if self.values:
             fields["values"] = gil.joined_object(self.values)
-        text = gil.joined_object(fields)
-        return ProgramCall(RUN_EXACT if has_fragile_number(text) else RUN, text)
+        return ProgramCall(RUN, gil.joined_object(fields), fetch)
 
 
 def document_input(
@@ -153,7 +151,8 @@ class _Calls:
         part: dict[int, ProgramCall] = {}
         size = 0
         for position in positions:
-            part[position] = call = self._inputs[position].call()
+            input = self._inputs[position]
+            part[position] = call = input.call(partial(self._fetch_while_small, input))
             size += len(call.text)
             if size >= SCRIPT_PART_SIZE_BYTES:
                 self._run_part(part, round)
@@ -202,23 +201,29 @@ class _Calls:
                 self._fetched.clear()
 
     def _run_fetching(self, runner: FetchingRunner, input: Input) -> bytes | JavaScriptError:
-        def fetch(part: str, name: str) -> bytes:
-            found = input.loaded if part == "loaded" else input.values
-            if name in found:  # the call is repeated, because its process was lost
-                return found[name]
-            if part == "loaded":
-                failure = supply(input, [name], self._fetched, self._load)
-            else:
-                failure = supply_values(input, [name], self._value_of)
-            if failure is not None:
-                raise failure
-            return found[name]
+        return runner.run_fetching(self._program, input.call().text, partial(self._fetch, input))
 
-        return runner.run_fetching(self._program, input.call().text, fetch)
+    def _fetch(self, input: Input, part: str, name: str) -> bytes:
+        """Add a document or a compare-exchange value to an input, and return it. Raises JavaScriptError at a limit."""
+        if part == "loaded":
+            failure = supply(input, [name], self._fetched, self._load)
+        else:
+            failure = supply_values(input, [name], self._value_of)
+        if failure is not None:
+            raise failure
+        return input.loaded[name] if part == "loaded" else input.values[name]
+
+    def _fetch_while_small(self, input: Input, part: str, name: str) -> bytes | None:
+        """Fetch for a call that may run on the event loop. One that loads much has to ask, and so goes to a child."""
+        if input.loaded_bytes > SCRIPT_SHORT_INPUT_SIZE_MAX:
+            return None
+        fetched = self._fetch(input, part, name)
+        return fetched if input.loaded_bytes <= SCRIPT_SHORT_INPUT_SIZE_MAX else None
 
 
 def supply(input: Input, asked: Sequence[str], fetched: dict[str, bytes], load: Load) -> JavaScriptError | None:
     """Put the documents that a call asked for into its input; returns an error when that cannot be done."""
+    asked = [id for id in asked if id not in input.loaded]  # an earlier run of the call may have fetched it
     if len(input.loaded) + len(asked) > SCRIPT_LOADS_MAX:
         return JavaScriptError(f"the script loads more than SCRIPT_LOADS_MAX ({SCRIPT_LOADS_MAX}) documents")
     for id in jobs.checked(asked):
@@ -232,6 +237,7 @@ def supply(input: Input, asked: Sequence[str], fetched: dict[str, bytes], load: 
 
 def supply_values(input: Input, asked: Sequence[str], value_of: Load | None) -> JavaScriptError | None:
     """Put the compare-exchange values that a call asked for into its input, like `supply`."""
+    asked = [key for key in asked if key not in input.values]
     if len(input.values) + len(asked) > SCRIPT_LOADS_MAX:
         return JavaScriptError(f"the script reads more than SCRIPT_LOADS_MAX ({SCRIPT_LOADS_MAX}) values")
     if asked and value_of is None:

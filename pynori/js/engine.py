@@ -4,9 +4,10 @@ A Program is what is compiled: a kind of `prelude.js`, the texts of its sources,
 It is kept for the next call of the same program, and one caller at a time uses it. A context whose call hits a limit is
 thrown away. Scripts cannot reach Python; `prelude.js` lists everything that they can reach.
 
-The binding releases the GIL while a script runs, but the thread waits for the script. The engine looks at the time only
-between steps of a script, and a step may take minutes. So a program that is not known to have short steps belongs into
-a process that can be killed: scripts.py decides. The time of a call is the processor time of the whole process.
+The binding (`pynori_core.scripts`) releases the GIL while a script runs, but the thread waits for the script. The
+engine looks at the time only between steps of a script, and a step may take minutes. So a program that is not known to
+have short steps belongs into a process that can be killed: scripts.py decides. The time of a call is the CPU time of
+its thread.
 """
 
 from __future__ import annotations
@@ -16,10 +17,13 @@ import re
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
+from pynori_core.scripts import Interpreter, ScriptStopped, load_library
 
 from pynori.errors import JavaScriptError, JavaScriptParseError
 from pynori.limits import (
@@ -44,6 +48,7 @@ if TYPE_CHECKING:
 PRELUDE = Path(__file__).with_name("prelude.js").read_text("utf-8")
 # What only some programs use is loaded when a program names it.
 LIBRARY = Path(__file__).with_name("library.js").read_text("utf-8")
+GUARD = Path(__file__).with_name("guard.js").read_text("utf-8")
 CRYPTO = Path(__file__).with_name("crypto.js").read_text("utf-8")
 NAMES_CRYPTO = re.compile(r"\bcrypto\b")
 NAMES_LIBRARY = re.compile(
@@ -60,18 +65,18 @@ EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
     "etl.js": (("etl",), re.compile("")),
     "attachment_texts.js": (("map",), re.compile(r"\bloadAttachments?\b")),
 }
-GIVE = "{const given = (%s);for (const name in given) Object.defineProperty(globalThis, name, { value: given[name] });}"
-DEFINE_TIME_MS = 1_000  # to compile the prelude and a program
+DEFINE_TIME_MS = 1_000  # to compile a program, and to run the top level of an index's sources
+GUARDED_DEFINE_TIME_MS = 50  # the same on the event loop
 
 NAMING_KINDS = ("patch", "project")  # their names become parameters; those of other kinds are sources
 
 RUN = "run"
-RUN_EXACT = "run_exact"  # numbers that JavaScript would change keep their text; slower
 RUN_MANY = "run_many"  # plain calls, a line each (many.py)
-RUN_FETCHING = "run_fetching"  # exact, and gets what it loads at once; only the end of its process stops it
+RUN_FETCHING = "run_fetching"  # in a child process, which asks its parent for each document that the script loads
 
-# ("loaded", id) or ("values", key) -> the JSON of a document or of a compare-exchange value, or null
-Fetch = Callable[[str, str], bytes]
+# Takes ("loaded", id) or ("values", key), and returns the JSON of a document or of a compare-exchange value, or null.
+# It may also return None, and the call then asks for the document and is repeated.
+Fetch = Callable[[str, str], bytes | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +116,7 @@ class ScriptLimits:
     time_ms: int = SCRIPT_TIME_MS_MAX
     memory_size_bytes: int = SCRIPT_MEMORY_SIZE_BYTES_MAX
     stack_size_bytes: int = SCRIPT_STACK_SIZE_BYTES_MAX
-    is_guarded: bool = False  # long steps and long repetitions are given up, as `guard` in prelude.js says
+    is_guarded: bool = False  # a call is given up before it takes a long step, as guard.js says
 
     def for_input(self, size: int) -> ScriptLimits:
         """The limits of a call whose documents have this size: each megabyte adds the time, and half of the memory."""
@@ -129,14 +134,15 @@ class ScriptTooSlow(JavaScriptError):
     code = "script_too_slow"
 
 
-class ProgramCall(msgspec.Struct, array_like=True):
-    """One call of a program: the operation, and the text that goes in, which may be UTF-8."""
+class ProgramCall(msgspec.Struct):
+    """One call of a program: the operation, and the text that goes in, which may be UTF-8.
+
+    fetch: gives a call in this process the documents that it loads. A call in a child process asks for them.
+    """
 
     operation: str
     text: str | bytes
-
-    def decoded(self) -> str:
-        return self.text if isinstance(self.text, str) else self.text.decode()
+    fetch: Fetch | None = None
 
     def encoded(self) -> bytes:
         return self.text.encode() if isinstance(self.text, str) else self.text
@@ -170,25 +176,32 @@ class ErrorAnswer(msgspec.Struct):
 
 
 decode_error = msgspec.json.Decoder(ErrorAnswer).decode
-decode_text = msgspec.json.Decoder(str).decode
-ERROR_BEGIN = '{"error":'
-GIVEN_UP = '{"given_up":true}'
+ERROR_BEGIN = b'{"error":'
+GIVEN_UP = b'{"given_up":true}'
+
+
+@cache
+def _load_engine() -> None:
+    """Load the library of quickjs-ng. This waits for the first script, since many processes never run one."""
+    module = find_spec("_quickjs")
+    if module is None or module.origin is None:
+        raise ImportError("scripts need the package quickjs-ng, which is not installed")
+    load_library(module.origin)
 
 
 class ScriptContext:
     """One context with one program."""
 
-    __slots__ = ("_context", "_fetch", "_host", "_limits", "_memory_max", "_texts", "_thrown", "described", "spoilt")
+    __slots__ = ("_interpreter", "_limits", "_memory_max", "_texts", "described", "spoilt")
 
-    def __init__(self, program: Program, limits: ScriptLimits, fetch: Fetch | None = None) -> None:
-        """Compile a program in a new context. `fetch` serves the calls of RUN_FETCHING."""
+    def __init__(self, program: Program, limits: ScriptLimits) -> None:
+        """Compile a program in a new context."""
         from pynori.js.null_safe import NullSafe, null_safe  # like the engine, when the first script runs
 
         program.check()
         self.spoilt = False  # a limit was reached: not to be used again
         self._limits = limits
         self._memory_max = program.memory_size_bytes_max or sys.maxsize
-        self._fetch = fetch
         # Sources as they are compiled, then names, which for an index are sources too.
         sources = [null_safe(source, is_projection=program.kind == "project") for source in program.sources]
         names = [null_safe(name) for name in program.names]
@@ -203,49 +216,40 @@ class ScriptContext:
             self._start(program.kind, plain, len(sources), limits)
 
     def _start(self, kind: str, texts: Sequence[NullSafe], sources: int, limits: ScriptLimits) -> None:
-        import quickjs  # type: ignore[import-untyped]
-
-        self._thrown: type[Exception] = quickjs.JSException
+        _load_engine()
         self._texts = texts
-        self._context = quickjs.Context()
-        self._context.set_max_stack_size(limits.stack_size_bytes)
-        self._context.set_memory_limit(min(limits.memory_size_bytes, self._memory_max))
-        if (fetch := self._fetch) is not None:
-            self._context.add_callable("__fetch", lambda part, name: fetch(part, decode_text(name)).decode())
-        self._host = self._context.eval(PRELUDE)
-        if any(NAMES_LIBRARY.search(one.text) for one in texts):
-            self._host("extend", LIBRARY)
-        if any(NAMES_CRYPTO.search(one.text) for one in texts):
-            self._context.eval(GIVE % f"{{ crypto: {CRYPTO}('{SystemRand().random_bytes(32).hex()}') }}")
-        for file, (kinds, names) in EXTENSIONS.items():
-            if kind in kinds and any(names.search(one.text) for one in texts):
-                self._host("extend", Path(__file__).with_name(file).read_text("utf-8"))
-        self._context.set_time_limit(DEFINE_TIME_MS / 1_000)
+        self._interpreter = Interpreter(limits.stack_size_bytes, min(limits.memory_size_bytes, self._memory_max))
+        try:
+            self._interpreter.start(PRELUDE)
+        except ScriptStopped as error:
+            raise self._limit_error(str(error)) from None
+        for extension in _extensions_for(kind, texts, limits.is_guarded):
+            self.call("extend", extension.encode())
+        define_time_ms = min(DEFINE_TIME_MS, GUARDED_DEFINE_TIME_MS) if limits.is_guarded else DEFINE_TIME_MS
+        self.allow(replace(limits, time_ms=define_time_ms))
         form = {
             "kind": kind,
             "sources": [one.text for one in texts[:sources]],
             "names": [one.text for one in texts[sources:]],
-            "guarded_ms": limits.time_ms if limits.is_guarded else 0,
             "limits": (SCRIPT_WRITES_MAX, SCRIPT_INCLUDES_MAX, SCRIPT_OUTPUT_SIZE_MAX),
         }
         try:
-            answer = self.call("define", msgspec.json.encode(form).decode())
+            answer = self.call("define", msgspec.json.encode(form))
         except JavaScriptError as error:
             raise definition_error(error) from None
         self.described = msgspec.json.decode(answer)["described"]
         self.allow(limits)
 
     def allow(self, limits: ScriptLimits) -> None:
-        """Set time and memory. The binding calls no Python under a time limit, so a context that fetches has none."""
+        """Set the time and memory of the next calls, and of one that is running."""
         self._limits = limits
-        self._context.set_memory_limit(min(limits.memory_size_bytes, self._memory_max))
-        self._context.set_time_limit(limits.time_ms / 1_000 if self._fetch is None else -1)
+        self._interpreter.limit(limits.time_ms, min(limits.memory_size_bytes, self._memory_max))
 
-    def call(self, operation: str, text: str) -> str:
-        """One operation of the prelude. Raises JavaScriptError."""
+    def call(self, operation: str, text: bytes, fetch: Fetch | None = None) -> bytes:
+        """One operation of the prelude. Raises JavaScriptError, and what `fetch` raises."""
         try:
-            answer: str = self._host(operation, text)
-        except self._thrown as error:
+            answer = self._interpreter.call(operation, text, fetch)
+        except ScriptStopped as error:
             self.spoilt = True
             raise self._limit_error(str(error)) from None
         if answer == GIVEN_UP:
@@ -254,7 +258,7 @@ class ScriptContext:
             raise self._failure(answer)
         return answer
 
-    def _failure(self, answer: str) -> JavaScriptError:
+    def _failure(self, answer: bytes) -> JavaScriptError:
         failure = decode_error(answer)
         if failure.error.startswith("InternalError: out of memory"):
             self.spoilt = True
@@ -273,7 +277,7 @@ class ScriptContext:
             if self._limits.is_guarded:
                 return ScriptTooSlow("the script needs too much memory for the event loop")
             size_bytes = self._limits.memory_size_bytes
-            unused_bytes = min(size_bytes, self._memory_max) - self._context.memory()["malloc_size"]
+            unused_bytes = min(size_bytes, self._memory_max) - self._interpreter.used_memory_bytes
             _require_memory(max(unused_bytes, mmap.PAGESIZE))
             if self._memory_max < size_bytes:
                 return JavaScriptError(
@@ -282,6 +286,22 @@ class ScriptContext:
                 )
             return JavaScriptError(f"the script needs more memory than SCRIPT_MEMORY_SIZE_BYTES_MAX ({size_bytes})")
         return JavaScriptError(message.partition("\n")[0])
+
+
+def _extensions_for(kind: str, texts: Sequence[NullSafe], is_guarded: bool) -> list[str]:
+    """Return the sources that the prelude needs for a program, in the order in which they are loaded."""
+    extensions = []
+    if any(NAMES_LIBRARY.search(source.text) for source in texts):
+        extensions.append(LIBRARY)
+    if any(NAMES_CRYPTO.search(source.text) for source in texts):
+        seed = SystemRand().random_bytes(32).hex()
+        extensions.append(f"() => ({{ crypto: {CRYPTO}('{seed}') }})")
+    for file, (kinds, names) in EXTENSIONS.items():
+        if kind in kinds and any(names.search(source.text) for source in texts):
+            extensions.append(Path(__file__).with_name(file).read_text("utf-8"))
+    if is_guarded:
+        extensions.append(GUARD)
+    return extensions
 
 
 def _require_memory(size_bytes: int) -> None:
@@ -323,7 +343,7 @@ class ScriptEngine:
             for call in calls:
                 jobs.check()
                 try:
-                    answers.append(self._call(script, call).encode())
+                    answers.append(self._call(script, call))
                 except JavaScriptError as error:
                     if self.limits.is_guarded and isinstance(error, ScriptTooSlow):
                         return answers + [error] * (len(calls) - len(answers))  # the rest needs a child process
@@ -335,13 +355,13 @@ class ScriptEngine:
                 self._idle.put(program, script)
         return answers
 
-    def _call(self, script: ScriptContext, call: ProgramCall) -> str:
+    def _call(self, script: ScriptContext, call: ProgramCall) -> bytes:
         limits = self.limits.for_input(len(call.text))
         if limits is self.limits:
-            return script.call(call.operation, call.decoded())
+            return script.call(call.operation, call.encoded(), call.fetch)
         script.allow(limits)
         try:
-            return script.call(call.operation, call.decoded())
+            return script.call(call.operation, call.encoded(), call.fetch)
         finally:
             script.allow(self.limits)
 

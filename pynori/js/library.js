@@ -4,6 +4,7 @@
 // The value of this file gives the functions by name. Names of formats and errors are those that RavenDB's clients know.
 (function (prelude) {
 'use strict';
+const { BigInt, Symbol } = globalThis, { create } = Object;   // guard.js hides them from scripts
 const TICKS_PER_MS = 10000;
 const DEGREE_MILES = 69.09, MILE_KM = 1.609344;   // of latitude, as RavenDB counts: the same script gives the same length
 const DIGITS_MAX = 99;
@@ -65,7 +66,7 @@ function scalarToRawString(document, field) {
   const digits = prelude.digitsOf(value);
   if (digits === null || digits === String(value)) return value;
   // It computes and is stored as the number, and has all its digits as a string.
-  return Object.create(Number.prototype, {
+  return create(Number.prototype, {
     toJSON: { value: () => value },
     toString: { value: () => digits },
     valueOf: { value: () => value },

@@ -1,9 +1,10 @@
 """Runs a patch, a projection or an ETL script over many documents, as far as its calls are plain.
 
-A plain call needs its document and the arguments, gives a value, and does nothing else: it loads, writes and throws
-nothing. Such calls do not depend on each other. They run as native steps (simple.py), or else in child processes side
-by side, many in one call of the engine. Nobody can tell when they ran, so children may begin while the caller reads
-on. The caller makes the remaining calls one by one (bridge.py).
+A plain call needs its document and the arguments, gives a value, and does nothing else: it writes and throws nothing.
+Such calls do not depend on each other. They run as native steps (simple.py), or else many in one call of the engine: a
+few in this process, where those of a query may also load documents, and more in child processes side by side. Nobody
+can tell when they ran, so children may begin while the caller reads on. The caller makes the remaining calls one by one
+(bridge.py).
 """
 
 from __future__ import annotations
@@ -14,13 +15,14 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
 
-from pynori_core.encoding import has_fragile_number
-
 from pynori.errors import JavaScriptError
+from pynori.js.bridge import Load
 from pynori.js.engine import RUN_MANY, Program, ProgramCall
 from pynori.js.scripts import Scripts
 from pynori.limits import (
     SCRIPT_AHEAD_SIZE_BYTES_MAX,
+    SCRIPT_FETCH_COST_BYTES,
+    SCRIPT_MANY_LOADS_SIZE_BYTES,
     SCRIPT_MANY_PAUSE_BATCHES,
     SCRIPT_MANY_SIZE_BYTES,
     SCRIPT_PART_SIZE_BYTES,
@@ -35,12 +37,15 @@ Answers = Callable[[], Sequence[bytes | JavaScriptError]]  # waits for the calls
 class PlainCalls:
     """The calls of one program with the same arguments, batch after batch."""
 
-    def __init__(self, scripts: Scripts, program: Program, arguments: bytes) -> None:
+    def __init__(self, scripts: Scripts, program: Program, arguments: bytes, load: Load | None = None) -> None:
+        """load: reads from a snapshot that no call changes. Without it, a call that loads is not plain."""
         from pynori.js.simple import steps_of
 
         self._scripts = scripts
         self._program = program
         self._arguments = arguments
+        self._load = load
+        self._loaded_bytes = 0  # by the calls of the current part
         self._steps = steps_of(program)
         self._is_proven = False  # the last calls in children were all plain
         self._pause = 0  # batches for which the children are not asked, since calls were not plain
@@ -50,6 +55,11 @@ class PlainCalls:
     def is_simple(self) -> bool:
         """Whether the script compiles to native steps. Such a script neither loads nor writes, and has no loops."""
         return self._steps is not None
+
+    @property
+    def has_plain_arguments(self) -> bool:
+        """Whether the arguments fit on one short line. Otherwise no call is made."""
+        return len(self._arguments) <= SCRIPT_SHORT_INPUT_SIZE_MAX and b"\n" not in self._arguments
 
     @property
     def is_proven(self) -> bool:
@@ -77,16 +87,26 @@ class PlainCalls:
             results = _results(list(parts_of(documents)), wait)
             self._is_proven = all(results)
             return results
-        if len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
+        if not self.has_plain_arguments:
             return [b""] * len(documents)
         results = self._run_steps(documents)
         left = [place for place, result in enumerate(results) if not result]
+        for place, result in zip(left, self.run_in_engine([documents[place] for place in left]), strict=True):
+            results[place] = result
+        return results
+
+    def run_in_engine(self, lines: Sequence[bytes]) -> list[bytes]:
+        """As `run`, without native steps.
+
+        A line is a document, or an array of a document and the values of the program's further names.
+        """
         if self._pause:
             self._pause -= 1
-        elif len(left) > SCRIPT_SHORT_CALLS_MAX:
-            for place, result in zip(left, self._run_children([documents[place] for place in left]), strict=True):
-                results[place] = result
-            self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
+            return [b""] * len(lines)
+        if len(lines) <= 1 or not self.has_plain_arguments:
+            return [b""] * len(lines)
+        results = self._run_children(lines) if len(lines) > SCRIPT_SHORT_CALLS_MAX else self._run_few(lines)
+        self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
         return results
 
     def _run_steps(self, documents: Sequence[bytes]) -> list[bytes]:
@@ -102,6 +122,24 @@ class PlainCalls:
             if room_bytes < 0:
                 break
         return results + [b""] * (len(documents) - len(results))
+
+    def _run_few(self, documents: Sequence[bytes]) -> list[bytes]:
+        """Run part after part while all calls are plain, in this process if the program is short."""
+        results: list[bytes] = []
+        for part in parts_of(documents):
+            self._loaded_bytes = 0
+            results += _results([part], partial(self._scripts.run, self._program, [self._call(part)]))
+            if not all(results):
+                break
+        return results + [b""] * (len(documents) - len(results))
+
+    def _fetch(self, part: str, id: str) -> bytes | None:
+        """Return a document that a call loads, or None to make the call not plain. No such call fetches values."""
+        if self._load is None or self._loaded_bytes > SCRIPT_MANY_LOADS_SIZE_BYTES:
+            return None
+        document = self._load(id) or b"null"
+        self._loaded_bytes += len(document) + SCRIPT_FETCH_COST_BYTES
+        return document if len(document) <= SCRIPT_SHORT_INPUT_SIZE_MAX else None
 
     def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
         parts = list(parts_of(documents))
@@ -119,12 +157,7 @@ class PlainCalls:
 
     def _call(self, documents: Sequence[bytes]) -> ProgramCall:
         """The lines that `run_many` in prelude.js takes."""
-        text = b"\n".join([self._arguments, *documents])
-        exact = b""
-        if has_fragile_number(text):
-            always = has_fragile_number(self._arguments)
-            exact = b"".join(b"x" if always or has_fragile_number(each) else b"-" for each in documents)
-        return ProgramCall(RUN_MANY, b"\n".join((exact, text)))
+        return ProgramCall(RUN_MANY, b"\n".join([self._arguments, *documents]), self._fetch)
 
 
 def _results(parts: Sequence[Sequence[bytes]], wait: Answers) -> list[bytes]:

@@ -1,15 +1,16 @@
 // The inside of a context: what scripts may call, and the one function through which Python reaches them.
 //
-// The value of this file is `host(operation, text)`: text in, text out, nothing else crosses. `define` takes the sources
-// of a program and compiles them, `run` and `run_exact` call it once. Of Python only `fetch` is visible in here, and
-// nothing in here is visible to scripts but the functions given at the end, which they cannot replace.
+// The value of this file takes the native functions of the binding (ext/pynori_core/scripts/interpreter.pyx) and returns
+// `host(operation)`, which reads its input through them and returns a string. `define` takes the sources of a program and
+// compiles them, and `run` calls it once. Nothing in here is visible to scripts but the functions given at the end, which
+// they cannot replace.
 //
-// What a script writes or asks for is only noted down. A document that `load` does not find among those that came with
-// the call is asked for; the answer of a call that asked is thrown away, and it is repeated with what it asked for.
-// Only a call that `fetches`, in a child process, gets each document at once.
+// What a script writes is only noted down. A document that `load` does not find among those that came with the call is
+// fetched from Python. If that is not possible, it is asked for: the result of a call that asked is thrown away, and the
+// call is repeated with what it asked for.
 //
-// `run_exact` keeps the digits of numbers that JavaScript would round or spell otherwise: see "numbers" below.
-(function () {
+// A call is *exact* if it has a number that no double holds, such as a 64-bit id: see "numbers" below.
+(function (native) {
 'use strict';
 let WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX;   // `define` brings them
 const QUESTION = '\u0001';   // begins what is loaded and is no document; no id has this character
@@ -17,13 +18,13 @@ const GIVEN_UP = '{"given_up":true}';
 // What the engine throws when it has no memory left even for an error.
 const OUT_OF_MEMORY = 'InternalError: out of memory, or null was thrown';
 const parse = JSON.parse, stringify = JSON.stringify, evaluate = eval, { hasOwn, defineProperty } = Object;
-const fetch = globalThis.__fetch;   // (part of the input, JSON of an id or key) -> JSON
-delete globalThis.__fetch;
+const { Proxy, RegExp, WeakMap, Float64Array, BigInt64Array, Reflect } = globalThis;   // guard.js hides them from scripts
 
 let program = null;   // compiled: call(input) -> text
 let is_map = false;
 let call = null;      // what the running call has noted
 let exact = null;     // of the running call when it is exact
+let given_up = false; // the running call has done something that guard.js does not allow
 
 // ---- numbers
 
@@ -118,8 +119,20 @@ function long_number(text, nearest, fresh) {
   return exact.numbers.get(number.name);
 }
 
+// Reads the current text of the binding, with which a call begins. The call becomes exact if the native reader declines.
+function read_first() {
+  const value = native.parse();
+  if (value !== undefined) return value;
+  exact = exactness();
+  return read_exactly(native.text());
+}
+
+// Reads a further text of the call. It has no number that the call's other texts lack, unless the call is exact.
 function read(text) {
-  if (exact === null) return parse(text);
+  return exact === null ? native.parse(text) ?? parse(text) : read_exactly(text);
+}
+
+function read_exactly(text) {
   const fresh = [], places = [];
   const root = parse('[' + text + ']', function (key, value, { source }) {
     if (typeof value !== 'number') return value;
@@ -144,7 +157,7 @@ function restore(key, value) {
 }
 
 function write(value) {
-  const text = exact === null ? stringify(value) : stringify(value, restore);
+  const text = exact === null ? native.stringify(value) : stringify(value, restore);
   if (text === undefined) return 'null';
   return exact === null ? text : text.replace(exact.pattern, '$1');
 }
@@ -155,48 +168,8 @@ function marking() {
 }
 
 // spellings: by object and key. digits: by double; null: as JavaScript writes it. numbers: by name.
-function exactness(marks = marking()) {
-  return { ...marks, spellings: new Map(), digits: new Map(), numbers: new Map() };
-}
-
-// ---- on the event loop
-
-// A program that runs on the event loop is known to have short steps (short.py says why), as long as lists and texts are
-// short. This makes sure of that, and looks at the clock before a method of arrays calls a function. `ends`: when the call
-// must be over; a call that is too long is given up, whatever the script catches, and repeated in a child process.
-const GUARDED_ITEMS_MAX = 10000;
-const GUARDED_SEARCH_MAX = 4000000;   // characters of the text, times those that are looked for
-const now = Date.now, apply = Reflect.apply;
-let time_ms = Infinity, ends = Infinity, given_up = false;
-
-function go_on(is_short) {
-  if (!given_up && is_short && now() <= ends) return;
-  given_up = true;
-  throw new Error('given up');
-}
-
-function guard() {
-  const replace = (prototype, name, value) => Object.defineProperty(prototype, name, { value });
-  for (const name of Object.getOwnPropertyNames(Array.prototype)) {
-    const native = Array.prototype[name];
-    if (typeof native !== 'function' || name === 'constructor') continue;
-    replace(Array.prototype, name, function () {
-      go_on(!(this?.length > GUARDED_ITEMS_MAX));
-      const repeated = arguments[0], self = arguments[1];
-      if (typeof repeated === 'function')
-        arguments[0] = self === undefined || name === 'reduce' || name === 'reduceRight'
-          ? (a, b, c, d) => { if (now() > ends) go_on(false); return repeated(a, b, c, d); }
-          : (a, b, c) => { if (now() > ends) go_on(false); return apply(repeated, self, [a, b, c]); };
-      return apply(native, this, arguments);
-    });
-  }
-  for (const name of ['indexOf', 'includes']) {
-    const native = String.prototype[name];
-    replace(String.prototype, name, function (part) {
-      go_on(this.length * String(part).length <= GUARDED_SEARCH_MAX);
-      return apply(native, this, arguments);
-    });
-  }
+function exactness() {
+  return { ...marking(), spellings: new Map(), digits: new Map(), numbers: new Map() };
 }
 
 // ---- built-in objects that data can reach
@@ -268,8 +241,11 @@ function keyOf(id) {
 // Whether the call has a document (part: 'loaded') or a compare-exchange value ('values'), or knows that there is none.
 function has(part, name) {
   if (hasOwn(call[part], name)) return true;
-  if (call.fetches) defineProperty(call[part], name, { value: read(fetch(part, stringify(name))) });
-  return call.fetches;
+  if (!call.fetches || !native.fetch(part, stringify(name))) return false;
+  // A document that needs an exact call is asked for, so that the repeated call has all long numbers from the start.
+  const value = exact === null ? native.parse() : read_exactly(native.text());
+  if (value !== undefined) defineProperty(call[part], name, { value });
+  return value !== undefined;
 }
 
 function find(id, collection, tracked) {
@@ -445,6 +421,12 @@ const forExtensions = Object.freeze({
 
   // A map that lasts as long as the call, by which a script reads what it has ordered.
   state: () => call.state ??= new Map(),
+
+  // Make the running call end as given up, whatever the script catches. A child process then repeats it.
+  giveUp() {
+    given_up = true;
+    throw new Error('given up');
+  },
 
   // Add a kind of programs. `make` gets its sources, its names, and the functions of this file that kinds are made of.
   addKind(name, make) {
@@ -734,13 +716,8 @@ function failure(error) {
 }
 
 function define(text) {
-  const { kind, sources, names, guarded_ms, limits } = parse(text);
+  const { kind, sources, names, limits } = parse(text);
   [WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX] = limits;
-  if (guarded_ms > 0) {
-    guard();
-    time_ms = guarded_ms;
-    ends = now() + time_ms;
-  }
   texts = [...sources, ...names];
   is_map = kind === 'map';
   const made = kinds[kind](sources, names);
@@ -748,12 +725,14 @@ function define(text) {
   return stringify({ described: made.describe ?? null });
 }
 
-function run(text, fetches) {
-  const input = read(text);
+// is_always_exact: the call fetches documents with any numbers, and is not repeated for them.
+function run(is_always_exact) {
+  if (is_always_exact) exact = exactness();
+  const input = is_always_exact ? read_exactly(native.text()) : read_first();
   call = {
     id: input.id, ids: new WeakMap(), loaded: input.loaded ?? {}, asked: new Set(), values: input.values ?? {},
     asked_values: new Set(), references: new Map(), writes: [], uses_del: false, written: new Map(), includes: [],
-    output: [], output_characters: 0, new_ids: input.new_ids ?? null, made: [], fetches,
+    output: [], output_characters: 0, new_ids: input.new_ids ?? null, made: [], fetches: is_always_exact || exact === null,
   };
   let answer;
   try {
@@ -770,28 +749,40 @@ function run(text, fetches) {
   if (call.includes.length > 0) parts.push(',"includes":', stringify(call.includes));
   if (call.output.length > 0) parts.push(',"output":', stringify(call.output));
   parts.push('}');
-  return parts.join('');   // one flat string: sums of long strings are ropes, which Python cannot take
+  return parts.join('');
 }
 
-const MANY_GROWTH = 8;   // no further call is made once the results are so many times the documents
+const MANY_SIZE_MAX = 524288;   // characters of results, after which no further call is made
 
-// Lines in: an `x` for each document that is to be exact, the arguments, the documents. Lines out: an empty one, then the
-// results, up to the first call that is not plain (many.py). Such a call throws, or looks for something in `call`.
-function run_many(text) {
-  const [marks, args, ...documents] = text.split('\n'), results = [''];
-  const exactly = marks && marking();
-  let is_plain = true, room = MANY_GROWTH * text.length;
+// The input has the arguments on its first line, and then a line for each call: a document, or an array of a document and
+// the values of the program's further names. The output has an empty line and then the results, up to the first call that
+// is not plain (many.py). Such a call throws, or looks for something that `call` does not have here.
+function run_many() {
+  native.nextLine();
+  const args = native.text(), results = [''];
+  const are_args_exact = native.parse() === undefined;
+  let is_plain = true, room = MANY_SIZE_MAX;
   const refuse = () => { is_plain = false; throw new Error('the call is not plain'); };
-  call = { __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false };
+  call = {
+    __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false, loaded: null, fetches: false,
+    written: new Map(), references: new Map(),
+  };
   try {
-    for (let place = 0; place < documents.length && room > 0; place++) {
-      exact = marks[place] === 'x' ? exactness(exactly) : null;
-      const self = read(documents[place]);
-      const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside: [] });
+    while (room > 0 && native.nextLine()) {
+      exact = are_args_exact ? exactness() : null;
+      const line = are_args_exact ? read_exactly(native.text()) : read_first();
+      const is_alone = !Array.isArray(line);
+      const self = is_alone ? line : line[0];
+      call.loaded = {};
+      call.fetches = exact === null;
+      const answer = program({
+        self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside: is_alone ? [] : line.slice(1),
+      });
       if (!is_plain) break;
-      results[place + 1] = answer.slice(answer.indexOf(':') + 1);
+      results[results.length] = answer.slice(answer.indexOf(':') + 1);
       room -= answer.length;
       call.ids.clear();
+      call.references.clear();
       if (reached !== null) put_back();
     }
   } catch {
@@ -860,14 +851,15 @@ Object.defineProperty(Date.prototype, 'toJSON', {
 for (const name of ['call', 'apply', 'bind', 'toString', 'constructor']) Object.freeze(Function.prototype[name]);
 for (const name of ownKeys(Object)) if (typeof Object[name] === 'function') Object.freeze(Object[name]);
 
-return function host(operation, text) {
-  if (operation === 'extend') return Object.entries(evaluate(text)(forExtensions)).forEach(each => give(...each));
-  exact = operation === 'run_exact' || operation === 'run_fetching' ? exactness() : null;
-  ends = now() + time_ms;
+return function host(operation) {
+  if (operation === 'extend') {
+    Object.entries(evaluate(native.text())(forExtensions)).forEach(each => give(...each));
+    return '';
+  }
   given_up = false;
   try {
-    const answer = operation === 'define' ? define(text)
-      : operation === 'run_many' ? run_many(text) : run(text, operation === 'run_fetching');
+    const answer = operation === 'define' ? define(native.text())
+      : operation === 'run_many' ? run_many() : run(operation === 'run_fetching');
     return given_up ? GIVEN_UP : readable(answer);
   } catch (error) {
     return given_up ? GIVEN_UP : readable(failure(error));
@@ -876,4 +868,4 @@ return function host(operation, text) {
     if (reached !== null) put_back();
   }
 };
-})()
+})

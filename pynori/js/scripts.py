@@ -1,8 +1,8 @@
 """Runs the scripts of a process: those that are known to be short at once, all others in child processes.
 
 A call in the server's process delays everything else, and nothing could stop one that hangs. So only programs run there
-that short.py knows to end soon, with small inputs and little time and memory. A call that needs more after all is
-repeated in a child, and its program goes to a child from then on. A child can be killed, and ends by its time.
+whose steps are short (short.py), with small inputs and little time and memory. A call that needs more after all is
+repeated in a child, and its program goes to a child for some seconds. A child can be killed, and ends by its time.
 """
 
 from __future__ import annotations
@@ -32,9 +32,13 @@ from pynori.limits import (
     SCRIPT_WORKERS_MAX,
 )
 from pynori.runtime.cache import LruCache
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling.jobs import Job
 
 RUNNING_KINDS = ("map", "reduce")  # their sources run when they are compiled; those of other kinds do not
+SLOW_PAUSE_MS = 5_000  # One unusual document must not slow down all later calls of its program.
+
+_now_ms = SystemClock().monotonic_ms
 
 
 class ScriptWouldBlock(Exception):
@@ -47,7 +51,9 @@ class Scripts:
     def __init__(self, server_time_ms: int = SCRIPT_SERVER_TIME_MS_MAX, limits: ScriptLimits | None = None) -> None:
         self.engine = ScriptEngine(ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, is_guarded=True))
         self.workers = ScriptWorkers(limits)
-        self._short: LruCache[Program, bool] = LruCache(SCRIPT_CONTEXTS_MAX)  # what is known of programs
+        self._short: LruCache[Program, bool] = LruCache(SCRIPT_CONTEXTS_MAX)  # what short.py has said of programs
+        # For programs that were too slow in this process, the time until which they go to a child
+        self._slow_until_ms: LruCache[Program, float] = LruCache(SCRIPT_CONTEXTS_MAX)
         self._threads = ThreadPoolExecutor(SCRIPT_THREADS_MAX, "pynori-script")
 
     def define(self, program: Program) -> Any:
@@ -56,7 +62,7 @@ class Scripts:
         It may wait for a child, so it belongs in a thread.
         """
         if program.kind not in RUNNING_KINDS or self._is_short(program):
-            with contextlib.suppress(ScriptTooSlow):  # the time in this process includes that of other threads
+            with contextlib.suppress(ScriptTooSlow):  # a child has more time
                 return self.engine.define(program)
         return self.workers.define(program)
 
@@ -73,10 +79,11 @@ class Scripts:
         try:
             answers = self.engine.run(program, calls)
         except ScriptTooSlow:  # while it was compiled
+            self._slow_until_ms.put(program, _now_ms() + SLOW_PAUSE_MS)
             return self._run_long(program, calls)
         slow = [position for position, answer in enumerate(answers) if isinstance(answer, ScriptTooSlow)]
         if slow:
-            self._short.put(program, False)
+            self._slow_until_ms.put(program, _now_ms() + SLOW_PAUSE_MS)
             again = self._run_long(program, [calls[position] for position in slow])
             for position, answer in zip(slow, again, strict=True):
                 answers[position] = answer
@@ -140,7 +147,7 @@ class Scripts:
         if short is None:
             short = is_short(program)
             self._short.put(program, short)
-        return short
+        return short and _now_ms() >= (self._slow_until_ms.get(program) or 0)
 
     def close(self) -> None:
         """End the children."""

@@ -188,6 +188,7 @@ class ScriptWorker:
                 self._charged_ms = self._charge()
                 if said.wanted is not None and fetch is not None:
                     found = fetch(*said.wanted)
+                    assert found is not None, "a child waits for each document"
                     size += len(found)
                     self._write(framed(found))
                 answers.extend(said.answers)
@@ -510,10 +511,10 @@ class FetchingCalls:
     def run(self, program: Program, call: ProgramCall) -> bytes | JavaScriptError:
         try:
             if program != self._program or self._script.spoilt:
-                self._program, self._script = program, ScriptContext(program, self._limits, self._fetch)
+                self._program, self._script = program, ScriptContext(program, self._limits)
             self._size = len(call.text)
             self._script.allow(self._limits.for_input(self._size))
-            return self._script.call(call.operation, call.decoded()).encode()
+            return self._script.call(call.operation, call.encoded(), self._fetch)
         except JavaScriptError as error:
             return error
 

@@ -19,7 +19,6 @@ from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
-from pynori.limits import SCRIPT_SHORT_INPUT_SIZE_MAX
 from pynori.queries.json_text import encode
 from pynori.rql.ast import Query
 from pynori.runtime.scheduling import jobs
@@ -71,8 +70,7 @@ class QueryScripts:
         """An expression to run over rows. further: the name of a value that comes with each row."""
         program = Program("project", (text, *self._declared), (*self._names, *further), self._realm)
         arguments = encode(self._parameters)
-        plain = PlainCalls(self._process, program, arguments) if len(program.names) == 1 else None
-        return Expression(program, arguments, self, plain)
+        return Expression(program, arguments, self, PlainCalls(self._process, program, arguments, self.load))
 
     def find(self, pattern: str, texts: Sequence[str]) -> Sequence[bool]:
         """Tells of each text whether the regular expression is found in it. Raises JavaScriptError."""
@@ -103,7 +101,7 @@ class QueryScripts:
         """The JSON that the program gives for each row. further: JSON, one for each row. Raises JavaScriptError."""
         inputs = [
             document_input(
-                row.json or b"{}", row.id or None, arguments, [*self._loaded(row), *further[at : at + 1]],
+                row.json or b"{}", row.id or None, arguments, [*self.loaded(row), *further[at : at + 1]],
                 kept=None if further else row.kept,
             )
             for at, row in enumerate(rows)
@@ -113,7 +111,7 @@ class QueryScripts:
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the query contains an invalid script: {error}") from error
 
-    def _loaded(self, row: Row) -> list[bytes | None]:
+    def loaded(self, row: Row) -> list[bytes | None]:
         """The JSON of the documents that `load` names; None: there is none."""
         found = [row.loaded.get(name) for name in self._names[1:]]
         return [None if each is None else encode(each) for each in found]
@@ -132,11 +130,10 @@ class QueryScripts:
 class Expression:
     """One expression, ready to run over rows."""
 
-    __slots__ = ("_arguments", "_plain", "_program", "_scripts")
+    __slots__ = ("_arguments", "_has_further_names", "_plain", "_program", "_scripts")
 
-    def __init__(
-        self, program: Program, arguments: bytes, scripts: QueryScripts, plain: PlainCalls | None = None
-    ) -> None:
+    def __init__(self, program: Program, arguments: bytes, scripts: QueryScripts, plain: PlainCalls) -> None:
+        self._has_further_names = len(program.names) > 1
         self._plain = plain
         self._program = program
         self._arguments = arguments
@@ -144,7 +141,7 @@ class Expression:
 
     def begin(self, rows: Sequence[Row]) -> bool:
         """As in ScriptRunner."""
-        if self._plain is None or not self._plain.is_proven or not rows or any(row.kept for row in rows):
+        if self._has_further_names or not self._plain.is_proven or not rows or any(row.kept for row in rows):
             return False
         return self._plain.begin([row.json or b"{}" for row in rows])
 
@@ -156,9 +153,9 @@ class Expression:
         if not rows:
             return []
         has_kept = any(row.kept for row in rows)
-        if self._plain is None and not (further or has_kept or rows[0].is_group):
+        if self._has_further_names and not (further or has_kept or rows[0].is_group):
             return self._completed(rows, self._with_loaded(rows))
-        if self._plain is None or rows[0].is_group or (has_kept and self._takes_whole_document()):
+        if self._has_further_names or rows[0].is_group or (has_kept and self._takes_whole_document()):
             return self._scripts.run(self._program, self._arguments, rows, further)
         if has_kept:  # the script cannot tell them from the document's own
             words = frozenset(re.findall(r"\w+", " ".join(self._program.sources)))
@@ -166,13 +163,24 @@ class Expression:
         return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
 
     def _with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
+        """The results of plain calls over rows and their loaded documents; b"" where a call of its own is needed."""
+        if not self._plain.has_plain_arguments:
+            return [b""] * len(rows)
+        if self._plain.is_simple:
+            return self._steps_with_loaded(rows)
+        lines = []
+        for row in jobs.checked(rows):
+            values = [value or b"null" for value in self._scripts.loaded(row)]
+            lines.append(b"[%b]" % b",".join([row.json or b"{}", *values]))
+        return self._plain.run_in_engine(lines)
+
+    def _steps_with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
         """The results of a simple script over rows and their loaded documents; b"" where the engine is needed."""
         from pynori.js.simple import BESIDE, steps_of
 
         steps, mark, names = steps_of(self._program), BESIDE.encode(), self._program.names[1:]
+        assert steps is not None
         results = [b""] * len(rows)
-        if steps is None or len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
-            return results
         for place, row in enumerate(() if any(BESIDE in each for each in self._program.sources) else rows):
             jobs.check()
             if row.json and mark not in row.json and all(name in row.loaded for name in names):

@@ -172,13 +172,13 @@ def test_what_was_loaded(engine: ScriptEngine) -> None:
 
 
 def test_numbers_that_are_kept() -> None:
-    """run_exact gives back each number as it came when the script leaves it alone, and great integers everywhere."""
+    """A call gives back each number as it came when the script leaves it alone, and great integers everywhere."""
     text = (
         '{"self":{"a":1.0,"b":1.50,"c":1e5,"d":9007199254740993,"e":-0,"l":[1.0,2.50,3.0],"o":[{"x":7.0},{"x":8.0}],'
         '"touched":1.0,"s":"1.0"},"id":null,"args":{},"beside":[]}'
     )
     program = Program("patch", ("this.touched++; this.o.shift(); this.copy = this.d; this.l.push(4)",))
-    (answer,) = ScriptEngine().run(program, [ProgramCall("run_exact", text)])
+    (answer,) = ScriptEngine().run(program, [ProgramCall("run", text)])
     assert answer == (
         b'{"document":{"a":1.0,"b":1.50,"c":1e5,"d":9007199254740993,"e":-0,"l":[1.0,2.50,3.0,4],"o":[{"x":8.0}],'
         b'"touched":2,"s":"1.0","copy":9007199254740993}}'
@@ -232,7 +232,7 @@ def test_a_key_in_one_document_does_not_reach_the_next(engine: ScriptEngine, pat
     patch(engine, GROUPING, {"paths": [path]})
     assert patch(engine, GROUPING, {"paths": []})["document"]["seen"] == untouched
     documents = [json.dumps({"paths": paths, "@metadata": {"@id": "a/1"}}) for paths in ([path], [])]
-    (lines,) = engine.run(Program("patch", (GROUPING,)), [ProgramCall("run_many", "\n".join(["", "{}", *documents]))])
+    (lines,) = engine.run(Program("patch", (GROUPING,)), [ProgramCall("run_many", "\n".join(["{}", *documents]))])
     assert json.loads(lines.splitlines()[2])["seen"] == untouched
 
 

@@ -117,8 +117,7 @@ def test_load_without_end(runner: ProgramRunner) -> None:
     """A map that loads one document after the other for ever is ended."""
     made = JavaScriptMap(runner, ["map('A', a => { let n = 0; while (load('x/' + n)) n++; return { n } })"])
     (mapped,) = made.map_batch([document("a", "A")], lambda id: b"{}")
-    limit = "SCRIPT_LOADS_MAX" if isinstance(runner, ScriptWorkers) else "SCRIPT_LOAD_ROUNDS_MAX"
-    assert isinstance(mapped, JavaScriptError) and limit in mapped.message
+    assert isinstance(mapped, JavaScriptError) and "SCRIPT_LOADS_MAX" in mapped.message
 
 
 def test_errors_stay_with_their_document(runner: ProgramRunner) -> None:

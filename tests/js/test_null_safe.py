@@ -85,7 +85,7 @@ def test_sound_scripts_stay_sound(seed: int, is_projection: bool) -> None:
     """Where everything is there, a script gives the same with optional accesses as without."""
     document = {"a": {"b": 4}, "s": "x.y", "t": 0, "list": [{"n": {"v": 1}}, {"n": {"v": 2}}]}
     context = quickjs.Context()
-    context.eval(PRELUDE)
+    context.eval(PRELUDE + "({})")  # for its global functions, which need no native ones
     rand = random.Random(seed)
     operators = (" + ", " || ", ", ", " == ", " ?? ", " ? 1 : ")
     pairs = [*itertools.product(PIECES, PIECES)]

@@ -21,7 +21,7 @@ DOCUMENT = json.dumps({"tags": ["a"], "lines": [{"n": n} for n in range(200)], "
 
 @pytest.fixture(scope="module")
 def scripts() -> Iterator[Scripts]:
-    scripts = Scripts()
+    scripts = Scripts(server_time_ms=200)  # which a short script does not reach even under a sanitizer
     yield scripts
     scripts.close()
 
@@ -40,33 +40,75 @@ async def call_here(scripts: Scripts, script: str) -> object:
         "this.sum = Math.round(this.lines.map(l => l.n * 2).reduce((t, n) => t + n, 0) * 100) / 100",
         "this.text = `${this.tags} and ${args.n}`; put('notes/', { at: new Date(0) })",
         "this.lines.forEach(function (line) { line.n++ })",
+        "function sum(lines) { let t = 0; for (const l of lines) t += l.n; return t / 2 } this.sum = sum(this.lines)",
+        "const f = n => n < 2 ? n : f(n - 1) + f(n - 2); let k = 0; while (k < 9) this.tags.push(f(k++) ** 2)",
+        "const m = new Map(); for (const k in this) m.set(k, m.get(k) ?? 1); this.m = Object.fromEntries(m)",
+        "this.a = [...new Set('a,b,a'.split(','))].concat([[1], 2].flat(), [3].flatMap(n => [n, n])).reverse()",
+        "this.a = 'b-a'.replace('-', '+').padStart(5).localeCompare('c') + JSON.stringify(JSON.parse('[1]'), null, 1)",
+        "this.a = [convertToTimeSpanString(1, 2, 3), toStringWithFormat(1.5, 'N2'), '{0}!'.format(1)]",
     ],
 )
 def test_plain_scripts_stay(scripts: Scripts, script: str) -> None:
-    """Plain changes run where they are asked for."""
-    assert asyncio.run(call_here(scripts, script)) is not None
+    """Plain changes run where they are asked for, and give what a child gives."""
+    given = document_input(DOCUMENT, "a", b'{"n":2}')
+    (in_child,) = scripts.call_long(Program("patch", (script,)), [given], load_nothing)
+    assert asyncio.run(call_here(scripts, script)) == in_child
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "(1n << 1000000n).toString()",
+        "this.a = `${1n}`",
+        "/^(a+)+$/.test(this.text)",
+        "w\\u0068ile (true) {}",
+        "if (1) /'/; this.x.hang() ; '",
+        "while (1) /'/; this.x.hang() ; '",
+        "new this.lines.constructor(4e9).reverse()",
+        "({ get length() { return 1 } })",
+        "function* numbers() {}",
+        "try { this.a = 'x'.repeat(1e7) } catch {}",
+    ],
+)
+def test_scripts_that_are_not_known(script: str) -> None:
+    """What may hang, or hides what it does, is not for the event loop."""
+    assert not is_short(Program("patch", (script,)))
+
+
+HUGE = "const huge = []; huge.length = 4e9;"
 
 
 @pytest.mark.parametrize(
     "script",
     [
         "while (true) {}",
-        "'a'.repeat(1e6).indexOf('b')",
-        "(1n << 1000000n).toString()",
-        "/^(a+)+$/.test(this.text)",
-        "const f = n => f(n) + f(n); f(1)",
-        "({ push() { return this.push() } }).push()",
-        "this.push = (0, x => 1)",
-        "this.tags[args.n](1)",
+        "const f = n => n ? f(n - 1) + f(n - 1) : 0; f(99)",
+        "const a = 'a'.repeat(1e6), b = 'a'.repeat(1e6); while (a === b) {}",
+        "'a'.repeat(1e6).indexOf('a'.repeat(5e5) + 'b')",
+        "'a'.repeat(1e6)['spl' + 'it']({ toString: () => 'a'.repeat(5e5) + 'b' })",
+        "'a'.repeat(99).match('^(a+)+b')",
+        "new RegExp('^(a+)+b').test('a'.repeat(99))",
+        "regex('a'.repeat(99), '^(a+)+b')",
+        "BigInt(7) ** BigInt(300000)",
+        "'\\u0323\\u0301'.repeat(3e5).normalize()",
         "this.tags.sort.call({ length: 1e15 })",
-        "w\\u0068ile (true) {}",
-        "if (1) /'/; this.x.hang() ; '",
-        "new this.lines.constructor(4e9).reverse()",
+        "Object.defineProperty(this, 'a', {})",
+        "new Uint8Array(8)",
+        HUGE + "[].concat(huge)",
+        HUGE + "[[huge]].flat(2)",
+        HUGE + "[1].flatMap(() => huge)",
+        HUGE + "JSON.stringify({}, huge)",
+        HUGE + "new Set(huge)",
+        HUGE + "for (const item of huge) {}",
+        HUGE + "this.huge = huge",
+        HUGE + "String.raw({ raw: huge })",
+        "const list = [], items = list.values(); list.length = 4e9; items.drop(3e9).next()",
     ],
 )
-def test_scripts_that_are_not_known(script: str) -> None:
-    """What may hang, or hides what it does, is not for the event loop."""
-    assert not is_short(Program("patch", (script,)))
+def test_scripts_that_would_hold_the_loop_are_given_up(scripts: Scripts, script: str) -> None:
+    """Their syntax is ordinary, so only their run shows that they belong into a child."""
+    assert is_short(Program("patch", (script,)))
+    assert asyncio.run(call_here(scripts, script)) is None
 
 
 @pytest.mark.parametrize(

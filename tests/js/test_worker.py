@@ -112,7 +112,7 @@ def test_a_job_pays_for_the_cpu_time_of_its_scripts(workers: ScriptWorkers) -> N
 
 
 def test_a_program_that_compiles_slowly_in_the_server_goes_to_a_child(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The time in the server's process is that of all threads, so it may pass while this one waits for the CPU."""
+    """A child has more time for the top level of a source than the server's process."""
     monkeypatch.setattr(engine_module, "DEFINE_TIME_MS", 0.001)
     program = Program("map", ("for (let n = 0; n < 100000; n++) {} map('Users', u => u)",))
     with closing(Scripts()) as scripts:
