@@ -445,7 +445,8 @@ SCRIPT_SHORT_INPUT_SIZE_MAX: Final = 64 * KIB  # characters that go into such a 
 # Memory of such a call, kept small so that no string grows long. The program itself takes 0.4 MB.
 SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX: Final = 4 * MIB
 SCRIPT_SHORT_CALLS_MAX: Final = 64  # such calls in a row; more than this run in a child process
-SCRIPT_MANY_SIZE_BYTES: Final = 56 * KIB  # documents of plain calls that go into one call of the engine
+# Documents of plain calls that go into one call of the engine. Their arguments have the rest of a short input.
+SCRIPT_MANY_SIZE_BYTES: Final = 56 * KIB
 SCRIPT_MANY_LOADS_SIZE_BYTES: Final = 1 * MIB  # what those calls may load in the server's process
 SCRIPT_AHEAD_SIZE_BYTES_MAX: Final = 1 * MIB  # of a batch with which a child begins while the next one is read
 SCRIPT_MANY_PAUSE_BATCHES: Final = 7  # after calls that were not plain, so many batches go call by call

@@ -145,6 +145,7 @@ class _Calls:
         self._load = load
         self._value_of = value_of
         self._fetched: dict[str, bytes] = {}
+        self._part_loaded_bytes = 0  # what the calls of the running part have got at once
         self.outcomes: list[Any] = [None] * len(inputs)
 
     def run(self, positions: Iterable[int], round: int) -> None:
@@ -163,6 +164,7 @@ class _Calls:
 
     def _run_part(self, part: dict[int, ProgramCall], round: int) -> None:
         """Run the calls to their ends, and empty the part."""
+        self._part_loaded_bytes = 0
         answers = self._runner.run(self._program, list(part.values()))
         asking = [position for position, answer in zip(part, answers, strict=True) if not self._ends(position, answer)]
         part.clear()
@@ -215,9 +217,10 @@ class _Calls:
 
     def _fetch_while_small(self, input: Input, part: str, name: str) -> bytes | None:
         """Fetch for a call that may run on the event loop. One that loads much has to ask, and so goes to a child."""
-        if input.loaded_bytes > SCRIPT_SHORT_INPUT_SIZE_MAX:
+        if input.loaded_bytes > SCRIPT_SHORT_INPUT_SIZE_MAX or self._part_loaded_bytes > SCRIPT_PART_SIZE_BYTES:
             return None
         fetched = self._fetch(input, part, name)
+        self._part_loaded_bytes += len(fetched)
         return fetched if input.loaded_bytes <= SCRIPT_SHORT_INPUT_SIZE_MAX else None
 
 

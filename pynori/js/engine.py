@@ -178,6 +178,7 @@ class ErrorAnswer(msgspec.Struct):
 decode_error = msgspec.json.Decoder(ErrorAnswer).decode
 ERROR_BEGIN = b'{"error":'
 GIVEN_UP = b'{"given_up":true}'
+STACK_OVERFLOW = "RangeError: Maximum call stack size exceeded"
 
 
 @cache
@@ -263,6 +264,8 @@ class ScriptContext:
         if failure.error.startswith("InternalError: out of memory"):
             self.spoilt = True
             return self._limit_error(failure.error)
+        if self._limits.is_guarded and failure.error.startswith(STACK_OVERFLOW):
+            return ScriptTooSlow("the script needs too much stack for the event loop")
         column = failure.column
         if failure.text >= 0:
             column = self._texts[failure.text].original_column(failure.line, column)

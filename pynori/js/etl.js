@@ -6,7 +6,7 @@
 // `documents` and `texts` it runs for many documents at once (pynori/etl/many.py).
 (function (prelude) {
 'use strict';
-const { keyOf, addKind } = prelude;
+const { keyOf, keepValue, addKind } = prelude;
 const REFERENCE = '\u0001';   // the one key of an object that stands for an attachment, a counter or a time series
 const ATTRIBUTES = ['Id', 'Type', 'Source', 'PartitionKey', 'DataSchema', 'Subject', 'Time'];
 const LOADERS_MAX = 256;   // that are kept for the names in `loadTo(name, ...)`
@@ -141,7 +141,7 @@ addKind('etl', ([script], [flavour, ...functions], { within, prepared, written }
     body.call(document, false);
     let text = '[';
     for (let at = 0; at < loads.length; at += 2)
-      text += (at ? ',' : '') + loads[at] + (loads[at + 1] === undefined ? ']' : ',' + stringify(loads[at + 1]) + ']');
+      text += (at ? ',' : '') + loads[at] + (loads[at + 1] === undefined ? ']' : ',' + stringify(loads[at + 1], keepValue) + ']');
     return text + ']';
   };
   return input => {

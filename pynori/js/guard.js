@@ -10,6 +10,7 @@ const giveUp = Object.freeze(prelude.giveUp);
 const { apply, defineProperty, getPrototypeOf, ownKeys } = Reflect, { isArray } = Array, { RegExp } = globalThis;
 const ITEMS_MAX = 10000;         // An array may have a length of billions without taking memory.
 const COMPARISONS_MAX = 4000000; // of characters, in a search or in the normalization of a string
+const SORTED_STRING_SIZE_MAX = 1000;
 
 // The standard globals that a script may use. Those that the prelude has added cannot be configured, and stay too.
 const GLOBALS = `
@@ -27,6 +28,8 @@ for (const name of ownKeys(Object))
   if (typeof Object[name] === 'function' && !OBJECT_FUNCTIONS.includes(name)) refuse(Object, name);
 refuse(Array, 'fromAsync');
 refuse(String, 'raw');
+for (const name of 'union intersection difference symmetricDifference isSubsetOf isSupersetOf isDisjointFrom'.split(' '))
+  refuse(Set.prototype, name);   // They read any iterator to its end in one step.
 const iteratorPrototype = getPrototypeOf(getPrototypeOf([].values()));   // with `drop`, `toArray` and the like
 for (const name of ownKeys(iteratorPrototype)) if (typeof name === 'string') refuse(iteratorPrototype, name);
 
@@ -54,10 +57,20 @@ function isShortSearch(text, given) {
   return isPrimitive(part) ? text.length * `${part}`.length <= COMPARISONS_MAX : isOurPattern(part);
 }
 
+// The replacement is built for each match, even after the memory has run out. A `$` in it may stand for the whole string.
+function isShortReplacement(text, given) {
+  if (!isShortSearch(text, given)) return false;
+  if (typeof given[1] === 'function') return true;
+  if (!isPrimitive(given[1])) return false;
+  const replacement = `${given[1]}`;
+  const size = replacement.includes('$') ? replacement.length * text.length : replacement.length;
+  return text.length * size <= COMPARISONS_MAX;
+}
+
 const isShortToNormalize = text => typeof text === 'string' && text.length ** 2 <= COMPARISONS_MAX;
 
-for (const name of ['indexOf', 'lastIndexOf', 'includes', 'split', 'replace', 'replaceAll'])
-  limit(String.prototype, name, isShortSearch);
+for (const name of ['indexOf', 'lastIndexOf', 'includes', 'split', 'replace']) limit(String.prototype, name, isShortSearch);
+limit(String.prototype, 'replaceAll', isShortReplacement);
 for (const name of ['match', 'matchAll', 'search']) limit(String.prototype, name, (_, given) => isOurPattern(given[0]));
 limit(String.prototype, 'normalize', isShortToNormalize);
 limit(String.prototype, 'localeCompare', (text, given) => isShortToNormalize(text) && isShortToNormalize(given[0]));
@@ -75,10 +88,21 @@ function itemsLeft(value, depth, budget) {
   return budget;
 }
 
+// Without a function to call, sorting is one step, and every item may be the same long string.
+function isShortSort(array, given) {
+  if (!isShortArray(array)) return false;
+  if (given[0] !== undefined) return true;
+  for (let index = 0; index < array.length; index++)
+    if (typeof array[index] === 'string' && array[index].length > SORTED_STRING_SIZE_MAX) return false;
+  return true;
+}
+
 const FLAT_DEPTH_MAX = 16;
 const isShallow = (value, depth) => !isArray(value) || (depth > 0 && value.every(item => isShallow(item, depth - 1)));
 const CHECKS = {
   __proto__: null,
+  sort: isShortSort,
+  toSorted: isShortSort,
   concat: (array, given) => isShortArray(array) && itemsLeft([...given], 1, ITEMS_MAX) >= 0,
   flat: (array, given) => isArray(array) && isPrimitive(given[0])
     && itemsLeft(array, FLAT_DEPTH_MAX, ITEMS_MAX) >= 0 && isShallow(array, FLAT_DEPTH_MAX),
@@ -96,8 +120,14 @@ const arrayMethods = ownKeys(Array.prototype).filter(name => typeof name === 'st
 for (const name of arrayMethods)
   if (typeof Array.prototype[name] === 'function') limit(Array.prototype, name, CHECKS[name] ?? isShortArray);
 
-// An array in the place of the replacer lists the names to write.
-limit(JSON, 'stringify', (_, given) => !isArray(given[1]));
+// Without a replacer to call, writing is one step, and a small value may contain the same array billions of times.
+const { stringify } = JSON;
+defineProperty(JSON, 'stringify', {
+  value(value, replacer, space) {
+    if (isArray(replacer)) giveUp();   // It lists the names to write.
+    return stringify(value, typeof replacer === 'function' ? replacer : prelude.keepValue, space);
+  },
+});
 
 return {};
 })

@@ -19,6 +19,8 @@ const GIVEN_UP = '{"given_up":true}';
 const OUT_OF_MEMORY = 'InternalError: out of memory, or null was thrown';
 const parse = JSON.parse, stringify = JSON.stringify, evaluate = eval, { hasOwn, defineProperty } = Object;
 const { Proxy, RegExp, WeakMap, Float64Array, BigInt64Array, Reflect } = globalThis;   // guard.js hides them from scripts
+// A replacer for values that a script has made. The engine looks at the clock only while `stringify` calls a function.
+const keepValue = (key, value) => value;
 
 let program = null;   // compiled: call(input) -> text
 let is_map = false;
@@ -394,6 +396,7 @@ const listed = name => document => {
 // What library.js and the files of EXTENSIONS in engine.py make their functions of.
 const forExtensions = Object.freeze({
   keyOf,
+  keepValue,
 
   // The digits of the number that a double stands for, if JavaScript would write others.
   digitsOf: value => exact?.digits.get(value) ?? null,
@@ -407,7 +410,7 @@ const forExtensions = Object.freeze({
 
   // The database's answer; null in a call that is going to be repeated with it. A question is loaded like a document.
   ask(topic, ...values) {
-    const name = QUESTION + readable(stringify([topic, ...values]));
+    const name = QUESTION + readable(stringify([topic, ...values], keepValue));
     if (has('loaded', name)) return call.loaded[name];
     call.asked.add(name);
     return null;
@@ -707,7 +710,7 @@ function failure(error) {
   try {
     message = error instanceof Error ? error.name + ': ' + error.message
       : typeof error === 'string' ? error
-      : error === null ? OUT_OF_MEMORY : 'thrown: ' + stringify(error);
+      : error === null ? OUT_OF_MEMORY : 'thrown: ' + stringify(error, keepValue);
     if (error instanceof Error) at = position(error);
   } catch {
     message = message || 'a value was thrown that cannot be shown';

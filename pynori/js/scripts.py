@@ -1,8 +1,8 @@
 """Runs the scripts of a process: those that are known to be short at once, all others in child processes.
 
 A call in the server's process delays everything else, and nothing could stop one that hangs. So only programs run there
-whose steps are short (short.py), with small inputs and little time and memory. A call that needs more after all is
-repeated in a child, and its program goes to a child for some seconds. A child can be killed, and ends by its time.
+whose steps are short (short.py), with small inputs and little time, memory and stack. A call that needs more after all
+is repeated in a child, and its program goes to a child for some seconds. A child can be killed, and ends by its time.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from pynori.js.engine import Fetch, Program, ProgramCall, ScriptEngine, ScriptLi
 from pynori.js.short import is_short
 from pynori.js.worker import ScriptWorkers
 from pynori.limits import (
+    KIB,
     LOOP_BODY_SIZE_BYTES_MAX,
     SCRIPT_CONTEXTS_MAX,
     SCRIPT_SERVER_TIME_MS_MAX,
@@ -37,6 +38,8 @@ from pynori.runtime.scheduling.jobs import Job
 
 RUNNING_KINDS = ("map", "reduce")  # their sources run when they are compiled; those of other kinds do not
 SLOW_PAUSE_MS = 5_000  # One unusual document must not slow down all later calls of its program.
+# A call in this process uses the stack of its caller, which may be a small thread of a program that embeds Pynori.
+SHORT_STACK_SIZE_BYTES = 192 * KIB
 
 _now_ms = SystemClock().monotonic_ms
 
@@ -49,7 +52,9 @@ class Scripts:
     """The engine of this process and its children: a Runner that chooses between them."""
 
     def __init__(self, server_time_ms: int = SCRIPT_SERVER_TIME_MS_MAX, limits: ScriptLimits | None = None) -> None:
-        self.engine = ScriptEngine(ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, is_guarded=True))
+        self.engine = ScriptEngine(
+            ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, SHORT_STACK_SIZE_BYTES, is_guarded=True)
+        )
         self.workers = ScriptWorkers(limits)
         self._short: LruCache[Program, bool] = LruCache(SCRIPT_CONTEXTS_MAX)  # what short.py has said of programs
         # For programs that were too slow in this process, the time until which they go to a child

@@ -9,6 +9,7 @@ stops it. So a program runs in a child process unless all of this holds:
 - It uses only the ordinary syntax: variables, conditions, loops, functions and literals. It has no regular expression,
   BigInt, class, generator or accessor, and nothing else that this module does not know.
 - It catches no errors, since it would otherwise go on with a wrong result when the small memory has run out.
+- It does not use time series, since a single read of one may take long.
 
 Which built-in functions it calls, and with what, is checked while it runs (guard.js).
 
@@ -24,7 +25,7 @@ from pynori.js.engine import Program
 from pynori.limits import SCRIPT_SHORT_SOURCE_SIZE_MAX
 
 _REFUSED = """
-    constructor prototype toJSON valueOf globalThis __proto__ __defineGetter__ __defineSetter__
+    constructor prototype toJSON valueOf globalThis __proto__ __defineGetter__ __defineSetter__ timeseries
 """
 _REFUSED_KEYWORDS = "try class async await yield import eval with super arguments debugger get set"
 REFUSED: Final = frozenset(_REFUSED.split())
@@ -35,12 +36,12 @@ VALUES_FOLLOW: Final = frozenset(
      "break", "continue"]
 )  # fmt: skip
 HEADS: Final = frozenset(["if", "for", "while", "switch"])  # keywords whose parentheses are followed by a statement
-PUNCTUATION: Final = frozenset("{}()[];,<>+-*/%&|^!~?:=.")
+PUNCTUATION: Final = frozenset([*"{}()[];,<>+-*/%&|^!~?:=.", "..."])
 
 _TOKEN = re.compile(
     r"(?P<space>\s+|//[^\n\r\u2028\u2029]*|/\*.*?\*/)"
     r"|(?P<text>'(?:[^'\\\n\r]|\\[^\r\n])*'|\"(?:[^\"\\\n\r]|\\[^\r\n])*\"|`(?:[^`'\"\\/{}$]|\$\{[\w$.]+\})*`)"
-    r"|(?P<word>[\w$]+)|\*\*|.",
+    r"|(?P<word>\d[\d_]*\.|[\w$]+)|\*\*|\.\.\.|.",  # The dots of `1.` and `...` do not begin the name of a property.
     re.DOTALL,
 )
 _BIG_INTEGER = re.compile(r"(?<![\w$])\d\w*n(?![\w$])")

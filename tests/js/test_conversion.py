@@ -77,6 +77,8 @@ def test_documents_come_out_as_from_an_exact_call(engine, seed):
         "{ a: undefined, b() {}, c: Symbol(), [Symbol()]: 1, d: 1, e: undefined, 2: 1, 1: 2 }",
         "[new Date(0), new Date(NaN), new Map([[1, 2]]), new Number(1), new String('a'), /a/, new Uint8Array(2)]",
         "[{ toJSON: key => key }, { a: { toJSON: key => [key] }, b: { toJSON() {} }, c: { toJSON: 5 } }]",
+        "[{ toJSON: () => new Date(0) }, { toJSON: () => Object.assign(new Map(), { a: 1, toJSON: () => 2 }) }]",
+        "(BigInt.prototype.toJSON = function (key) { return key + this }, { a: 1n, b: 2n ** 80n })",
         "[new (class { x = 1; #y = 2; get z() { return 3 } })(), Object.create({ a: 1 }), Object.create(null)]",
         "{ get a() { delete this.b; this.c = 3; return 1 }, b: 2 }",
         "[new Proxy([1], {}), new Proxy({ a: 1 }, {}), JSON.rawJSON('1.00'), new Error('e')]",
@@ -102,6 +104,16 @@ def test_values_are_written_as_by_the_engine(engine, value):
 def test_what_cannot_be_written_is_an_error_of_the_script(engine, script, message):
     error = run(engine, script, '{"n":1.0}')
     assert isinstance(error, JavaScriptError) and message in error.message
+
+
+def test_a_cycle_in_a_large_document_is_not_reported_as_a_lack_of_memory(engine):
+    error = run(engine, "this.self = this", json.dumps({"text": "x" * 600_000}))
+    assert isinstance(error, JavaScriptError) and "circular" in error.message
+
+
+def test_a_computed_large_number_does_not_cost_a_reloaded_document_its_spellings(engine):
+    script = "put('b', { list: this.list, ticks: 2 ** 60 }); this.copy = load('b')"
+    assert b'"copy":{"list":[2.0],"ticks":1152921504606847000}' in run(engine, script, '{"list":[2.0]}')
 
 
 @pytest.mark.parametrize("text", ['{"a":01}', '{"a":1.}', '{"a":-}', '{"a":1e}', '{"a":tru}', '{"a":[1,]}', '{"a" 1}'])

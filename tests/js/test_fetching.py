@@ -12,7 +12,7 @@ from pynori.errors import JavaScriptError
 from pynori.js.bridge import call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
-from pynori.js.scripts import Scripts
+from pynori.js.scripts import Scripts, ScriptWouldBlock
 
 DOCUMENTS = {
     "a": b'{"next":"b","price":1.50}',
@@ -61,6 +61,16 @@ def test_a_large_document_is_left_to_a_child(scripts):
     assert patch_on_loop(scripts, script) is None
     (outcome,) = call_all(scripts, Program("patch", (script,)), [document_input(b"{}", "x")], DOCUMENTS.get)
     assert json.loads(bytes(outcome.document)) == {"size": limits.SCRIPT_SHORT_INPUT_SIZE_MAX}
+
+
+def test_many_calls_do_not_load_all_their_large_documents_on_the_event_loop(scripts):
+    large = b'{"text":"%b"}' % (b"x" * (limits.SCRIPT_PART_SIZE_BYTES // 4))
+    loaded = []
+    program = Program("patch", ("this.size = load(id(this))?.text.length",))
+    inputs = [document_input(b"{}", f"large/{number}") for number in range(limits.SCRIPT_SHORT_CALLS_MAX)]
+    with pytest.raises(ScriptWouldBlock):
+        on_loop(lambda: call_all(scripts, program, inputs, lambda id: loaded.append(id) or large))
+    assert len(loaded) == 4
 
 
 def test_an_error_of_loading_reaches_the_caller_and_spares_the_next_call(scripts):

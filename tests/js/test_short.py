@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
 
 from pynori.errors import JavaScriptError
-from pynori.js.bridge import document_input, load_nothing
+from pynori.js.bridge import call_all, document_input, load_nothing
 from pynori.js.engine import Program, ScriptLimits
 from pynori.js.scripts import Scripts
 from pynori.js.short import is_short
@@ -44,6 +46,7 @@ async def call_here(scripts: Scripts, script: str) -> object:
         "const f = n => n < 2 ? n : f(n - 1) + f(n - 2); let k = 0; while (k < 9) this.tags.push(f(k++) ** 2)",
         "const m = new Map(); for (const k in this) m.set(k, m.get(k) ?? 1); this.m = Object.fromEntries(m)",
         "this.a = [...new Set('a,b,a'.split(','))].concat([[1], 2].flat(), [3].flatMap(n => [n, n])).reverse()",
+        "this.a = 'a-b-c'.replaceAll('-', '[$&]') + JSON.stringify({ a: 1 }, (key, value) => key ? 2 : value)",
         "this.a = 'b-a'.replace('-', '+').padStart(5).localeCompare('c') + JSON.stringify(JSON.parse('[1]'), null, 1)",
         "this.a = [convertToTimeSpanString(1, 2, 3), toStringWithFormat(1.5, 'N2'), '{0}!'.format(1)]",
     ],
@@ -68,6 +71,9 @@ def test_plain_scripts_stay(scripts: Scripts, script: str) -> None:
         "({ get length() { return 1 } })",
         "function* numbers() {}",
         "try { this.a = 'x'.repeat(1e7) } catch {}",
+        "this.n = 1.\ntry { this.a = 'x'.repeat(1e7) } catch {}",
+        "({ ...async function () { this.a = 'x'.repeat(1e7) }.call(this) })",
+        "this.count = timeseries(this, 'Heat').get().length",
     ],
 )
 def test_scripts_that_are_not_known(script: str) -> None:
@@ -76,6 +82,7 @@ def test_scripts_that_are_not_known(script: str) -> None:
 
 
 HUGE = "const huge = []; huge.length = 4e9;"
+GRAPH = "let graph = []; for (let n = 0; n < 60; n++) graph = [graph, graph];"
 
 
 @pytest.mark.parametrize(
@@ -86,6 +93,7 @@ HUGE = "const huge = []; huge.length = 4e9;"
         "const a = 'a'.repeat(1e6), b = 'a'.repeat(1e6); while (a === b) {}",
         "'a'.repeat(1e6).indexOf('a'.repeat(5e5) + 'b')",
         "'a'.repeat(1e6)['spl' + 'it']({ toString: () => 'a'.repeat(5e5) + 'b' })",
+        "'a'.repeat(1e6).replaceAll('', '$`')",
         "'a'.repeat(99).match('^(a+)+b')",
         "new RegExp('^(a+)+b').test('a'.repeat(99))",
         "regex('a'.repeat(99), '^(a+)+b')",
@@ -94,6 +102,13 @@ HUGE = "const huge = []; huge.length = 4e9;"
         "this.tags.sort.call({ length: 1e15 })",
         "Object.defineProperty(this, 'a', {})",
         "new Uint8Array(8)",
+        "Array(9999).fill('a'.repeat(1e6)).sort()",
+        "const list = [], items = list.values(); list.length = 4e9;"
+        "new Set([undefined]).isSupersetOf({ size: 1, has: isNaN, keys: () => items })",
+        GRAPH + "JSON.stringify(graph)",
+        GRAPH + "throw graph",
+        GRAPH + "this.map = Object.assign(new Map(), { graph })",
+        GRAPH + "for (let n = 0; n < 128; n++) graph = [graph]; this.graph = graph",
         HUGE + "[].concat(huge)",
         HUGE + "[[huge]].flat(2)",
         HUGE + "[1].flatMap(() => huge)",
@@ -129,6 +144,32 @@ def test_short_forms_that_take_long(scripts: Scripts, script: str) -> None:
     with suppress(JavaScriptError):
         asyncio.run(call_here(scripts, script))
     assert clock.monotonic_ms() - began_ms < 5_000  # a moment, on a busy machine
+
+
+def test_deep_recursion_has_the_stack_of_a_child(scripts: Scripts) -> None:
+    """The guarded methods of arrays take more stack than the engine's own."""
+    script = "const depth = n => n ? [n - 1].map(m => depth(m))[0] + 1 : 0; this.n = depth(130)"
+    (outcome,) = call_all(scripts, Program("patch", (script,)), [document_input(b"{}", "a")], load_nothing)
+    assert not isinstance(outcome, JavaScriptError) and bytes(outcome.document) == b'{"n":130}'
+
+
+def test_endless_recursion_does_not_crash_a_thread_with_a_small_stack() -> None:
+    program = """if True:
+        import threading
+        from pynori.js.bridge import call_all, document_input
+        from pynori.js.engine import Program
+        from pynori.js.scripts import Scripts
+
+        scripts = Scripts()
+        patch = Program("patch", ("const f = n => f(n) + 1; f(0)",))
+        threading.stack_size(512 * 1024)
+        thread = threading.Thread(target=lambda: print(call_all(scripts, patch, [document_input(b"{}", "a")], None)))
+        thread.start()
+        thread.join()
+        scripts.close()
+    """
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert "Maximum call stack size exceeded" in done.stdout
 
 
 def test_a_search_that_hangs_ends() -> None:

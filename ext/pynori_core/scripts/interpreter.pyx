@@ -6,7 +6,8 @@ these functions, which scripts cannot reach. They work on the *current text*, wh
 | function | what it does |
 | --- | --- |
 | `text()` | returns the current text as a string |
-| `parse([string])` | returns the value of the string or of the current text, or undefined if the reader declines it |
+| `parse()` | returns the value of the current text, or undefined if the reader declines it |
+| `parse(string)` | the same for a string whose large numbers the script has computed, so that doubles hold them |
 | `stringify(value)` | returns JSON with the remembered spellings of numbers |
 | `nextLine()` | makes the next line of the input current and forgets all spellings; returns false at the end |
 | `fetch(part, name)` | makes current what Python has under this name, given in JSON; returns false if it has nothing |
@@ -22,7 +23,7 @@ cdef double SET_UP_TIME_MS = 60_000
 
 
 class ScriptStopped(Exception):
-    """The prelude could not report a failure itself, because a limit has ended the call. The message is the engine's."""
+    """A limit has ended the call, so that the prelude could not report the failure. The message is the engine's."""
 
 
 cdef struct CallState:
@@ -54,11 +55,11 @@ cdef Value native_parse(Context context, Value this, int count, Value* arguments
     cdef size_t size
     cdef Value value
     if count == 0:
-        return read_json(context, &state.spellings, state.names, state.current, state.current_size)
+        return read_json(context, &state.spellings, state.names, state.current, state.current_size, False)
     text = js.ToCStringLen2(context, &size, arguments[0], False)
     if text == NULL:
         return exception()
-    value = read_json(context, &state.spellings, state.names, text, size)
+    value = read_json(context, &state.spellings, state.names, text, size, True)
     js.FreeCString(context, text)
     return value
 
@@ -295,17 +296,6 @@ cdef Value new_natives(Context context) noexcept nogil:
         return natives
     release(context, natives)
     return exception()
-
-
-cdef bint add_function(Context context, Value holder, const char* name, NativeFunction native) noexcept nogil:
-    cdef Atom atom = new_atom(context, name, strlen(name))
-    cdef Value function = exception() if atom == NO_ATOM else js.NewCFunction2(context, native, name, 0, 0, 0)
-    cdef bint is_added = (
-        function.tag != TAG_EXCEPTION
-        and js.DefinePropertyValue(context, holder, atom, function, ORDINARY_PROPERTY) >= 0
-    )
-    js.FreeAtom(context, atom)
-    return is_added
 
 
 cdef const char* call_entry(Context context, Value entry, const char* operation, size_t* size) noexcept nogil:

@@ -8,8 +8,8 @@ the result.
 """
 
 from libc.stddef cimport size_t
-from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy
+from libc.stdint cimport int32_t, int64_t, uint8_t, uint32_t
+from libc.string cimport memcpy, strlen
 from posix.dlfcn cimport RTLD_NOW, dlerror, dlopen, dlsym
 
 import os
@@ -200,3 +200,15 @@ cdef Atom new_atom(Context context, const char* text, size_t size) noexcept nogi
     atom = js.ValueToAtom(context, name)
     release(context, name)
     return atom
+
+
+cdef bint add_function(Context context, Value holder, const char* name, NativeFunction native) noexcept nogil:
+    """Give an object a native function as a property. Return False after throwing."""
+    cdef Atom atom = new_atom(context, name, strlen(name))
+    cdef Value function = exception() if atom == NO_ATOM else js.NewCFunction2(context, native, name, 0, 0, 0)
+    cdef bint is_added = (
+        function.tag != TAG_EXCEPTION
+        and js.DefinePropertyValue(context, holder, atom, function, ORDINARY_PROPERTY) >= 0
+    )
+    js.FreeAtom(context, atom)
+    return is_added

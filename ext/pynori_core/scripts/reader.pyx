@@ -28,6 +28,7 @@ cdef struct Reader:
     CachedName* names           # NAME_SLOTS names of properties, by a hash of their text
     const char* next
     const char* end
+    bint allows_large_numbers   # from 2^53 on, if they are spelled as JavaScript spells them
 
 cdef struct NumberText:
     const char* start
@@ -49,10 +50,10 @@ cdef inline bint is_read(Value value) noexcept nogil:
 
 
 cdef Value read_json(
-    Context context, Spellings* spellings, CachedName* names, const char* text, size_t size
+    Context context, Spellings* spellings, CachedName* names, const char* text, size_t size, bint allows_large_numbers
 ) noexcept nogil:
     """Return the value of a text, undefined if the reader declines it, or an exception."""
-    cdef Reader reader = Reader(context, spellings, names, text, text + size)
+    cdef Reader reader = Reader(context, spellings, names, text, text + size, allows_large_numbers)
     cdef Value value = read_value(&reader, place_in(undefined(), 0, False), 0)
     peek(&reader)
     if is_read(value) and reader.next != reader.end:
@@ -302,7 +303,7 @@ cdef Value read_number(Reader* reader, Place place) noexcept nogil:
         return value
     nearest = to_double(value)
     if not fabs(nearest) < SAFE_INTEGER_END:
-        return declined()
+        return require_same_spelling(reader.context, &number, value) if reader.allows_large_numbers else declined()
     if number.digit_count > EXACT_DIGITS_MAX or (number.digit_count and fabs(nearest) <= NORMAL_NUMBER_MIN):
         return require_same_spelling(reader.context, &number, value)
     if is_spelled_as_in_javascript(&number) or place.holder.tag != TAG_OBJECT:

@@ -4,6 +4,7 @@ A spelling belongs to a place, which is an object and the name of a property, or
 it if the place still holds the same number. The table keeps each object alive, so that no other gets its address.
 """
 
+from libc.stdint cimport uint64_t
 from libc.string cimport memcmp, memset
 
 cdef enum:

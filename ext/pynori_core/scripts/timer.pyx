@@ -1,8 +1,8 @@
 """Stops a script that has used up its CPU time.
 
-The engine counts calls and jumps, and asks an interrupt handler whether to go on after every 10,000 of them. That is too
-rare for a script on the event loop, because a single step can take a millisecond on a long string. The interval is not
-configurable. So `find_step_counter` locates the counter in the context's memory, and the handler sets it to a small
+The engine counts calls and jumps, and asks an interrupt handler whether to go on after every 10,000 of them. That is
+too rare for a script on the event loop, because a single step can take a millisecond on a long string. The interval is
+not configurable. So `find_step_counter` locates the counter in the context's memory, and the handler sets it to a small
 number each time.
 """
 
@@ -33,7 +33,7 @@ cdef void start_timer(Timer* timer) noexcept nogil:
 
 
 cdef bint is_time_up(Timer* timer) noexcept nogil:
-    """Return whether the call has used its CPU time. Reading that takes a system call, so the wall clock comes first."""
+    """Return whether the call has used its CPU time. Reading that is a system call, so the wall clock comes first."""
     cdef double now_ms = clock_ms(CLOCK_MONOTONIC)
     cdef double left_ms
     if now_ms < timer.next_check_ms:
@@ -65,7 +65,7 @@ cdef Value do_nothing(Context context, Value this, int count, Value* arguments) 
 
 
 cdef bint find_step_counter(Context context, Timer* timer) noexcept nogil:
-    """Find the one integer of a new context that falls by one with each call, and prove that it triggers the handler."""
+    """Find the one integer of a new context that falls by one with each call, and check that it runs the handler."""
     cdef size_t word_count = js.malloc_usable_size(context, context) // sizeof(int32_t)
     cdef int32_t* words = <int32_t*>context
     cdef int32_t* words_before = <int32_t*>malloc(word_count * sizeof(int32_t))

@@ -1,7 +1,7 @@
 """Writes JavaScript values as JSON, as JSON.stringify does, but with the remembered spellings of numbers.
 
 The writer knows primitive values, plain objects, arrays and `toJSON`. It hands everything else to JSON.stringify, and
-also what is nested very deeply. That is how a cycle gets its usual error.
+also what is nested very deeply or contains itself. That is how a cycle gets its usual error.
 
 Its functions return WRITTEN, LEFT_OUT for a value that JSON has no form for, or THROWN.
 """
@@ -38,6 +38,7 @@ cdef struct Writer:
     size_t size
     size_t capacity
     size_t value_count
+    int64_t ancestors[WRITE_DEPTH_MAX]  # by depth, the addresses of the objects and arrays that are being written
 
 
 cdef Value write_json(Writer* writer, Value value) noexcept nogil:
@@ -83,7 +84,7 @@ cdef int write_member(Writer* writer, Value value, Place place, int depth) noexc
     if writer.value_count % VALUES_BETWEEN_CHECKS == 0 and is_time_up(writer.timer):
         throw_interrupted(writer.context)
         return THROWN
-    if value.tag != TAG_OBJECT:
+    if value.tag != TAG_OBJECT and value.tag != TAG_BIG_INT and value.tag != TAG_SHORT_BIG_INT:
         return write_value(writer, value, place, depth)
 
     method = js.GetProperty(writer.context, value, writer.to_json)
@@ -129,7 +130,8 @@ cdef int write_value(Writer* writer, Value value, Place place, int depth) noexce
         return LEFT_OUT
     if value.tag == TAG_EXCEPTION:
         return THROWN
-    if value.tag == TAG_OBJECT and depth < WRITE_DEPTH_MAX:
+    if value.tag == TAG_OBJECT and depth < WRITE_DEPTH_MAX and not is_ancestor(writer, value, depth):
+        writer.ancestors[depth] = value.payload
         if js.IsArray(value):
             return write_array(writer, value, depth + 1)
         if js.GetClassID(value) == writer.plain_class:
@@ -137,8 +139,16 @@ cdef int write_value(Writer* writer, Value value, Place place, int depth) noexce
     return write_by_engine(writer, value)
 
 
+cdef inline bint is_ancestor(const Writer* writer, Value value, int depth) noexcept nogil:
+    cdef int level
+    for level in range(depth):
+        if writer.ancestors[level] == value.payload:
+            return True
+    return False
+
+
 cdef int write_by_engine(Writer* writer, Value value) noexcept nogil:
-    cdef Value text = js.JSONStringify(writer.context, value, undefined(), undefined())
+    cdef Value text = stringify(writer.context, value)
     cdef int outcome
     if text.tag == TAG_EXCEPTION:
         return THROWN
@@ -147,6 +157,46 @@ cdef int write_by_engine(Writer* writer, Value value) noexcept nogil:
     outcome = append_as_string(writer, text)
     release(writer.context, text)
     return outcome
+
+
+cdef Value stringify(Context context, Value value) noexcept nogil:
+    """Call JSON.stringify for a value to which `toJSON` has already been applied.
+
+    The wrapper keeps it from being applied again. The replacer changes nothing, but its calls let the timer run.
+    """
+    cdef Value wrapper = wrap(context, value)
+    cdef Value replacer
+    cdef Value text = exception()
+    if wrapper.tag == TAG_EXCEPTION:
+        return wrapper
+    replacer = js.NewCFunction2(context, keep_value, "", 2, 0, 0)
+    if replacer.tag != TAG_EXCEPTION:
+        text = js.JSONStringify(context, wrapper, replacer, undefined())
+    release(context, replacer)
+    release(context, wrapper)
+    return text
+
+
+cdef Value keep_value(Context context, Value this, int count, Value* arguments) noexcept nogil:
+    return js.DupValue(context, arguments[1])
+
+
+cdef Value wrap(Context context, Value value) noexcept nogil:
+    """Return an object whose `toJSON` returns the value, or an exception."""
+    cdef Value wrapper = js.NewObject(context)
+    if wrapper.tag == TAG_EXCEPTION:
+        return wrapper
+    if (
+        js.DefinePropertyValueUint32(context, wrapper, 0, js.DupValue(context, value), ORDINARY_PROPERTY) >= 0
+        and add_function(context, wrapper, "toJSON", unwrap)
+    ):
+        return wrapper
+    release(context, wrapper)
+    return exception()
+
+
+cdef Value unwrap(Context context, Value this, int count, Value* arguments) noexcept nogil:
+    return js.GetPropertyUint32(context, this, 0)
 
 
 cdef int append_as_string(Writer* writer, Value value) noexcept nogil:
