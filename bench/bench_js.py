@@ -1,6 +1,6 @@
 """Patches, maps, reduces and projections in JavaScript over documents of 1 KB.
 
-The reference parses and writes the same JSON in a bare context, which nothing on top of quickjs-ng can beat.
+The reference parses and writes the same JSON in a bare context of the Python module of quickjs-ng.
 """
 
 import asyncio

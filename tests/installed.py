@@ -19,6 +19,7 @@ CITIES = [{"name": f"City {n}", "country": "AB"[n % 2], "climate": [1, n / 100]}
 ANSWERS = {
     "from Cities group by country select count() as x": [50, 50],
     "from Cities as c where search(name, '42') select { x: c.name.split(' ').reverse().join() }": ["42,City"],
+    "from Cities as c where search(name, '42') select { x: c.name.replace(/ /, '-') }": ["City-42"],  # in a child
     "from Cities where vector.search(climate, $warm, null, 1) select name as x": ["City 99"],
 }
 
