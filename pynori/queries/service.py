@@ -14,7 +14,7 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from pynori_core.plans import result_etag
+from pynori_core.plans import NotNative, result_etag
 
 from pynori.errors import IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
@@ -29,7 +29,8 @@ from pynori.queries.results.by_terms import RawEntries, through_terms
 from pynori.queries.results.execution import Execution, Facts, etag_number
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.names import omits_missing
-from pynori.queries.results.projection import Projector, Sources, projector_of
+from pynori.queries.results.projection import Fields, Projector, Sources, projector_of
+from pynori.queries.results.selection import CutFields
 from pynori.queries.running import RunningQueries, RunningQuery
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.timings import Timings, span, timings_of
@@ -41,6 +42,8 @@ from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
+    from datetime import datetime
+
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
@@ -59,6 +62,7 @@ _options_of = attrgetter(
     *(field.name for field in fields(QueryRequest) if field.name not in _IN_EACH_ETAG + _IN_NO_ETAG)
 )
 INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # includes that follow all results
+CUT_RESULTS_MIN: Final = 100  # the engine cuts the selected fields of a longer page
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
 
 
@@ -113,7 +117,7 @@ class PlannedQuery:
         self.plan = query_plan
         self.request = request
         self.values = values
-        seed = etag_seed(database, index, request, sorters, raft_index_seen, _time_read_by(request.text, values))
+        seed = etag_seed(database, index, request, sorters, raft_index_seen, time_read_by(request.text, values.now))
         self.result_etag = result_etag(
             seed,
             0 if index is None else index.txn_id,
@@ -237,7 +241,7 @@ class PlannedQuery:
         return Execution(
             self.plan,
             matches,
-            projector or projector_of(query, sources),
+            projector or self._select_projector(sources, matches.total),
             facts,
             documents,
             self.values,
@@ -252,6 +256,19 @@ class PlannedQuery:
             unranked_score=unranked_score(query, self._index),
             began_ms=self._began_ms,
         )
+
+    def _select_projector(self, sources: Sources, match_count: int) -> Projector:
+        """Return the projector for `select`. For a long page, it pays to describe plain fields to the engine."""
+        query = self.plan.query
+        projector = projector_of(query, sources)
+        is_long = min(match_count, self.plan.page.take) > CUT_RESULTS_MIN
+        is_lenient = sources.behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT)
+        if not (isinstance(projector, Fields) and is_long and is_lenient) or sources.distinct:
+            return projector
+        try:
+            return CutFields(query, self._index, sources.kept, projector)
+        except NotNative:
+            return projector
 
     def _series_projector(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
         """Let scripts call the declared time series; returns the projector when `select` has some."""
@@ -292,14 +309,19 @@ def etag_seed(
 
 def is_volatile(text: str) -> bool:
     """Return whether a query reads the time, random numbers or compare-exchange values."""
-    return bool(_VARIES_EACH_TIME.search(text) or _VARIES_EACH_DAY.search(text)) or "cmpxchg" in text.lower()
+    return bool(_VARIES_EACH_TIME.search(text) or _VARIES_EACH_DAY.search(text)) or reads_cluster_state(text)
 
 
-def _time_read_by(text: str, values: Values) -> str:
+def reads_cluster_state(text: str) -> bool:
+    """Return whether a query may read compare-exchange values."""
+    return "cmpxchg" in text.lower()
+
+
+def time_read_by(text: str, now: datetime) -> str:
     """Return the time or date that a query's result depends on, or an empty string if it depends on neither."""
     if _VARIES_EACH_TIME.search(text):
-        return values.now.isoformat()
-    return values.now.date().isoformat() if _VARIES_EACH_DAY.search(text) else ""
+        return now.isoformat()
+    return now.date().isoformat() if _VARIES_EACH_DAY.search(text) else ""
 
 
 def parsed(request: QueryRequest) -> Query:
@@ -343,8 +365,7 @@ async def plan_query(
     if query_plan.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):
             index = await open_index(indexes, query_plan, request.wait_ms)
-    reads_cluster_state = "cmpxchg" in request.text.lower()
-    raft_index_seen = raft_index if reads_cluster_state else 0
+    raft_index_seen = raft_index if reads_cluster_state(request.text) else 0
     sorters = indexes.sorters()
     return PlannedQuery(
         database,

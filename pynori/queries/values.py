@@ -21,6 +21,7 @@ from pynori.rql.ast import Call, Expression, Literal, Parameter, Path
 from pynori.rql.functions import Role, refused
 
 Scalar = None | bool | int | float | str
+CompareExchange = Callable[[str], dict[str, Any] | None]  # looks up a compare-exchange value by its key
 _UNITS: Final = ("y|years?", "mo|months?", "d|days?", "h|hours?", "m|min|minutes?", "s|sec|seconds?")
 _OFFSET: Final = re.compile(
     r"\s*+([+-]?)\s*+" + "".join(rf"(?:(\d{{1,10}})\s*+(?:{unit})\s*+)?" for unit in _UNITS), re.IGNORECASE | re.ASCII
@@ -37,7 +38,7 @@ class Values:
 
     parameters: Mapping[str, Any]
     now: datetime
-    compare_exchange: Callable[[str], dict[str, Any] | None] = lambda key: None
+    compare_exchange: CompareExchange = lambda key: None
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False
 

@@ -13,9 +13,10 @@ import json
 import random
 
 import pytest
-from pynori_core.plans import Fallback, NotNative, PreparedResult
+from pynori_core.plans import Fallback, PreparedResult
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
+from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
 from tests.http.test_time_rules import NOON
 
@@ -100,6 +101,20 @@ TEXTS = [
     "from Users as u where u.Age > 2 load u.Friend as f filter u.A != $a select { Age: u.Age } limit $skip, $take",
     "from index 'Counted' filter Count > $b or Age = $a limit $skip, $take",
     "from index 'Fanned' where Word != 'red' order by Word filter A != $a limit $skip, $take",
+    "from Users where fuzzy(A = $a, 0.5) or lucene(Words, 'gren~ -blue') limit $skip, $take",
+    "from Users where search(Words, '*ed') and A != $a order by score(), Age, B select Words include Friend",
+    "from Users where proximity(search(Words, 'red blue'), 1) filter A != $a limit $skip, $take filter_limit 20",
+    "from Users where search(Words, 'r?d') or A = $a select distinct Age limit $skip, $take",
+    "from Users as u where search(u.Words, '*lue') and u.A != $a select { Age: u.Age } limit $skip, $take",
+    "from Users where spatial.disjoint(spatial.point(Age, Age), spatial.circle(300, 2, 2.5)) and A != $a "
+    "order by spatial.distance(spatial.point(Age, Age), spatial.point(1, 0)), B limit $skip, $take",
+    "from index 'Fanned' where search(Text, '*e*') and Word != $a limit $skip, $take",
+    "from index 'Fanned' where fuzzy(Word = 'rad', 0.5) filter A != $a limit $skip, $take",
+    "from index 'Fanned' where moreLikeThis(id() = 'users/3') or Word = $a limit $skip, $take",
+    "from index 'Counted' where intersect(Count > 1, Age != $a) limit $skip, $take",
+    "from Users where search(Words, $a) or Age = 2 include explanations() limit $skip, $take",
+    "from Users where A != $a select Friend[].Town, Home[].Town, A[].B limit $skip, $take",
+    "from Users select suggest(Words, 'gren'), suggest(A, 'adda') as Other limit $take",
 ]
 # Merging this into two responses hides the fields that differ from run to run.
 TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
@@ -111,7 +126,7 @@ def ample_time(monkeypatch):
     """Lift the time limits, so that a slow machine does not change the path that a query takes."""
     for name in ("QUERY_LOOP_MS_MAX", "SLOW_MS", "QUERY_SHORT_MS", "ENTRY_VALID_MS"):
         monkeypatch.setattr(f"pynori.queries.prepared.cache.{name}", 60_000)
-    monkeypatch.setattr("pynori.queries.prepared.results.QUERY_LOOP_MS_MAX", 60_000)
+    monkeypatch.setattr("pynori.queries.prepared.deadline.QUERY_LOOP_MS_MAX", 60_000)
     monkeypatch.setattr("pynori.queries.prepared.cache.BACKOFF_MAX", 0)
     monkeypatch.setattr("pynori.queries.prepared.cache.QUERY_BRIEF_MS_MAX", 0)
     monkeypatch.setattr("pynori.queries.threads.processors", lambda: 2)
@@ -337,11 +352,11 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
         body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
         assert run_prepared(desk, BY_AGE, age=1)
         assert queries.try_run(body.replace(b"1}", b"1,}")) is Fallback.GENERAL_PATH
-        with monkeypatch.context() as patched, pytest.raises(NotNative, match="no single value"):
+        with monkeypatch.context() as patched, pytest.raises(InvalidQuery, match="compared with an array"):
             patched.setattr(type(queries), "declining_errors", ())
-            queries.try_run(body.replace(b"1}", b"[1]}"))
+            queries.try_run(body.replace(b"1}", b"[1, 2]}"))
         assert queries.fallback_count == 0
-        assert queries.try_run(body.replace(b"1}", b"[1]}")) is Fallback.GENERAL_PATH
+        assert queries.try_run(body.replace(b"1}", b"[1, 2]}")) is Fallback.GENERAL_PATH
         metrics = await desk.api.call("GET", "/metrics")
         assert b'pynori_prepared_query_fallbacks_total{database="db"} 1.0' in metrics.body
         assert run_prepared(desk, BY_AGE, age=1)

@@ -118,6 +118,16 @@ def terms_like(
     The most alike come first, and of equal ones those in more entries. Words of more than 128 letters resemble nothing.
     """
 
+# ---- near
+
+def terms_near(
+    snapshot: IndexSnapshot, field: int, word: str, edits_max: int, after: bytes | None, limit: int
+) -> tuple[list[str], bytes | None]:
+    """Return up to `limit` texts of terms, among which are all that are within `edits_max` edits of a word.
+
+    The second result is the `after` for the next call, or None if there are no more terms.
+    """
+
 # ---- wildcards
 
 def matches_of_wildcards(

@@ -115,11 +115,23 @@ Highlighted = tuple[bytes, tuple[bytes, ...], Highlighter]
 Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...], bool]
 
 @final
+class Selection:
+    """The fields of a `select`, for the general path to cut out of one document at a time."""
+
+    def __init__(self, fields: tuple[Selected, ...]) -> None: ...
+    def project(self, json: bytes, stored: bytes) -> bytes | None:
+        """Return the projection of a document without a score, or None if a field needs more than cutting.
+
+        `stored` is the JSON of the fields that the index stores, or empty.
+        """
+
+@final
 class PreparedResult:
     """The response of a prepared query. Its body is empty if the client's cached copy is current."""
 
     body: Final[bytes]
     etag: Final[int]
+    is_volatile: Final[bool]  # it may change although no document does
 
 @final
 class Call:
@@ -136,8 +148,18 @@ def result_etag(seed: int, txn_id: int, text: str, start: int, page_size: int, p
 class PreparedQuery:
     """One shape of a query on one index: where its results come from, and how they are written."""
 
-    def __init__(self, documents: DocumentStore, skip: Slot, take: Slot, score: bytes, size_bytes_max: int) -> None:
-        """`score` is the JSON of the score of results that nothing ranks, or empty if they have none."""
+    def __init__(
+        self, documents: DocumentStore, skip: Slot, take: Slot, score: bytes, size_bytes_max: int, read_bytes_max: int
+    ) -> None:
+        """`score` is the JSON of the score of results that nothing ranks, or empty if they have none.
+
+        A run is declined if its response, or the documents that it reads, exceed their size.
+        """
+    def resolve_by(self, values_for: Callable[[dict[str, Any]], Any], is_volatile: bool) -> None:
+        """Let a function make the `Values` of a request from its parameters, for the other functions here.
+
+        With `is_volatile`, the slots of conditions read the `parameters` of those values, which may have gained some.
+        """
     def read_collection(self, name: str) -> None:
         """Take the results from the documents of a collection."""
     def read_ids(self, ids: tuple[Slot, ...]) -> None:
@@ -145,11 +167,19 @@ class PreparedQuery:
     def read_prefix(self, prefix: Slot) -> None:
         """Take the documents whose ids begin with a prefix."""
     def read_index(
-        self, index: IndexStore, is_reduced: bool, is_once: bool, plan_for: Callable[[IndexSnapshot], Plan]
+        self, index: IndexStore, is_reduced: bool, is_once: bool, plan_for: Callable[[IndexSnapshot], Plan | None]
     ) -> None:
         """Take the results from an index. `plan_for` is called once for each of its commits.
 
         With `is_once`, a document that has several matching entries counts once, by the first of them.
+        """
+    def match_by(
+        self, match: Callable[[IndexSnapshot, DocumentSnapshot, Any, int, int], tuple[Matches | Ordered, int, Any, Any]]
+    ) -> None:
+        """Let a function find the page if there is no plan, or if the plan declines a request's values.
+
+        It gets the snapshots, the values, and how many matches to skip and to take. It returns the entries, the number
+        of all matches, and a column or None each for the scores and the distances of the entries.
         """
     def filter_by(self, filter_for: Callable[[dict[str, Any]], DocumentFilter], limit: Slot) -> None:
         """Leave out the matches that fail the filter for a request's parameters, and test at most `limit` of them."""
@@ -172,12 +202,14 @@ class PreparedQuery:
 
         The engine can if all facets only count terms. `plain_names` then has their names, as JSON.
         """
+    def suggest_by(self, suggest: Callable[[IndexSnapshot, Any], list[bytes]]) -> None:
+        """Let a function make all results from the index and the values. Nothing is matched."""
     def finish_by(
-        self, finish: Callable[[bytes, DocumentSnapshot, dict[str, Any], float], tuple[bytes, int]], always: bool
+        self, finish: Callable[[bytes, DocumentSnapshot, Any, float], tuple[bytes, int]], always: bool
     ) -> None:
         """Let a function make the results and includes: always, or once the engine has declined a result.
 
-        It gets a JSON array of `[id, stored fields, score, distance]`, the documents, the parameters, and the
+        It gets a JSON array of `[id, stored fields, score, distance]`, the documents, the values, and the
         milliseconds so far. It returns the JSON, and the number of rows that it has skipped.
         """
 

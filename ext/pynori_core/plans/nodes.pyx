@@ -101,6 +101,7 @@ cdef struct Finding:
     bint has_run                       # it is served by a run (runs.pyx), which may be yet to make
     RunUse run
     # What it has found.
+    bint is_given                      # Python has found it, so there is nothing left for `page_find` to do
     uint64_t total
     IdList page
     double* scores                     # malloc'd, one for each entry of the page; NULL: nothing ranks them
@@ -115,6 +116,7 @@ cdef void finding_init(Finding* finding, uint64_t skip, uint64_t limit) noexcept
     finding.scored_count = finding.bonus_count = finding.key_count = finding.total = 0
     finding.skip, finding.limit = skip, limit
     finding.is_prepared = finding.has_run = False
+    finding.is_given = False
     finding.run.owner = NULL
 
 

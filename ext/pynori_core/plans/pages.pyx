@@ -36,7 +36,7 @@ cdef int page_find(Finding* finding) noexcept nogil:
     cdef uint64_t skip = finding.skip  # it falls for a time, as matches before the page are struck out
     cdef EntrySet found
     cdef int code = page_prepare(finding)
-    if code != OK:
+    if code != OK or finding.is_given:
         return code
     if finding.search != NULL:
         return best_search(trees, finding.root.field, finding.search, finding.every_word, finding.skip, finding.limit,

@@ -1,11 +1,14 @@
 """A plan as Python holds it. It never changes, so any number of threads may run it."""
 
 cimport cython
+from libc.math cimport isfinite
 from libc.stdint cimport uint64_t
+from libc.stdlib cimport malloc
 
 from pynori_core.base cimport E_BUSY, OK
 from pynori_core.index cimport (
-    SORT_KEYS_MAX, IndexSnapshot, IndexTrees, Matches, View, matches_take, ordered_take, sort_keys_read,
+    SORT_KEYS_MAX, IndexSnapshot, IndexTrees, Matches, View, ids_add, ids_of, matches_take, ordered_take,
+    sort_keys_read,
 )
 
 
@@ -124,4 +127,37 @@ cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict pa
     else:
         finding.root = node_bind(binder, plan.condition)
         finding.root.keeps_order |= finding.bonus_count != 0
+    return 0
+
+
+cdef int page_adopt(Finding* finding, ids, uint64_t total, scores, distances) except -1:
+    """Fill an empty finding with a page that Python has found. Scores and distances are columns, or None."""
+    cdef const uint64_t* entries = NULL
+    cdef size_t count = 0
+    cdef size_t index
+    ids_of(ids, &entries, &count)
+    for index in range(count):
+        ids_add(&finding.page, entries[index])
+    if finding.page.failed:
+        raise MemoryError()
+    finding.total = total
+    finding.is_given = True
+    if distances is not None:
+        column_copy(distances, count, &finding.distances)
+    if scores is not None:
+        column_copy(scores, count, &finding.scores)
+        for index in range(count):
+            if not isfinite(finding.scores[index]):
+                raise NotNative("a score that JSON cannot hold")
+    return 0
+
+
+cdef int column_copy(column, size_t count, double** copy) except -1:
+    """Copy `count` numbers into new memory, which the caller has to free even if this fails."""
+    cdef size_t index
+    copy[0] = <double*>malloc(count * sizeof(double) + 1)
+    if copy[0] == NULL:
+        raise MemoryError()
+    for index in range(count):
+        copy[0][index] = column[index]
     return 0

@@ -7,6 +7,8 @@ one attempt to execute a call. A run has three steps:
 2. `work_execute` finds the matches and writes the results. It touches no Python object.
 3. `run_end` completes the response. It needs the GIL.
 
+If the plan cannot take a query's conditions, its order or its values, Python finds the page in step 1.
+
 Only common cases are handled here. Anything else raises `NotNative`, and the caller then uses the general path
 (`pynori/queries/service.py`), which gives the same response or words the error.
 
@@ -15,7 +17,7 @@ it back in time, but it may hand step 2 to a worker (workers.pyx). In a thread, 
 """
 
 cimport cython
-from libc.stdint cimport INT32_MAX, uint32_t, uint64_t
+from libc.stdint cimport INT32_MAX, UINT64_MAX, uint32_t, uint64_t
 from libc.stdlib cimport free
 
 from pynori_core.base cimport (
@@ -44,12 +46,14 @@ cdef class PreparedResult:
     """The response of a prepared query."""
     cdef readonly bytes body           # JSON; empty if the client's cached copy is current
     cdef readonly uint64_t etag
+    cdef readonly bint is_volatile     # it may change although no document does
 
 
-cdef PreparedResult result_new(bytes body, uint64_t etag):
+cdef PreparedResult result_new(bytes body, uint64_t etag, bint is_volatile):
     cdef PreparedResult result = PreparedResult.__new__(PreparedResult)
     result.body = body
     result.etag = etag
+    result.is_volatile = is_volatile
     return result
 
 
@@ -98,6 +102,9 @@ cdef class PreparedQuery:
     cdef DocumentStore documents
     cdef object skip, take             # slots
     cdef size_t size_bytes_max         # of a response
+    cdef size_t read_bytes_max         # of the documents that are read for one response
+    cdef object values_for             # returns the Values for some parameters
+    cdef bint is_volatile              # the slots take their parameters from those Values, which compute some
     # How results are written.
     cdef Form form
     cdef tuple fields                  # of `select`; None for whole documents
@@ -107,7 +114,7 @@ cdef class PreparedQuery:
     cdef tuple facet_names
     cdef object highlights_for         # returns the highlighted fields for some parameters; None without any
     # Python callables for the results that the engine cannot write itself, or None.
-    cdef object project, aggregate, finish
+    cdef object project, aggregate, suggest, finish
     # Where results come from.
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection
@@ -115,22 +122,31 @@ cdef class PreparedQuery:
     cdef IndexStore index              # None if the query reads documents directly
     cdef bint is_reduced               # the index holds groups, not documents
     cdef bint is_once                  # a document with several matching entries is returned once
-    cdef object plan_for               # returns the Plan for a snapshot of the index
+    cdef object plan_for               # returns the Plan for a snapshot of the index, or None
     cdef Plan plan                     # its last result,
     cdef uint64_t plan_txn_id          # which is valid for this commit of the index
+    cdef object match                  # finds the page in Python where no plan can; or None
+    cdef bint needed_match             # the last run had to call `match`, so the next one probably has to as well
     cdef list spare_snapshots          # of finished runs; the trees that they have opened can be used again
     cdef object filter_for             # returns the DocumentFilter for some parameters; None without a filter
     cdef object filter_limit           # a slot
 
-    def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max):
+    def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max,
+                  size_t read_bytes_max):
         self.documents = documents
         self.skip = skip
         self.take = take
         self.score = score
         self.size_bytes_max = size_bytes_max
+        self.read_bytes_max = read_bytes_max
         self.access = OF_COLLECTION
         self.collection = b""
+        self.plan_txn_id = UINT64_MAX
         self.spare_snapshots = []
+
+    def resolve_by(self, values_for not None, bint is_volatile):
+        self.values_for = values_for
+        self.is_volatile = is_volatile
 
     def read_collection(self, str name not None):
         self.collection = lowered(name)
@@ -149,6 +165,9 @@ cdef class PreparedQuery:
         self.plan_for = plan_for
         self.is_reduced = is_reduced
         self.is_once = is_once
+
+    def match_by(self, match not None):
+        self.match = match
 
     def filter_by(self, filter_for not None, limit):
         self.filter_for = filter_for
@@ -172,6 +191,10 @@ cdef class PreparedQuery:
         self.aggregate = aggregate
         self.facet_names = tuple([<bytes?>name for name in plain_names])
         self.form = AS_FACETS if 0 < len(plain_names) <= PLAIN_FACETS_MAX else AS_MATCHES
+
+    def suggest_by(self, suggest not None):
+        self.suggest = suggest
+        self.form = AS_MATCHES
 
     def finish_by(self, finish not None, bint always):
         self.finish = finish
@@ -198,6 +221,7 @@ cdef struct Work:                      # all that step 2 of a run needs
 cdef class Run:
     """One attempt to execute a call. Whoever creates one must call `run_close`."""
     cdef Call call
+    cdef object values                 # of the call; None until `run_values` is called
     cdef Work work
     cdef IndexSnapshot index
     cdef View view                     # of `index`
@@ -211,12 +235,13 @@ cdef class Run:
     cdef uint64_t began_ns
     cdef bint in_store, in_documents, in_index     # what was entered, and must be left by `run_close`
     cdef bint owns_snapshots
+    cdef bint is_for_worker            # its step 1 has no deadline, and must not match in Python
     cdef object future, owner          # while a worker has the run: the result's future, and the PreparedRequests
 
 
 cdef PreparedResult execute_on_loop(Call call, uint64_t deadline_ns):
     """Do all three steps while holding the GIL."""
-    cdef Run run = run_open_on_loop(call, deadline_ns)
+    cdef Run run = run_open_on_loop(call, deadline_ns, False)
     try:
         if run.work.answer.form == AS_MATCHES:
             run_aggregate(run, True)
@@ -250,13 +275,14 @@ cdef PreparedResult execute_in_thread(Call call, IndexSnapshot index, DocumentSn
         run_close(run)
 
 
-cdef Run run_open_on_loop(Call call, uint64_t deadline_ns):
+cdef Run run_open_on_loop(Call call, uint64_t deadline_ns, bint is_for_worker):
     """Open snapshots for a call and do step 1."""
     cdef PreparedQuery query = call.query
     cdef Form form = query.form        # read once, because a thread may change it
     cdef Run run = Run.__new__(Run)
     run.call = call
     run.owns_snapshots = True
+    run.is_for_worker = is_for_worker
     run.work.source.deadline_ns = deadline_ns
     try:
         store_enter_or_raise(query.documents)
@@ -292,10 +318,10 @@ cdef IndexSnapshot query_open_snapshot(PreparedQuery query):
 
 
 cdef Plan query_plan(PreparedQuery query, IndexSnapshot index):
-    """Return the plan for a snapshot. Python is asked for it once for each commit of the index."""
+    """Return the plan for a snapshot, or None if it has none. Python is asked once for each commit of the index."""
     cdef Plan plan = query.plan
-    if plan is None or query.plan_txn_id != index.txn.memory.id:
-        plan = <Plan?>query.plan_for(index)
+    if query.plan_txn_id != index.txn.memory.id:
+        plan = query.plan_for(index)
         query.plan = plan
         query.plan_txn_id = index.txn.memory.id
     return plan
@@ -308,6 +334,18 @@ cdef uint64_t call_current_etag(Call call) except? 0:
         txn_id = env_last_txn(call.query.index.env.enter())
         call.query.index.env.leave()
     return etag_of(call.etag_seed, txn_id, call.text, call.start, call.page_size, call.parameters_json)
+
+
+cdef object run_values(Run run):
+    """Return the Values of the call. All parts of a run share them, and so see the same time."""
+    if run.values is None:
+        run.values = run.call.query.values_for(run.call.parameters)
+    return run.values
+
+
+cdef dict run_parameters(Run run):
+    """Return the parameters for the slots of the conditions."""
+    return <dict?>run_values(run).parameters if run.call.query.is_volatile else run.call.parameters
 
 
 cdef int run_begin(Run run, Form form) except -1:
@@ -329,6 +367,7 @@ cdef int run_begin(Run run, Form form) except -1:
     answer.is_distinct = query.is_distinct
     answer.score = Text(query.score, len(query.score))
     answer.size_bytes_max = query.size_bytes_max
+    answer.read_bytes_max = query.read_bytes_max
     if form == AS_ROWS:
         run.began_ns = monotonic_ns()
     else:
@@ -401,35 +440,87 @@ cdef int run_bind_highlights(Run run) except -1:
 cdef int run_bind(Run run) except -1:
     """Put the call's parameters into the slots of the plan, or into those of the ids."""
     cdef PreparedQuery query = run.call.query
-    cdef dict parameters = run.call.parameters
     cdef Source* source = &run.work.source
-    cdef bint is_facets = run.work.answer.form == AS_FACETS
-    cdef Plan plan
     source.access = query.access
     source.collection = Text(query.collection, len(query.collection))
     if query.access == OF_INDEX:
-        plan = query_plan(query, run.index)
-        run.index.enter(&run.view)
-        run.in_index = True
-        plan_bind(plan, run.index, &run.view.trees, parameters, &run.work.answer.finding, is_facets)
-        if is_facets and len(plan.facet_fields or ()) != len(query.facet_names):
-            run.work.code = E_INVALID          # the index lacks the field of a facet
-        elif is_facets:
-            for position, field in enumerate(plan.facet_fields):
-                run.index.field_flags(field)   # raises unless the snapshot has this field
-                run.facet_fields[position] = field
-            source.facet_names = <void*>query.facet_names
-            source.facet_fields = run.facet_fields
-        if query.highlights_for is not None and run.work.answer.form == AS_RESULTS:
-            run_bind_highlights(run)
-        if plan.keys and run.work.code == OK:
-            run.work.code = page_prepare(&run.work.answer.finding)
+        run_bind_index(run)
     elif query.access == OF_IDS:
-        run.keys = keys_in(query.ids, parameters)
+        run.keys = keys_in(query.ids, run_parameters(run))
         source.keys = <void*>run.keys
     elif query.access == OF_PREFIX:
-        run.keys = (key_in(query.ids[0], parameters),)
+        run.keys = (key_in(query.ids[0], run_parameters(run)),)
         source.keys = <void*>run.keys
+    return 0
+
+
+cdef int run_bind_index(Run run) except -1:
+    """Bind the plan. If there is none, or it declines the values, let Python find the page."""
+    cdef PreparedQuery query = run.call.query
+    cdef Plan plan = query_plan(query, run.index)
+    run.index.enter(&run.view)
+    run.in_index = True
+    if plan is not None:
+        try:
+            run_bind_plan(run, plan)
+        except NotNative:
+            if query.match is None:
+                raise
+        else:
+            query.needed_match = False
+            return 0
+    if query.match is None:
+        raise NotNative("no plan")
+    query.needed_match = True
+    if run.is_for_worker:
+        raise NotNative("Python has to match")
+    return run_match_in_python(run)
+
+
+cdef int run_bind_plan(Run run, Plan plan) except -1:
+    """Put the call's parameters into the slots of a plan, and find the fields of its facets and highlights."""
+    cdef PreparedQuery query = run.call.query
+    cdef bint is_facets = run.work.answer.form == AS_FACETS
+    plan_bind(plan, run.index, &run.view.trees, run_parameters(run), &run.work.answer.finding, is_facets)
+    if is_facets and len(plan.facet_fields or ()) != len(query.facet_names):
+        run.work.code = E_INVALID          # the index lacks the field of a facet
+    elif is_facets:
+        for position, field in enumerate(plan.facet_fields):
+            run.index.field_flags(field)   # raises unless the snapshot has this field
+            run.facet_fields[position] = field
+        run.work.source.facet_names = <void*>query.facet_names
+        run.work.source.facet_fields = run.facet_fields
+    if query.highlights_for is not None and run.work.answer.form == AS_RESULTS:
+        run_bind_highlights(run)
+    if plan.keys and run.work.code == OK:
+        run.work.code = page_prepare(&run.work.answer.finding)
+    return 0
+
+
+cdef int run_match_in_python(Run run) except -1:
+    """Let Python find the page, which step 2 then only has to filter and write."""
+    cdef Answering* answer = &run.work.answer
+    cdef Finding* finding = &answer.finding
+    cdef uint64_t skip = finding.skip
+    cdef uint64_t limit = finding.limit
+    if answer.is_filtered and not answer.is_once:      # the page cannot be extended later
+        limit = answer.tested_max
+    finding_release(finding)                           # a plan may have been bound in part
+    finding_init(finding, skip, limit)
+    finding.trees = &run.view.trees
+    if run.documents is None:
+        run_replace_bare_snapshot(run)
+    ids, total, scores, distances = run.call.query.match(run.index, run.documents, run_values(run), skip, limit)
+    return page_adopt(finding, ids, total, scores, distances)
+
+
+cdef int run_replace_bare_snapshot(Run run) except -1:
+    """Exchange the run's snapshot of the documents, of which nothing has been read, for one that Python can use."""
+    run.documents = DocumentSnapshot(run.call.query.documents)
+    snapshot_end(&run.work.answer.documents)
+    run.documents.enter()
+    run.in_documents = True
+    snapshot_view(&run.documents.snapshot, &run.work.answer.documents)
     return 0
 
 
@@ -444,11 +535,19 @@ cdef void work_execute(Work* work) noexcept nogil:
 
 
 cdef int run_aggregate(Run run, bint keeps_gil) except -1:
-    """Replace step 2 for facets that Python computes from all matches."""
+    """Replace step 2 for suggestions, and for facets that Python computes from all matches."""
     cdef Call call = run.call
     cdef Answering* answer = &run.work.answer
-    matches = plan_matches(query_plan(call.query, run.index), run.index, call.parameters, None, keeps_gil)
-    cdef list results = call.query.aggregate(run.index, matches, call.parameters)
+    cdef Plan plan
+    cdef list results
+    if call.query.suggest is not None:
+        results = call.query.suggest(run.index, run_values(run))
+    else:
+        plan = query_plan(call.query, run.index)
+        if plan is None:
+            raise NotNative("no plan")
+        matches = plan_matches(plan, run.index, run_parameters(run), None, keeps_gil)
+        results = call.query.aggregate(run.index, matches, call.parameters)
     if answer.skip or answer.take < <uint64_t>len(results):
         raise NotNative("a page of facets")
     answer.finding.total = len(results)
@@ -476,14 +575,14 @@ cdef PreparedResult run_end(Run run):
     elif answer.form == AS_ROWS:
         rows = b"[" + output.data[answer.start:output.size] + b"]"
         matched_ms = (monotonic_ns() - run.began_ns) / 1e6
-        results, dropped_count = call.query.finish(rows, run.documents, call.parameters, matched_ms)
+        results, dropped_count = call.query.finish(rows, run.documents, run_values(run), matched_ms)
         if dropped_count and answer.is_filtered:
             raise NotNative("the filter has to find more results")
         answer.skipped += <uint64_t>dropped_count
         results_replace(answer, results)
     if response_end_write(answer, run.work.source.access, run.limit, run.etag, call.response_fields) != OK:
         raise NotNative("the general path has to answer")
-    return result_new(output.data[:output.size], run.etag)
+    return result_new(output.data[:output.size], run.etag, call.query.is_volatile)
 
 
 cdef int run_decline(Run run, int code) except -1:

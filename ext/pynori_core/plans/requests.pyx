@@ -28,6 +28,8 @@ cdef enum:
     RETRY_TIME_DIVISOR = 5             # a run that has timed out is tried once more, with a fifth of the time
     FADING_CALLS = 4096                # the mean of a slow shape fades over about this many calls that do not run it
     PYTHON_TIME_DIVISOR = 5            # Python's results hold the GIL, so a thread helps only a much slower run
+    MATCHING_TIME_DIVISOR = 2          # Python's matching holds it for a part of its time
+    VECTOR_BODY_SIZE_BYTES_MAX = 49152     # of a search for a vector, whose 1,536 numbers may take 32 KB
     # So many timeouts in a row make a shape slow. It may be waiting for the disk, which takes no CPU time.
     TIMEOUTS_MAX = 3
 
@@ -107,7 +109,7 @@ cdef class PreparedRequests:
     cdef uint64_t brief_run_ended_ns   # when the loop has last finished a run that a worker could have done
     cdef bytes timed_out_body          # of the last request that has timed out, until `call_for_thread` takes it
     cdef DocumentStore documents
-    cdef Py_ssize_t size_bytes_max     # of a request's body
+    cdef Py_ssize_t size_bytes_max     # of a request's body, unless it holds a vector
     cdef object decode, encode, now_ms, indexes
 
     def __init__(self, DocumentStore documents not None, Py_ssize_t size_bytes_max, decode, encode, now_ms, indexes):
@@ -180,7 +182,7 @@ cdef PreparedResult result_if_cached(PreparedRequests requests, Call call, bytes
         return None
     if cached_etag != b'"%d"' % <object>etag:
         return None
-    return result_new(b"", etag)
+    return result_new(b"", etag, call.query.is_volatile)
 
 
 cdef object measure_on_loop(PreparedRequests requests, Call call, bytes body):
@@ -228,7 +230,7 @@ cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Worker
     """Return whether a handover pays. It does for a brief shape, while other requests are waiting for the loop."""
     if workers is None or entry.query is None or not requests.brief_ms < entry.mean_ms <= requests.brief_ms_max:
         return False
-    if entry.query.form in (AS_ROWS, AS_MATCHES):      # most of their time is spent in Python
+    if entry.query.form in (AS_ROWS, AS_MATCHES) or entry.query.needed_match:  # Python takes most of their time
         return False
     cdef bint is_loop_busy = workers.pending or monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
     if not (entry.is_slow or is_loop_busy):
@@ -243,7 +245,7 @@ cdef object give_to_workers(PreparedRequests requests, Call call, Workers worker
         return None
     future = workers.create_future()
     try:
-        run = run_open_on_loop(call, UINT64_MAX)       # the worker sets the deadline when it starts
+        run = run_open_on_loop(call, UINT64_MAX, True)     # the worker sets the deadline when it starts
     except requests.declining_errors:
         requests.back_off(call.entry)
         return None
@@ -284,6 +286,8 @@ cdef void record_time(PreparedRequests requests, CacheEntry entry, double taken_
     cdef double bound_ms = requests.slow_ms / 2 if entry.is_slow else requests.slow_ms
     if entry.query is not None and entry.query.form == AS_ROWS:
         taken_ms /= PYTHON_TIME_DIVISOR
+    elif entry.query is not None and entry.query.needed_match:
+        taken_ms /= MATCHING_TIME_DIVISOR
     entry.mean_ms += (taken_ms - entry.mean_ms) / MEAN_RUNS
     entry.is_slow = entry.mean_ms > bound_ms
 
@@ -297,10 +301,15 @@ cdef uint64_t commit_count(DocumentStore documents) noexcept:
     return commits
 
 
+cdef bint may_hold_vector(bytes body) except -1:
+    """Return whether a body may be long only because it has the numbers of a vector to search for."""
+    return len(body) <= VECTOR_BODY_SIZE_BYTES_MAX and b"vector.search" in body
+
+
 cdef Call call_from_body(PreparedRequests requests, bytes body, bint metadata_only):
     """Decode a request and look up its shape. Return None if it is too large or malformed, or if the shape is new."""
     cdef Call call = Call.__new__(Call)
-    if len(body) > requests.size_bytes_max:
+    if len(body) > requests.size_bytes_max and not may_hold_vector(body):
         return None
     try:
         decoded = requests.decode(body)
@@ -311,6 +320,8 @@ cdef Call call_from_body(PreparedRequests requests, bytes body, bint metadata_on
         call.page_size = INT32_MAX if page_size is None else min(<uint64_t>page_size, <uint64_t>INT32_MAX)
         call.parameters_json = requests.encode(call.parameters)
     except requests.decoding_errors:
+        return None
+    if len(call.text) > requests.size_bytes_max:
         return None
     call.decoded_body = decoded
     call.metadata_only = metadata_only

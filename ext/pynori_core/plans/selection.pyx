@@ -3,11 +3,12 @@
 The text is the engine's own or that of an encoder: without blanks, and without escapes in plain names.
 """
 
+cimport cython
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
 from libc.string cimport memchr, memcmp, strlen
 
-from pynori_core.base cimport E_INVALID, OK, Output, output_append, output_byte
+from pynori_core.base cimport E_INVALID, OK, Output, output_append, output_byte, output_init, output_release
 from pynori_core.documents cimport Text
 from pynori_core.encoding cimport BlittableValue, blittable_get, blittable_root, json_write
 
@@ -21,6 +22,7 @@ cdef extern from "<string.h>":
     void* memmem(const void* text, size_t size, const void* wanted, size_t wanted_size) noexcept nogil
 
 cdef Text METADATA_NAME = Text(<const uint8_t*>b'"@metadata":', 12)
+cdef Text EACH_ITEM = Text(<const uint8_t*>b'"[]":', 5)    # as the second name of a path, it enters an array
 
 
 cdef inline Text text_at(const void* texts, size_t index) noexcept nogil:
@@ -165,7 +167,11 @@ cdef int selection_write(const void* fields, Text json, Text stored, bint is_bar
         value.size = 0
         for place in range(1, tuple_size(names)):
             value = value if value.size else member_of(stored, text_at(names, place))
-        if value.size == 0 and not path_follow(json, path, &value):
+        if value.size == 0 and enters_array(path):
+            if not array_field_write(json, tuple_item(fields, index), output):
+                return E_INVALID
+            continue
+        if value.size == 0 and not path_follow(json, path, 0, &value):
             return E_INVALID
         value = value if value.size else text_at(tuple_item(tuple_item(fields, index), 2), 0)
         if value.size:
@@ -180,15 +186,88 @@ cdef int selection_write(const void* fields, Text json, Text stored, bint is_bar
     return OK
 
 
-cdef bint path_follow(Text json, const void* path, Text* value) noexcept nogil:
-    """False: a group spells the field otherwise, the path leads through an array, or a name may have a dot."""
+cdef bint path_follow(Text json, const void* path, size_t start, Text* value) noexcept nogil:
+    """Follow a path from its name at `start` on.
+
+    False: a group spells the field otherwise, the path leads through an array, or a name may have a dot.
+    """
+    cdef size_t name_count = tuple_size(path) - start
     cdef size_t place
     value[0] = json
-    for place in range(tuple_size(path)):
+    for place in range(start, tuple_size(path)):
         if value.size and value.data[0] == c'[':
             return False
         value[0] = member_of(value[0], text_at(path, place))
-    return tuple_size(path) == 1 or (tuple_size(path) > 1 and (value.size or not has_dotted_name(json, path)))
+    return name_count == 1 or (name_count > 1 and (value.size or not has_dotted_name(json, path)))
+
+
+cdef inline bint enters_array(const void* path) noexcept nogil:
+    """Return whether a path has the form `Lines[].Product`."""
+    if tuple_size(path) < 3 or text_at(path, 1).size != EACH_ITEM.size:
+        return False
+    return memcmp(text_at(path, 1).data, EACH_ITEM.data, EACH_ITEM.size) == 0
+
+
+cdef bint array_field_write(Text json, const void* field, Output* output) noexcept nogil:
+    """Write a field whose path enters an array, and a comma. Return False if it needs more than cutting."""
+    cdef const void* path = tuple_item(field, 1)
+    cdef Text array = member_of(json, text_at(path, 0))
+    cdef Text missing = text_at(tuple_item(field, 2), 0)
+    cdef bint is_array = array.size and array.data[0] == c'['
+    if has_bracketed_name(json, text_at(path, 0)) or (array.size and array.data[0] == c'{'):
+        return False
+    if not is_array and missing.size == 0:
+        return True
+    append_text(output, text_at(tuple_item(field, 0), 0))
+    if not is_array:
+        append_text(output, missing)
+    elif not item_values_write(array, path, output):
+        return False
+    output_byte(output, c',')
+    return True
+
+
+cdef bint has_bracketed_name(Text json, Text name) noexcept nogil:
+    """Return whether a string of the JSON begins with a name and `[`. Such a property would take precedence."""
+    cdef const uint8_t* end = json.data + json.size
+    cdef const uint8_t* here = json.data
+    while True:
+        here = <const uint8_t*>memmem(here, end - here, name.data, name.size - 2)
+        if here == NULL:
+            return False
+        here += name.size - 2
+        if here < end and here[0] == c'[':
+            return True
+
+
+cdef bint item_values_write(Text array, const void* path, Output* output) noexcept nogil:
+    """Write an array of what each item has at the rest of the path, with null for nothing and with arrays flattened.
+
+    Return False if an item is not an object, or if `path_follow` does.
+    """
+    cdef const uint8_t* here = array.data + 1
+    cdef const uint8_t* end = array.data + array.size - 1
+    cdef const uint8_t* item_end
+    cdef bint is_first = True
+    cdef Text value
+    output_byte(output, c'[')
+    while here < end:
+        item_end = member_end(here, end)
+        if here[0] != c'{' or not path_follow(Text(here, item_end - here), path, 2, &value):
+            return False
+        here = item_end + 1
+        if value.size == 0:
+            value = Text(<const uint8_t*>b"null", 4)
+        elif value.data[0] == c'[':
+            value = Text(value.data + 1, value.size - 2)
+        if value.size == 0:
+            continue
+        if not is_first:
+            output_byte(output, c',')
+        append_text(output, value)
+        is_first = False
+    output_byte(output, c']')
+    return True
 
 
 cdef void group_write(Text json, Output* output) noexcept nogil:
@@ -200,3 +279,24 @@ cdef void group_write(Text json, Output* output) noexcept nogil:
         append(output, b',"@metadata":{}}')
     else:
         append(output, b'{"@metadata":{}}')
+
+
+@cython.final
+cdef class Selection:
+    """The fields of a `select`, for the general path to cut out of one document at a time."""
+    cdef tuple fields
+
+    def __cinit__(self, tuple fields not None):
+        self.fields = selection_checked(fields)
+
+    def project(self, bytes json not None, bytes stored not None):
+        cdef Output output
+        output_init(&output, 0)
+        try:
+            if selection_write(<void*>self.fields, Text(json, len(json)), Text(stored, len(stored)), False, &output):
+                return None
+            if output.failure != OK:
+                raise MemoryError()
+            return output.data[:output.size]
+        finally:
+            output_release(&output)

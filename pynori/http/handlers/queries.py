@@ -1,6 +1,6 @@
 """The HTTP routes of queries: run one, stream its results, delete or patch what it finds, list and cancel running ones.
 
-A `POST` first tries the prepared query of its shape (`queries/prepared/`). All other requests take the general path
+A query first tries the prepared query of its shape (`queries/prepared/`), and otherwise takes the general path
 (`queries/service.py`). A short response is sent at once, a long one as a stream, and an unchanged one as status 304.
 The routes that stream do the same, except that they never respond with 304.
 """
@@ -48,7 +48,7 @@ from pynori.queries import by_query
 from pynori.queries.json_text import fields_of
 from pynori.queries.plan.planner import explanation
 from pynori.queries.prepared import streams
-from pynori.queries.prepared.cache import PreparedQueries
+from pynori.queries.prepared.cache import ClusterValues, PreparedQueries
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
@@ -74,28 +74,41 @@ def post(request: Request) -> Reply:
     metadata_only = is_metadata_only(request.query_text)
     if metadata_only is None:  # the URL has an option that prepared queries do not know
         return run_on_general_path(request, query_in_body(request))
-    opened = request.open_database()
     wants_names = "addtimeseriesnames=true" in request.query_text.lower().split("&")
+    return run_query(request, request.body, metadata_only, wants_names)
+
+
+def get(request: Request) -> Reply:
+    """Run the query in the URL."""
+    if request.text("debug"):
+        return run_on_general_path(request, query_in_url(request))
+    return run_query(request, body_for_url(request), request.flag("metadataonly"), request.flag("addtimeseriesnames"))
+
+
+def run_query(request: Request, body: bytes, metadata_only: bool, wants_names: bool) -> Reply:
+    """Run the query in `body`. With `wants_names`, the response names the fields that hold time series."""
+    opened = request.open_database()
     queries = opened.prepared_queries_with_names if wants_names else opened.prepared_queries
     cached_etag = request.fields.get(b"if-none-match")
-    return try_prepared(request, opened.database, queries, prepared_response, metadata_only, cached_etag)
+    return try_prepared(request, body, opened.database, queries, prepared_response, metadata_only, cached_etag)
 
 
 def try_prepared(
     request: Request,
+    body: bytes,
     database: Database,
     queries: PreparedQueries,
     respond: Respond,
     metadata_only: bool,
     cached_etag: bytes | None = None,
 ) -> Reply:
-    """Run the query in the request body as a prepared query if there is one, and otherwise on the general path."""
+    """Run the query in `body` as a prepared query if there is one, and otherwise on the general path."""
     threads = request.listener.server.query_threads
     if queries.turns is None:
-        queries.turns = threads.shares.turns
+        connect_to_server(request, queries)
     is_cold = database.cold_reads.are_likely  # a read may wait for the disk, which the event loop must not
     if not is_cold:
-        outcome = queries.try_run(request.body, metadata_only, threads.workers, cached_etag)
+        outcome = queries.try_run(body, metadata_only, threads.workers, cached_etag)
         if type(outcome) is PreparedResult:
             return respond(request, outcome)
         if isinstance(outcome, asyncio.Future):
@@ -103,15 +116,23 @@ def try_prepared(
             return Deferred(outcome, partial(respond, request), retry)
         if outcome is Fallback.GENERAL_PATH:
             return fall_back(request, queries)
-    call = queries.call_for_thread(request.body, metadata_only, is_cold)
+    call = queries.call_for_thread(body, metadata_only, is_cold)
     if call is None:
         return fall_back(request, queries)
-    return run_prepared_in_thread(request, queries, respond, call, metadata_only)
+    return run_prepared_in_thread(request, body, queries, respond, call, metadata_only)
+
+
+def connect_to_server(request: Request, queries: PreparedQueries) -> None:
+    """Give the prepared queries of a database the server's scheduler and its compare-exchange values."""
+    state = request.server.state
+    queries.turns = request.server.query_threads.shares.turns
+    find = compare_exchange.finder(state, request.database_name)
+    queries.cluster_values = ClusterValues(find, lambda: state.raft_index)
 
 
 def fall_back(request: Request, queries: PreparedQueries) -> Coroutine[Any, Any, Answer]:
     """Use the general path for a request that these prepared queries do not serve."""
-    query = query_in_body(request)
+    query = query_in_url(request) if request.method == "GET" else query_in_body(request)
     return stream(request, query) if queries.streams else run_on_general_path(request, query)
 
 
@@ -120,12 +141,12 @@ def query_in_body(request: Request) -> QueryRequest:
 
 
 async def run_prepared_in_thread(
-    request: Request, queries: PreparedQueries, respond: Respond, call: Call, metadata_only: bool
+    request: Request, body: bytes, queries: PreparedQueries, respond: Respond, call: Call, metadata_only: bool
 ) -> Answer:
     """Run a prepared query that is too slow for the event loop. If it is declined, use the general path."""
     running_queries = request.open_database().running_queries
     result = await queries.run_in_pool(
-        request.server.query_threads, running_queries, call, request.body, metadata_only, trace_id_of(request)
+        request.server.query_threads, running_queries, call, body, metadata_only, trace_id_of(request)
     )
     if result is None:
         return await fall_back(request, queries)
@@ -140,12 +161,10 @@ async def retry_declined_query(request: Request, queries: PreparedQueries, error
 
 
 def prepared_response(request: Request, result: PreparedResult) -> Response:
-    return tagged_response(request, result.body, str(result.etag))
-
-
-async def get(request: Request) -> Answer:
-    """Run the query in the URL."""
-    return await run_on_general_path(request, query_in_url(request))
+    response = tagged_response(request, result.body, str(result.etag))
+    if result.is_volatile:
+        response.fields += NO_CACHE
+    return response
 
 
 def post_stream(request: Request) -> Reply:
@@ -154,9 +173,22 @@ def post_stream(request: Request) -> Reply:
     form = request.text("format", "json").lower()
     if metadata_only is None or form not in ("json", "jsonl"):
         return stream(request, query_in_body(request))
+    return run_stream(request, request.body, form, metadata_only)
+
+
+def get_stream(request: Request) -> Reply:
+    """Run the query in the URL, and stream its results as JSON, JSON Lines or CSV."""
+    form = request.text("format", "json").lower()
+    if request.text("debug") or request.flag("addtimeseriesnames") or form not in ("json", "jsonl"):
+        return stream(request, query_in_url(request))
+    return run_stream(request, body_for_url(request), form, request.flag("metadataonly"))
+
+
+def run_stream(request: Request, body: bytes, form: str, metadata_only: bool) -> Reply:
+    """Run the query in `body`, and stream its results as JSON or JSON Lines."""
     opened = request.open_database()
     respond = prepared_stream_lines if form == "jsonl" else prepared_stream_object
-    return try_prepared(request, opened.database, opened.prepared_streams, respond, metadata_only)
+    return try_prepared(request, body, opened.database, opened.prepared_streams, respond, metadata_only)
 
 
 def prepared_stream_object(request: Request, result: PreparedResult) -> Response:
@@ -167,26 +199,29 @@ def prepared_stream_lines(request: Request, result: PreparedResult) -> Response:
     return Response(200, streams.as_lines(result.body), content_type=JSON_LINES)
 
 
-async def get_stream(request: Request) -> Answer:
-    """Run the query in the URL, and stream its results as JSON, JSON Lines or CSV."""
-    return await stream(request, query_in_url(request))
-
-
 def query_in_url(request: Request) -> QueryRequest:
+    return with_flags(request, from_body(*members_in_url(request)))
+
+
+def body_for_url(request: Request) -> bytes:
+    """Return the body of a `POST` that has the same query as the URL."""
+    members, _ = members_in_url(request)
+    return encode_json(members)
+
+
+def members_in_url(request: Request) -> tuple[dict[str, Any], bytes]:
+    """Return the query in the URL as the members of a body, and the JSON that has all digits of its parameters."""
     wait = request.text("waitfornonstaleresultstimeout") or None
     parameters, json = parameters_from_text(request.text("parameters") or request.text("queryparameters"))
-    query = from_body(
-        {
-            "Query": request.text("query"),
-            "QueryParameters": parameters,
-            "Start": request.number("start", 0),
-            "PageSize": request.number("pagesize", PAGE_SIZE_MAX),
-            "WaitForNonStaleResults": request.flag("waitfornonstaleresults") or wait is not None,
-            "WaitForNonStaleResultsTimeout": wait,
-        },
-        json,
-    )
-    return with_flags(request, query)
+    members = {
+        "Query": request.text("query"),
+        "QueryParameters": parameters,
+        "Start": request.number("start", 0),
+        "PageSize": request.number("pagesize", PAGE_SIZE_MAX),
+        "WaitForNonStaleResults": request.flag("waitfornonstaleresults") or wait is not None,
+        "WaitForNonStaleResultsTimeout": wait,
+    }
+    return members, json
 
 
 def trace_id_of(request: Request) -> str:

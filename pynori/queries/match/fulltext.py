@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Final, cast
 
-from pynori_core.index import Matches, matches_of_wildcards
+from pynori_core.index import Matches, matches_of_wildcards, terms_near
 from pynori_core.scoring import add_column, add_where
 from pynori_core.text import edits
 
@@ -309,9 +309,9 @@ class FullText:
         """The terms like a token, each with its likeness; only the most alike when there are too many."""
         most = int(similarity) if similarity >= 1 else math.ceil((1 - similarity) * len(token))
         best: list[tuple[float, str]] = []
-        terms = self._snapshot.terms(field.number, limit=SEARCH_TERMS_STEP)
-        while terms:
-            texts = [term for term, _ in terms if isinstance(term, str)]
+        after = None
+        while True:
+            texts, after = terms_near(self._snapshot, field.number, token, most, after, SEARCH_TERMS_STEP)
             for text, distance in zip(texts, edits(token, texts, most), strict=True):
                 if distance < 0:
                     continue
@@ -319,9 +319,8 @@ class FullText:
                 if similarity >= 1 or distance == 0 or alike > similarity:
                     best.append((alike, text))
             best = sorted(best, key=lambda each: (-each[0], each[1]))[:SEARCH_TERMS_MAX]
-            if len(terms) < SEARCH_TERMS_STEP:
+            if after is None:
                 break
-            terms = self._snapshot.terms(field.number, after=terms[-1][0], limit=SEARCH_TERMS_STEP)
         return {text: max(alike, 0.0) for alike, text in best}
 
     def _proximity(self, call: Call, within: Matches | None, exact: bool) -> Matches:
@@ -474,7 +473,7 @@ class FullText:
         for number, tokens in self._tokens.items():
             add_column(total, self._snapshot.scores(number, list(tokens.items()), ids), self._boosts(number, ids))
         for likeness in self._likenesses:
-            add_column(total, column_of(likeness.scores(ids)))
+            add_column(total, likeness.scores(ids))
         boosts = {number: self._boosts(number, ids) for number in {constant[2] for constant in self._constants} - {-1}}
         for matches, weight, number in self._constants:
             jobs.check()

@@ -56,8 +56,12 @@ class IndexedQuery:
         once: bool,
         keeps: bool = False,
         sort: Sort = no_sorters,
+        names: IndexNames | None = None,
     ) -> None:
-        """once: a document counts once, by its first entry. keeps: rows get the fields that the index stores."""
+        """once: a document counts once, by its first entry. keeps: rows get the fields that the index stores.
+
+        names: those of the view's snapshot, if the caller has them already.
+        """
         query = plan.query
         self.plan = plan
         self.view = view
@@ -67,7 +71,7 @@ class IndexedQuery:
         self._keeps = keeps
         self._find = find
         self._sort = sort
-        self.names = IndexNames(view.snapshot, query, auto=view.auto, declared=view.declared)
+        self.names = names or IndexNames(view.snapshot, query, auto=view.auto, declared=view.declared)
 
     # What the long way works with; most queries need none of it.
 
@@ -131,6 +135,11 @@ class IndexedQuery:
         ids = self.orderer.page(matches, orders, page.skip, page.take)
         return self._found(len(matches), ids)
 
+    def scores(self, ids: Ids) -> Column | None:
+        """Return the score of each entry that was found, or None if nothing ranks them."""
+        ranked = ids.scores if isinstance(ids, Ordered) else None
+        return self.words.scores(ids) if ranked is None else ranked
+
     def _found_natively(self, page: Page) -> Found | None:
         """As `found`, where a native plan takes the query. It neither counts its memory nor notes words."""
         query, index, values = self.plan.query, self.view.snapshot, self.values
@@ -160,7 +169,7 @@ class IndexedQuery:
         index = self.view.snapshot
         return self._once and not self.view.reduced and index.entry_count != index.document_count
 
-    def _distances(self, ids: Ids) -> Column | None:
+    def distances(self, ids: Ids) -> Column | None:
         """The distance of each entry from the place that the query orders by; None when it orders by none."""
         order = place_order(self.plan.query.order_by)
         return None if order is None else self._places().distances(order, ids)
@@ -189,8 +198,7 @@ class IndexedQuery:
         index, reduced = self.view.snapshot, self.view.reduced
         for start in range(0, len(ids), QUERY_ROWS_BATCH):
             part = ids[start : start + QUERY_ROWS_BATCH]
-            ranked = part.scores if isinstance(part, Ordered) else None
-            scores = self.words.scores(part) if ranked is None else ranked
+            scores = self.scores(part)
             if reduced:
                 made = [Row(self.documents, "", json=json or b"{}") for json in index.stored(part)]
             else:
@@ -198,7 +206,7 @@ class IndexedQuery:
             if self._keeps and not reduced:
                 for row, kept in zip(made, index.stored(part), strict=True):
                     row.kept = kept
-            distances = self._distances(part)
+            distances = self.distances(part)
             for number, (row, entry) in enumerate(zip(made, part, strict=True)):
                 row.entry = entry
                 if scores is not None:

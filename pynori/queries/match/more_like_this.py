@@ -18,11 +18,13 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from pynori_core.index import Matches, Ordered
+from pynori_core.index import Matches
+from pynori_core.scoring import add_column, add_where
 
 from pynori.errors import InvalidQuery
 from pynori.limits import JSON_DEPTH_MAX, QUERY_LIKE_POSTINGS_MAX, QUERY_LIKE_TERMS_MAX, QUERY_LIKE_TOKENS_MAX
 from pynori.queries.json_text import strict
+from pynori.queries.match.entries import Column, Ids, as_set, filled
 from pynori.queries.options import Options, folded
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Literal, Parameter
@@ -243,21 +245,17 @@ class Likeness:
         parts = [self._snapshot.equal(word.field.number, word.token, within=within) for word in self.words]
         return Matches.union_all(parts).minus(self._source.entries) if parts else Matches.of(())
 
-    def scores(self, ids: Matches | Ordered) -> list[float]:
+    def scores(self, ids: Ids) -> Column:
         """The score of each entry, by its likeness to the source."""
-        scores = [0.0] * len(ids)
+        scores = filled(len(ids))
         # One average for all fields: a text of so many words counts the same, in whichever of them it stands.
         counts = [self._snapshot.text_statistics(field) for field in self._texts]
         average = sum(tokens for _, tokens in counts) / max(1, sum(entries for entries, _ in counts))
         for field, tokens in self._texts.items():
-            for index, score in enumerate(self._snapshot.scores(field, tokens, ids, average=average)):
-                scores[index] += score
-        within = (ids if isinstance(ids, Matches) else ids.matches()) if self._others else None
+            add_column(scores, self._snapshot.scores(field, tokens, ids, average=average))
+        within = as_set(ids) if self._others else None
         for word in self._others:
-            having = set(self._snapshot.equal(word.field.number, word.token, within=within))
-            for index, id in enumerate(ids):
-                if id in having:
-                    scores[index] += word.weight
+            add_where(scores, ids, self._snapshot.equal(word.field.number, word.token, within=within), word.weight)
         return scores
 
 

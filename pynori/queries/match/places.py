@@ -23,6 +23,7 @@ from pynori.queries.match.names import IndexNames
 from pynori.queries.plan.requirements import spatial_name
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Path
+from pynori.runtime.scheduling import jobs
 from pynori.spatial import SHAPE, X, Y, shapes
 from pynori.spatial.cells import BEHIND, Cover, query_cover, ranges
 from pynori.spatial.distance import Units, units_of
@@ -212,6 +213,7 @@ class _Field:
             assert self._shapes is not None
             for entry, pieces in zip(part, self._snapshot.values(part, self._shapes), strict=True):
                 if pieces:
+                    jobs.check()
                     yield from ((entry, each) for each in stored_places(list(map(str, pieces)), self._options))
 
     def distances(self, place: tuple[float, float], ids: Ids) -> Column:

@@ -8,9 +8,12 @@ request by raising `NotNative`, most often through `require(condition)`.
 cache        the shapes of one database, and how they are kept up to date
 plan         translates a shape into a `PreparedQuery` of the engine
 index_plans  compiles its conditions for the fields that the index has at present
+computed     makes parameters of `now()`, `today()` and `cmpxchg()` in those conditions
+matching     finds the page in Python where no native plan can
 highlights   tells the engine which words to mark in which fields
-results      facets and simple scripts, which Python computes for the engine
+results      facets, suggestions and simple scripts, which Python computes for the engine
 rows         all other results that the engine cannot write, such as those with `load`
 series       time series in `select`, for `rows`
+deadline     limits the time of all this Python on the event loop
 streams      turns the response of a query into that of a short stream
 """

@@ -12,11 +12,11 @@ import asyncio
 import math
 from collections import deque
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.plans import CacheEntry, Call, PreparedRequests, PreparedResult
+from pynori_core.plans import CacheEntry, Call, NotNative, PreparedRequests, PreparedResult
 
 from pynori.errors import OperationCanceled
 from pynori.js.scripts import ScriptWouldBlock
@@ -34,19 +34,20 @@ from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.native import DECLINED, require
 from pynori.queries.prepared.plan import PreparedPlan
 from pynori.queries.request import QueryRequest, from_body
-from pynori.queries.service import etag_seed
+from pynori.queries.service import etag_seed, reads_cluster_state, time_read_by
 from pynori.runtime.clock import Clock, SystemClock, wire_time
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable
+    from collections.abc import Callable, Hashable
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
     from pynori.queries.running import RunningQueries
     from pynori.queries.threads import QueryThreads
+    from pynori.queries.values import CompareExchange
     from pynori.runtime.scheduling.turns import Turns
 
 SLOW_MS: Final = 0.4  # a shape with more CPU time on average runs in threads, on all cores
@@ -70,6 +71,13 @@ class QueryBody(msgspec.Struct, rename="pascal", gc=False):
     skip_duplicate_checking: bool | None = None
     projection_behavior: str | None = None
     exact_numbers: bool | None = None
+
+
+class ClusterValues(NamedTuple):
+    """How queries read the compare-exchange values of their database."""
+
+    find: CompareExchange
+    raft_index: Callable[[], int]  # returns the last entry of the cluster's log that this node has applied
 
 
 class Shape(CacheEntry):
@@ -129,6 +137,7 @@ class PreparedQueries(PreparedRequests):
         self.loop_ms_max = QUERY_LOOP_MS_MAX
         self.worker_ms_max = QUERY_WORKER_MS_MAX
         self.turns: Turns | None = None  # in a server, the scheduler that shares threads fairly between databases
+        self.cluster_values: ClusterValues | None = None  # without them, queries that read such values are declined
         self.fallback_count = 0  # attempts that were declined, for the metrics
         self._database = database
         self._indexes = indexes
@@ -179,7 +188,7 @@ class PreparedQueries(PreparedRequests):
                     streams=self.streams,
                     time_series_names=self._time_series_names,
                 )
-                shape.plan = PreparedPlan(request, self._clock)
+                shape.plan = PreparedPlan(request, self._clock, self._find_cluster_value)
             if self._clock.monotonic_ms() >= shape.valid_until_ms or shape.index_changes != self._indexes.changes:
                 self._choose_index(shape, shape.plan)
             index = shape.index
@@ -189,16 +198,35 @@ class PreparedQueries(PreparedRequests):
             if index is not None and _must_wait(request, index, is_stale):
                 return False
             open_index = None if index is None else OpenIndex(index, is_stale)
-            shape.etag_seed = etag_seed(database, open_index, request, self._indexes.sorters())
+            shape.etag_seed = self._etag_seed(shape.plan, open_index)
         except DECLINING_ERRORS:
             self.back_off(shape)
             return False
         shape.response_fields = shape.fields_before_is_stale + (b"true" if is_stale else b"false")
-        # The configuration of time series is part of the etag, and changes without a commit. So each request refreshes.
-        shape.document_commits = 0 if shape.plan.reads_series else document_commits
+        # The time, the cluster's state and the configuration of time series change without a commit. If one of them is
+        # part of the etag, each request refreshes.
+        shape.document_commits = 0 if shape.plan.reads_series or shape.plan.is_volatile else document_commits
         shape.stale_index = index if is_stale else None
         shape.stale_progress = progress
         return True
+
+    def _etag_seed(self, plan: PreparedPlan, index: OpenIndex | None) -> int:
+        """Return the seed of the etags of a shape at this moment."""
+        raft_index_seen = 0
+        timestamp = ""
+        if plan.is_volatile:
+            timestamp = time_read_by(plan.request.text, self._clock.now())
+            if reads_cluster_state(plan.request.text):
+                raft_index_seen = self._require_cluster_values().raft_index()
+        return etag_seed(self._database, index, plan.request, self._indexes.sorters(), raft_index_seen, timestamp)
+
+    def _find_cluster_value(self, key: str) -> dict[str, Any] | None:
+        return self._require_cluster_values().find(key)
+
+    def _require_cluster_values(self) -> ClusterValues:
+        if self.cluster_values is None:
+            raise NotNative
+        return self.cluster_values
 
     def _choose_index(self, shape: Shape, plan: PreparedPlan) -> None:
         """Find the index that serves the shape now, and set everything in the entry that depends on it."""

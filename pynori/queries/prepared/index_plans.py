@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from pynori_core.plans import NotNative
+
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import Compiler
 
@@ -21,7 +23,10 @@ if TYPE_CHECKING:
 
 
 class IndexPlans:
-    """A callable that returns the plan of one query for a snapshot of one index. Any thread may call it."""
+    """A callable that returns the plan of one query for a snapshot of one index. Any thread may call it.
+
+    It returns None if native plans do not take the query's conditions or its order.
+    """
 
     def __init__(self, query: Query, index: OpenIndex) -> None:
         self._query = query
@@ -29,6 +34,7 @@ class IndexPlans:
         self.facets: FacetResults | None = None  # set for a query that selects facets
         # The number of the index's fields, and the compiler for them. One tuple, so that threads replace both at once.
         self._compiled: tuple[int, Compiler] | None = None
+        self._names: tuple[int, IndexNames] | None = None  # likewise
 
     @property
     def compiler(self) -> Compiler:
@@ -36,9 +42,12 @@ class IndexPlans:
         assert self._compiled is not None
         return self._compiled[1]
 
-    def __call__(self, snapshot: IndexSnapshot) -> Plan:
-        compiler = self.compiler_for(snapshot)
-        plan = compiler.plan(snapshot)
+    def __call__(self, snapshot: IndexSnapshot) -> Plan | None:
+        try:
+            compiler = self.compiler_for(snapshot)
+            plan = compiler.plan(snapshot)
+        except NotNative:
+            return None
         if self.facets is None:
             return plan
         return plan.with_facets(self.facets.plain_field_numbers(compiler.names))
@@ -48,8 +57,16 @@ class IndexPlans:
         compiled = self._compiled
         field_count = len(snapshot.fields())  # fields are only added, so their number identifies the set
         if compiled is None or compiled[0] != field_count:
-            view = self.index.view(snapshot)
-            names = IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared)
-            compiled = (field_count, Compiler(self._query, names, view))
+            compiled = (field_count, Compiler(self._query, self.names_for(snapshot), self.index.view(snapshot)))
             self._compiled = compiled
         return compiled[1]
+
+    def names_for(self, snapshot: IndexSnapshot) -> IndexNames:
+        """Return the names of the fields of this snapshot."""
+        known = self._names
+        field_count = len(snapshot.fields())
+        if known is None or known[0] != field_count:
+            view = self.index.view(snapshot)
+            known = (field_count, IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared))
+            self._names = known
+        return known[1]

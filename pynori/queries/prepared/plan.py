@@ -1,8 +1,9 @@
 """Translates the shape of a query into a `PreparedQuery` of the engine, with slots where the request's values go.
 
-Two things are decided here. The source of the results is a collection, a list or prefix of ids, or an index. The
-results are written by the engine if they are whole documents, groups or plain fields. Python computes facets and simple
-scripts (results.py), and everything else (rows.py); those modules are imported only when a query needs them.
+Two things are decided here. The source of the results is a collection, a list or prefix of ids, or an index, which
+Python matches where no native plan can (matching.py). The results are written by the engine if they are whole
+documents, groups or plain fields. Python computes facets, suggestions and simple scripts (results.py), and everything
+else (rows.py); those modules are imported only when a query needs them.
 
 `require(condition)` raises `NotNative` if the condition is false, which sends the query to the general path.
 """
@@ -16,28 +17,27 @@ from typing import TYPE_CHECKING, Any
 from pynori_core.plans import NotNative, PreparedQuery
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_PREPARED_SIZE_BYTES_MAX
-from pynori.queries.json_text import METADATA, encode, quoted
+from pynori.queries.json_text import encode
 from pynori.queries.match.native import require, slot_of
-from pynori.queries.plan.grouping import grouped_path
 from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
+from pynori.queries.prepared.computed import ComputedParameters
 from pynori.queries.prepared.index_plans import IndexPlans
+from pynori.queries.prepared.matching import PythonMatching
 from pynori.queries.request import ProjectionBehavior, QueryRequest
-from pynori.queries.results.names import names_of, omits_missing, stored_names
+from pynori.queries.results.selection import json_keys, selected_fields
 from pynori.queries.service import is_volatile, parsed, unranked_score
-from pynori.queries.values import FUNCTIONS, Values
+from pynori.queries.values import FUNCTIONS, CompareExchange, Values
 from pynori.rql.ast import (
     Call,
     Comparison,
     In,
     Path,
-    Query,
     declared_functions,
     has_series_queries,
     included,
-    is_id,
+    is_call,
     walk,
 )
-from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -61,12 +61,15 @@ class PreparedPlan:
     The constructor and all methods raise one of `DECLINED` if the query cannot be prepared.
     """
 
-    def __init__(self, request: QueryRequest, clock: Clock) -> None:
+    def __init__(self, request: QueryRequest, clock: Clock, compare_exchange: CompareExchange) -> None:
         self.request = request
         self._clock = clock
-        self._plan = plan(parsed(request), request, Values(request.parameters, clock.now()))
-        query = self._plan.query
+        self._compare_exchange = compare_exchange
+        self._plan = plan(parsed(request), request, Values(request.parameters, clock.now(), compare_exchange))
+        self._computed = ComputedParameters(self._plan.query)
+        query = self._computed.query
         self._query = query
+        self.is_volatile = is_volatile(request.text)
         self._is_distinct = query.select is not None and query.select.distinct
         self._has_facets = selects_by_terms(query)
         self._include_paths = [include for include in query.includes if isinstance(include, Path)]
@@ -78,7 +81,8 @@ class PreparedPlan:
         self.reads_series = has_series_queries(query) or bool(included(query, "timeseries"))
         require(query.filter is not None or query.filter_limit is None)
         self._filter_for = None if query.filter is None else self._compile_filter()
-        require(not included(query, "explanations"))
+        conditions = () if query.where is None else walk(query.where)
+        require(not any(is_call(node, "embedding.text") for node in conditions))  # the model takes most of the time
         if request.streams:  # a stream states its total before its results, and these would count it from them
             require(not self._is_distinct)
             require(query.filter is None or self._plan.access in (Access.INDEX, Access.AUTO_INDEX))
@@ -96,6 +100,10 @@ class PreparedPlan:
         now = self._clock.now()
         compiled = CompiledFilter(query, Values(self.request.parameters, now))
         return lambda parameters: compiled.bind(Values(parameters, now)).native
+
+    def _values_for(self, parameters: dict[str, Any]) -> Values:
+        """Return the values of one request, at the present time."""
+        return self._computed.add_to(Values(parameters, self._clock.now(), self._compare_exchange))
 
     def find_index(self, indexes: Indexes) -> Index | None:
         """Return the index that serves the query at present, or None if it needs none."""
@@ -120,7 +128,11 @@ class PreparedPlan:
         query = self._query
         score_json = b"" if score is None else encode(score)
         size_bytes_max = QUERY_PIECES_SIZE_BYTES if self.request.streams else QUERY_PREPARED_SIZE_BYTES_MAX
-        prepared = PreparedQuery(database.store, slot_of(query.skip), slot_of(query.take), score_json, size_bytes_max)
+        read_bytes_max = size_bytes_max if query.select is None else QUERY_PREPARED_SIZE_BYTES_MAX
+        skip = slot_of(query.skip)
+        take = slot_of(query.take)
+        prepared = PreparedQuery(database.store, skip, take, score_json, size_bytes_max, read_bytes_max)
+        prepared.resolve_by(self._values_for, self.is_volatile)
         if self._filter_for is not None:
             prepared.filter_by(self._filter_for, slot_of(query.filter_limit))
         if index is None:
@@ -133,6 +145,8 @@ class PreparedPlan:
             raise NotNative
         drops_duplicates = query.select is None and not self.request.skip_duplicate_checking and not index.is_reduced
         prepared.read_index(index.store, index.is_reduced, drops_duplicates, plans)
+        if not (self._has_facets or included(query, "highlight")):  # these need more of a plan than its page
+            prepared.match_by(PythonMatching(self._plan, plans, database))
         return prepared
 
     def _configure_document_source(self, prepared: PreparedQuery) -> None:
@@ -167,11 +181,14 @@ class PreparedPlan:
                 prepared.finish_by(self._row_results(database, plans), always=False)
 
     def _configure_facets(self, prepared: PreparedQuery, plans: IndexPlans) -> None:
-        from pynori.queries.prepared.results import FacetResults
+        from pynori.queries.prepared.results import FacetResults, SuggestionResults
 
         query = self._query
         require(not (query.order_by or query.includes or query.loads or self._is_distinct))
         require(not self.request.metadata_only)
+        if query.select is not None and is_call(query.select.fields[0].expression, "suggest"):
+            prepared.suggest_by(SuggestionResults(query, plans.names_for))
+            return
         facets = FacetResults(query, plans.compiler_for)
         plans.facets = facets
         prepared.aggregate_by(facets, tuple(encode(facet.name) for facet in facets.plain_facets))
@@ -190,7 +207,7 @@ class PreparedPlan:
         require(len(paths) + len(highlights) == len(query.includes))  # no counters or other calls are included
         if highlights:
             require(index is not None and not is_reduced)
-            require(not (self._is_distinct or is_volatile(self.request.text)))
+            require(not (self._is_distinct or self.is_volatile))
         require(not (paths and (is_reduced or self._is_distinct)))
         require(all(PLAIN_NAME.fullmatch(name) for path in self._include_paths for name in path.names))
         if select is not None and select.script is not None:
@@ -199,7 +216,7 @@ class PreparedPlan:
             require(not (is_reduced or paths or highlights or self._is_distinct))
             prepared.project_by(ScriptProjection(query, select.script.text, unranked_score(query, index)))
         elif select is not None:
-            fields = _selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)
+            fields = selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)
             require(all(_adds_no_included_id(field, path, index) for field in fields for path in paths))
             prepared.select(fields, self._is_distinct)
         if paths:
@@ -212,8 +229,7 @@ class PreparedPlan:
     def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
         from pynori.queries.prepared.rows import RowResults
 
-        text = self.request.text
-        require(not (self._is_distinct or is_volatile(text) or NEEDS_WHOLE_REQUEST.search(text)))
+        require(not (self._is_distinct or NEEDS_WHOLE_REQUEST.search(self.request.text)))
         return RowResults(self._query, self.request, database, plans, self._clock)
 
 
@@ -225,42 +241,7 @@ def _adds_no_included_id(field: Selected, include_path: str, index: OpenIndex | 
     """
     result_name, _, document_path, _ = field
     first_name = re.split(r"[.\[]", include_path)[0]
-    if (result_name,) != _json_keys(first_name):
+    if (result_name,) != json_keys(first_name):
         return True
     is_stored = index is not None and index.stores(first_name)
     return document_path == (result_name,) and not is_stored
-
-
-def _selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -> tuple[Selected, ...]:
-    """Describe the fields of `select` for the engine. With `reads_stored`, values that the index stores come first."""
-    select = query.select
-    assert select is not None
-    is_reduced = index is not None and index.is_reduced
-    may_be_stored = reads_stored and index is not None and not index.is_auto
-    omits_all_missing = index is not None and may_be_stored and omits_missing(query, index.stores)
-    selected: list[Selected] = []
-    for name, field in zip(names_of(select.fields, query), select.fields, strict=True):
-        (result_name,) = _json_keys(name)
-        group_path = grouped_path(field.expression, query) if query.group_by else None
-        expression = group_path or field.expression
-        if is_id(expression) and not is_reduced:
-            selected.append((result_name, (), _json_keys(METADATA, "@id"), False))
-            continue
-        if not isinstance(expression, Path) or expression.parts == (query.source.alias,):
-            raise NotNative
-        path = expression.without(query.source.alias)
-        if query.group_by:
-            selected.append((result_name, _json_keys(path.text), (), False))
-            continue
-        require("[" not in path.text and not any(map(computed_name, path.parts[1:])))
-        require(path.names == path.parts)
-        stored_keys = _json_keys(*stored_names(path)) if may_be_stored and not is_reduced else ()
-        has_alias = path is not expression
-        selected.append((result_name, stored_keys, _json_keys(*path.parts), omits_all_missing or has_alias))
-    return tuple(selected)
-
-
-def _json_keys(*names: str) -> tuple[bytes, ...]:
-    """Return each name as `"name":`. The engine compares bytes, so names that JSON would escape are declined."""
-    require(all(name.isprintable() and b"\\" not in quoted(name) for name in names))
-    return tuple(quoted(name) + b":" for name in names)

@@ -1,4 +1,4 @@
-"""Two kinds of results that Python computes for a prepared query: projections by simple scripts, and facets.
+"""Results that Python computes for a prepared query: projections by simple scripts, facets and suggestions.
 
 The engine finds the matches and then calls one of these objects. Each gives the same JSON as the general path, or
 declines by raising `NotNative`.
@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pynori_core.plans import NotNative
 
 from pynori.js.engine import Program
 from pynori.js.simple import steps_of
-from pynori.limits import QUERY_LOOP_MS_MAX
+from pynori.limits import LOOP_ITEMS_MAX
 from pynori.queries.json_text import decode, encode
 from pynori.queries.match.native import Compiler, require
+from pynori.queries.prepared.deadline import run_within_deadline
+from pynori.queries.results import suggestions
 from pynori.queries.results.facets import Facet, Facets, facets_of
 from pynori.queries.results.projection import metadata_end
 from pynori.queries.scripts import UNNAMED
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Parameter, Query, walk
-from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,18 +33,9 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.names import IndexNames
 
-T = TypeVar("T")
-
 METADATA_KEY: Final = b'"@metadata":'
 UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # given as the present time to queries that never read it
 VOLATILE_FUNCTIONS: Final = ("now", "today", "cmpxchg")
-
-
-def run_within_deadline(compute: Callable[[], T]) -> T:
-    """Call a function. In a thread, the query's job limits its time; on the event loop it is declined if it is slow."""
-    if jobs.current():
-        return compute()
-    return jobs.Job().step(compute, QUERY_LOOP_MS_MAX, NotNative)
 
 
 class ScriptProjection:
@@ -140,6 +132,21 @@ class FacetResults:
 
     def _facets_for(self, parameters: dict[str, Any]) -> list[Facet]:
         return facets_of(self._query, Values(parameters, UNUSED_TIME), _decline_setup_document)
+
+
+class SuggestionResults:
+    """Computes the suggestions that a query selects. Any thread may call it."""
+
+    def __init__(self, query: Query, names_for: Callable[[IndexSnapshot], IndexNames]) -> None:
+        self._query = query
+        self._names_for = names_for
+
+    def __call__(self, snapshot: IndexSnapshot, values: Values) -> list[bytes]:
+        """Return the JSON of each result."""
+        find = self._names_for(snapshot).find
+        suggests = suggestions.suggests_of(self._query, values)
+        require(all(suggest.options.page_size <= LOOP_ITEMS_MAX for suggest in suggests))
+        return [encode(suggestions.answer(suggest, snapshot, find)) for suggest in suggests]
 
 
 def _decline_setup_document(id: str) -> NoReturn:

@@ -16,14 +16,15 @@ from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import Compiler, require
 from pynori.queries.match.rows import Row, load_documents
-from pynori.queries.prepared.results import UNUSED_TIME, run_within_deadline
+from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
 from pynori.queries.request import QueryRequest, names_passed_on
+from pynori.queries.results.execution import explanations_of
 from pynori.queries.results.includes import Includes
 from pynori.queries.results.names import omits_missing
 from pynori.queries.results.projection import MetadataOnly, Projector, Sources, WholeDocuments, projector_of
 from pynori.queries.scripts import QueryScripts
-from pynori.queries.service import FROM_DOCUMENTS, unranked_score
+from pynori.queries.service import FROM_DOCUMENTS, is_volatile, unranked_score
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
 from pynori.rql.ast import Query, declared_functions, has_series_queries, included
@@ -75,6 +76,8 @@ class RowResults:
         self._default_score = unranked_score(query, index)
         self._projected_parameters = names_passed_on(request.text)  # those whose values may appear in results
         self._is_timed = bool(included(query, "timings"))
+        self._is_explained = bool(included(query, "explanations"))
+        self._is_volatile = is_volatile(request.text)
         self._has_scripts = bool(declared_functions(query) or (query.select and query.select.script))
         require(not (self._has_scripts and request.reads_series))  # only the general path lets scripts read time series
         self._series = SeriesProjection(query, request, database) if has_series_queries(query) else None
@@ -85,15 +88,15 @@ class RowResults:
         self._constant_projector: Projector | None = None  # kept if it depends on nothing in the request
 
     def __call__(
-        self, matches_json: bytes, documents: DocumentSnapshot, parameters: dict[str, Any], matched_ms: float
+        self, matches_json: bytes, documents: DocumentSnapshot, values: Values, matched_ms: float
     ) -> tuple[bytes, int]:
         """Return the response from after `{"Results":[` up to its totals, and the number of rows without a result."""
         for name in self._projected_parameters:
-            require(not isinstance(parameters.get(name), float | list | dict))  # a float may have lost digits
+            require(not isinstance(values.parameters.get(name), float | list | dict))  # a float may have lost digits
+            require("$" + name not in values.parameters)  # only the general path takes this spelling
         timings = Timings(self._clock) if self._is_timed else None
         if timings is not None:
             timings.add_earlier("Match", matched_ms)
-        values = Values(parameters, UNUSED_TIME if self._series is None else self._clock.now())
         return run_within_deadline(partial(self._write, _decode_matches(matches_json), documents, values, timings))
 
     def _write(
@@ -120,11 +123,13 @@ class RowResults:
                     includes.add(row, result)
             pieces += _included_documents(includes, documents)
             further_members = includes.extension_members(documents)
+            if (included_values := includes.compare_exchange_values()) is not None:
+                further_members["CompareExchangeValueIncludes"] = included_values
         pieces.append(b"}")
 
-        if self._highlight_plans is not None:
+        if self._highlight_plans is not None or self._is_explained:
             shown_rows = [row for row, result in zip(rows, rendered, strict=True) if result is not None]
-            further_members["Highlightings"] = self._highlights(self._highlight_plans.compiler, values, shown_rows)
+            further_members |= self._annotations(values, shown_rows)
         if timings is not None:
             further_members["Timings"] = timings.as_json()
         if self._request.time_series_names and isinstance(projector, ShortSeriesFields):
@@ -142,7 +147,7 @@ class RowResults:
         )
 
     def _projector_for(self, values: Values, scripts: QueryScripts | None) -> Projector:
-        """Build the projector, and keep it for later requests if it uses neither scripts nor parameters."""
+        """Build the projector, and keep it for later requests if it uses no scripts, parameters or time."""
         runner: Callable[[str], ScriptRunner] = _decline_script
         if scripts is not None:
             runner = scripts.runner
@@ -155,7 +160,7 @@ class RowResults:
         projector = projector_of(self._query, sources)
         if self._request.metadata_only:
             projector = MetadataOnly()
-        if scripts is None and not self._projected_parameters:
+        if scripts is None and not (self._projected_parameters or self._is_volatile):
             self._constant_projector = projector
         return projector
 
@@ -170,6 +175,17 @@ class RowResults:
             jobs.check()
             load_documents(row, self._query, values)
         return row
+
+    def _annotations(self, values: Values, rows: list[Row]) -> dict[str, Any]:
+        """Return the members of the response that have the highlights and the explanations of the rows."""
+        members: dict[str, Any] = {}
+        if self._highlight_plans is not None:
+            members["Highlightings"] = self._highlights(self._highlight_plans.compiler, values, rows)
+        if (explanations := explanations_of(self._query, values)) is not None:
+            for row in rows:
+                explanations.add(row)
+            members["Explanations"] = explanations.found
+        return members
 
     def _highlights(self, compiler: Compiler, values: Values, rows: list[Row]) -> dict[str, dict[str, list[str]]]:
         """Return the highlighted fragments of the rows, by field and id."""

@@ -1,0 +1,91 @@
+"""Describes the fields of a `select` for the engine, which cuts them out of documents faster than projection.py.
+
+Fields that are more than plain paths raise `NotNative`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from pynori_core.plans import NotNative, Selection
+
+from pynori.queries.json_text import METADATA, encode, quoted
+from pynori.queries.match.native import require
+from pynori.queries.plan.grouping import grouped_path
+from pynori.queries.results.names import names_of, omits_missing, stored_names
+from pynori.rql.ast import Path, Query, is_id
+from pynori.rql.members import computed_name
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from pynori_core.plans import Selected
+
+    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.rows import Row
+    from pynori.queries.results.projection import Fields
+
+
+class CutFields:
+    """A projector for many rows. The engine projects each document that it can, and `fields` the others."""
+
+    def __init__(self, query: Query, index: OpenIndex | None, reads_stored: bool, fields: Fields) -> None:
+        require(not (query.loads or query.declarations or (index is not None and index.is_reduced)))
+        self._selection = Selection(selected_fields(query, index, reads_stored))
+        self._fields = fields
+
+    def render(self, rows: Sequence[Row]) -> list[bytes | None]:
+        return [self._project(row) for row in rows]
+
+    def _project(self, row: Row) -> bytes | None:
+        json = row.json
+        result = None if json is None else self._selection.project(json, row.kept or b"")
+        if result is None:
+            return self._fields.render([row])[0]
+        if row.score is None:
+            return result
+        return b'%b,"@index-score":%b}}' % (result[:-2], encode(row.score))
+
+
+def selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -> tuple[Selected, ...]:
+    """Describe the fields of `select` for the engine. With `reads_stored`, values that the index stores come first."""
+    select = query.select
+    assert select is not None
+    is_reduced = index is not None and index.is_reduced
+    may_be_stored = reads_stored and index is not None and not index.is_auto
+    omits_all_missing = index is not None and may_be_stored and omits_missing(query, index.stores)
+    selected: list[Selected] = []
+    for name, field in zip(names_of(select.fields, query), select.fields, strict=True):
+        (result_name,) = json_keys(name)
+        group_path = grouped_path(field.expression, query) if query.group_by else None
+        expression = group_path or field.expression
+        if is_id(expression) and not is_reduced:
+            selected.append((result_name, (), json_keys(METADATA, "@id"), False))
+            continue
+        if not isinstance(expression, Path) or expression.parts == (query.source.alias,):
+            raise NotNative
+        path = expression.without(query.source.alias)
+        if query.group_by:
+            selected.append((result_name, json_keys(path.text), (), False))
+            continue
+        require(path.names == path.parts and not any(map(computed_name, path.parts[1:])))
+        stored_keys = json_keys(*stored_names(path)) if may_be_stored and not is_reduced else ()
+        has_alias = path is not expression
+        selected.append((result_name, stored_keys, _path_keys(path.parts), omits_all_missing or has_alias))
+    return tuple(selected)
+
+
+def _path_keys(parts: tuple[str, ...]) -> tuple[bytes, ...]:
+    """Return the keys of a path. Only its first part may enter an array, which the key `[]` after it stands for."""
+    first_name = parts[0].removesuffix("[]") if len(parts) > 1 else parts[0]
+    require(not any("[" in name for name in (first_name, *parts[1:])))
+    if first_name == parts[0]:
+        return json_keys(*parts)
+    require(first_name and first_name != METADATA)
+    return json_keys(first_name, "[]", *parts[1:])
+
+
+def json_keys(*names: str) -> tuple[bytes, ...]:
+    """Return each name as `"name":`. The engine compares bytes, so names that JSON would escape are declined."""
+    require(all(name.isprintable() and b"\\" not in quoted(name) for name in names))
+    return tuple(quoted(name) + b":" for name in names)

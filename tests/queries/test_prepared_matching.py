@@ -1,0 +1,251 @@
+"""Prepared queries that Python matches, that read the time or the cluster's state, or that come in a URL.
+
+`test_both_ways_answer_alike` in test_prepared.py compares more of their shapes with the general path.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import random
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+from pynori_core.plans import Fallback
+
+from tests.queries.conftest import Desk
+from tests.queries.helpers import Run
+from tests.queries.test_prepared import TIMES, run_prepared, settled, share_all
+from tests.queries.test_prepared import ample_time as ample_time
+
+GENERAL = "metadataOnly=false"
+PLAN_REQUEST = "pynori.http.handlers.queries.plan_request"  # only the general path calls it
+UNTAGGED = TIMES | {"ResultEtag": 0}
+
+
+async def fill(desk: Desk) -> None:
+    dice = random.Random(5)
+    for number in range(20):
+        vector = [dice.gauss(0, 1) for _ in range(400)]
+        born = f"{1990 + number * 20}-01-01T00:00:00.0000000Z"
+        await desk.put(f"users/{number}", "Users", Age=number % 4, Name=f"ada{number}", Born=born, Vector=vector)
+
+
+async def put_value(desk: Desk, key: str, value: Any, index: int = 0) -> int:
+    stored = await desk.api.json("PUT", f"/databases/db/cmpxchg?key={key}&index={index}", {"Object": value})
+    assert stored["Successful"]
+    return int(stored["Index"])
+
+
+def count_edits(word: str, other: str) -> int:
+    row = list(range(len(other) + 1))
+    for position, letter in enumerate(word, 1):
+        above = row
+        row = [position]
+        for column, other_letter in enumerate(other):
+            row.append(min(above[column] + (letter != other_letter), above[column + 1] + 1, row[-1] + 1))
+    return row[-1]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from Users where vector.search(Vector, $vector) select Name limit 1, 4",
+        "from Users where Age = 1 and exact(vector.search(embedding.f32_i8(Vector), $vector)) select Name",
+        "from Users where vector.search(Vector, embedding.forDoc('users/3')) limit 3",
+        "from Users where Age > 0 order by random($seed) select Name limit 2, 5",
+        "from Users where Born < now() and Age in (0, 1, 2) select Name",
+        "from Users where Born between today() and now('+100y') select facet(Age)",
+        "from Users where Born > now('-20y') and fuzzy(Name = 'adb1', 0.5) select Name, today() as Day",
+        "from Users select suggest(Name, $words, $options)",
+    ],
+)
+def test_vectors_chance_time_and_suggestions_give_the_general_results(desk: Run, text: str) -> None:
+    dice = random.Random(6)
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        for seed in "abc":
+            parameters: dict[str, Any] = {"seed": seed, "words": [f"ad{seed}1", "adaa"], "options": {"PageSize": 4}}
+            if "$vector" in text:
+                parameters["vector"] = [dice.gauss(0, 1) for _ in range(400)]
+            await desk.ask(text, flags=GENERAL, p=parameters)
+            await settled(desk)
+            general = await desk.ask(text, flags=GENERAL, p=parameters)
+            assert general["Results"] and run_prepared(desk, text, **parameters) | UNTAGGED == general | UNTAGGED
+
+    desk(body)
+
+
+def test_a_volatile_query_is_computed_again_and_not_cached(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = ["from Users order by random()", "from Users where Born < now() select now() as Now limit 1"]
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        for text in texts:
+            await desk.ask(text)
+        await settled(desk)
+        monkeypatch.setattr(PLAN_REQUEST, None)
+        for text in texts:
+            responses = [await desk.api.call("POST", "/databases/db/queries", {"Query": text}) for _ in range(3)]
+            assert all(response.fields["cache-control"] == "no-cache" for response in responses)
+            assert len({response.fields["etag"] for response in responses}) == 3
+            assert len({str(json.loads(response.body)["Results"]) for response in responses}) == 3
+
+    desk(body)
+
+
+def test_a_prepared_query_follows_compare_exchange_values(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = [
+        "from Users where Name = cmpxchg('ada1') select Name",
+        "from Users where id() = cmpxchg('ada1') select Name",
+        "from Users where Age = 1 select Name, cmpxchg('ada1') as Value include cmpxchg('Name')",
+    ]
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        for text in texts:
+            await desk.ask(text)
+        await settled(desk)
+        index = 0
+        etags = set()
+        for value in ("ada2", "users/4", None, 2**70, "É"):
+            index = await put_value(desk, "ada1", value, index)
+            for text in texts:
+                general = await desk.ask(text, flags=GENERAL)
+                with monkeypatch.context() as patches:
+                    if value != 2**70:  # the engine declines such an id
+                        patches.setattr(PLAN_REQUEST, None)
+                    assert await desk.ask(text) | TIMES == general | TIMES, (text, value)
+                etags.add(general["ResultEtag"])
+        assert len(etags) == 15
+
+    desk(body)
+
+
+@pytest.mark.parametrize("path", ["queries?", "queries?metadataOnly=true&", "streams/queries?"])
+def test_a_query_in_a_url_is_prepared(desk: Run, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    async def get(desk: Desk, parameters: str, status: int = 200, **options: int) -> Any:
+        query = urlencode({"query": "from Users where Age = $age select Name", "parameters": parameters, **options})
+        return await desk.api.json("GET", f"/databases/db/{path}{query}", None, status) | TIMES
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        general = await get(desk, '{"age": 1}', start=1, pageSize=2)
+        assert len(general["Results"]) == 2
+        with monkeypatch.context() as patches:
+            patches.setattr(PLAN_REQUEST, None)
+            assert await get(desk, "{'age': 1}", start=1, pageSize=2) == general
+        assert await get(desk, '{"$age": 1}', start=1, pageSize=2) == general
+        await get(desk, "{}", 400)
+        await get(desk, "[]", 400)
+
+    desk(body)
+
+
+def test_python_matches_neither_for_workers_nor_many_entries_on_the_loop(
+    desk: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = "from Users where search(Name, $word) select Name"
+
+    def request(word: str) -> bytes:
+        return json.dumps({"Query": text, "QueryParameters": {"word": word}}).encode()
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        general = await desk.ask(text, p={"word": "*a1?"})
+        assert run_prepared(desk, text, word="ada1")
+        queries, workers = share_all(desk)
+        queries.slow_ms = 60_000
+        queries.brief_ms = -1
+        outcomes = [queries.try_run(request(word), False, workers) for word in ["ada1"] * 20 + ["*a1?"] * 3]
+        await asyncio.gather(*filter(asyncio.isfuture, outcomes))
+        assert json.loads(outcomes[-1].body) | TIMES == general | TIMES
+
+        monkeypatch.setattr("pynori.queries.prepared.matching.LOOP_MATCHES_MAX", 9)
+        monkeypatch.setattr(PLAN_REQUEST, None)
+        assert queries.try_run(request("*a1?")) is Fallback.THREAD
+        assert await desk.ask(text, p={"word": "*a1?"}) | TIMES == general | TIMES
+
+    desk(body)
+
+
+def test_a_path_through_an_array_selects_what_the_general_path_does(desk: Run) -> None:
+    dice = random.Random(7)
+    values = [None, 1, 'a],"', [], [1, [2]], {}, {"B": 2}, {"B": [3, 4]}, {"C": 1}, "É"]
+    odd_items: list[Any] = [None, 7, [{"A": 1}], {"A": [{"B": 1}]}, {"A.B": 5}]
+    odd_fields = [{"Lines[].A": 1}, {"Lines[]": [{"A": 2}]}, {"Lines": {"x": {"A": 3}}}]
+    texts = [f"from Orders as o where id() = $id select {path}" for path in ("Lines[].A", "o.Lines[].A.B as X, o.No")]
+
+    async def body(desk: Desk) -> None:
+        for number in range(60):
+            items: list[Any] = [{dice.choice("AAZ"): dice.choice(values)} for _ in range(dice.randrange(4))]
+            fields = dice.choice([{"Lines": items}] * 6 + [{}, {"Lines": None}, {"Lines": "text"}])
+            if odd_items:
+                fields = {"Lines": [*items, odd_items.pop()]}
+            elif odd_fields:
+                fields = {"Lines": items} | odd_fields.pop()
+            await desk.put(f"orders/{number}", "Orders", **fields)
+            for text in texts:
+                # An odd document hands its shape to Python for good, so each document gets a shape of its own.
+                own_text = text + " " * number
+                general = await desk.ask(own_text, flags=GENERAL, p={"id": f"orders/{number}"})
+                assert run_prepared(desk, own_text, id=f"orders/{number}") | TIMES == general | TIMES, fields
+
+    desk(body)
+
+
+def test_the_engine_cuts_the_fields_of_long_pages_as_python_does(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    dice = random.Random(9)
+    values = [None, 2**70, 1.5, 'é"}', [], [{"Town": 1}, {}], {"Town": "Ulm"}, {"Town": None}, [7]]
+    texts = [
+        "from Users select id(), A, Home.Town, Lacking",
+        "from Users as u where search(u.Words, 'red blue') select u.Home[].Town as Towns, u.A, u.Lacking",
+        "from Users filter A != null select Home limit 2, 9",
+        "from Users select A.Length, 7 as Seven",
+        "from index 'Stored' select Home.Town, A, Words",
+    ]
+
+    async def body(desk: Desk) -> None:
+        for number in range(40):
+            fields = {name: dice.choice(values) for name in dice.sample(["A", "Home", "Home.Town"], 2)}
+            await desk.put(f"users/{number}", "Users", Words=dice.choice(["red", "red blue"]), **fields)
+        stored = {"Home_Town": {"Storage": "Yes"}}
+        await desk.define("Stored", "from u in docs.Users select new { Home_Town = u.Words }", Fields=stored)
+        await settled(desk)
+        for behavior in ("Default", "FromDocument"):
+            for text in texts:
+                responses = []
+                for count_min in (0, 1_000):
+                    monkeypatch.setattr("pynori.queries.service.CUT_RESULTS_MIN", count_min)
+                    responses.append(await desk.ask(text, flags=GENERAL, ProjectionBehavior=behavior) | TIMES)
+                assert responses[0]["Results"] and responses[0] == responses[1], text
+
+    desk(body)
+
+
+def test_fuzzy_finds_exactly_the_terms_within_its_edits(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pynori.queries.match.fulltext.SEARCH_TERMS_STEP", 3)
+    dice = random.Random(8)
+    letters = "abcéũ中\U0001f600"  # two of them end with the same byte
+    names = ["".join(dice.choices(letters, k=dice.randrange(1, 7))) for _ in range(150)] + ["00:00:07"] + ["abc"] * 300
+
+    async def body(desk: Desk) -> None:
+        commands = [
+            {"Type": "PUT", "Id": f"users/{number}", "Document": {"Name": name, "@metadata": {"@collection": "Users"}}}
+            for number, name in enumerate([*names, 7, None, True])
+        ]
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+        for word in [*dice.sample(names[:150], 12), "abd", "00:00:08", "7"]:
+            similarity = dice.choice([0.3, 0.45, 0.6])
+            expected = {
+                name
+                for name in set(names)
+                if 1 - count_edits(word, name) / min(len(word), len(name)) > similarity or name == word
+            }
+            text = "from Users where fuzzy(Name = $word, $similarity) select distinct Name"
+            results = await desk.results(text, p={"word": word, "similarity": similarity})
+            assert {result["Name"] for result in results} - {7} == expected, (word, similarity)
+
+    desk(body)
