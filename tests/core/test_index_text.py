@@ -137,3 +137,19 @@ def test_a_token_that_is_everywhere_in_a_long_text() -> None:
             assert postings == [(1, list(range(1000))), (2, [0])]
             assert list(snapshot.rank(field, [("x", 1.0)])) in ([1, 2], [2, 1])
             assert snapshot.text_statistics(field) == (2, 5002)
+
+
+def test_a_common_token_after_a_common_plain_value_does_not_overrun_the_payloads() -> None:
+    """A flush reuses one list for all fields. It is small for the title, and grows without payloads for the kind."""
+    count = 5000
+    with IndexStore.create(None) as store:
+        with store.write() as writer:
+            title = writer.field("title", text=True)
+            kind = writer.field("kind")
+            body = writer.field("body", text=True)
+            for number in range(count):
+                entry = {title: [(f"w{number}", 0)], kind: "note", body: [("common", number % 7)]}
+                writer.put(f"notes/{number}", [entry])
+        with store.read() as snapshot:
+            assert snapshot.postings(body, "common") == [(number + 1, [number % 7]) for number in range(count)]
+            assert len(snapshot.equal(kind, "note")) == count

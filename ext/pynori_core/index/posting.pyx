@@ -40,7 +40,8 @@ cdef bint list_reserve(PostingList* list, size_t extra) noexcept nogil:
     if memory == NULL:
         return False
     list.ids = <uint64_t*>memory
-    if list.with_payload:
+    # A flush switches `with_payload` from term to term, so payloads that exist must always have the full capacity.
+    if list.with_payload or list.payloads != NULL:
         memory = realloc(list.payloads, wanted * sizeof(Payload))
         if memory == NULL:
             return False
