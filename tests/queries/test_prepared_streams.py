@@ -155,3 +155,14 @@ def test_a_stream_that_fails_on_the_loop_ends_with_its_error(desk: Run, monkeypa
             assert "'Unknown' is unknown" in last["Error"]
 
     desk(body)
+
+
+@pytest.mark.parametrize("before", ["timeseries(from Heat offset '02:00') as t", "Limit", "Offset as Shift"])
+def test_a_selected_number_keeps_its_name_after_an_offset_that_is_not_a_page(desk: Run, before: str) -> None:
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        for _ in range(3):
+            (result,) = await desk.results(f"from Users where id() = 'users/1' select {before}, 5 limit 0, 1")
+            assert result["5"] == 5
+
+    desk(body)

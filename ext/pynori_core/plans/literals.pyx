@@ -32,6 +32,7 @@ cdef struct Scanner:
     bint is_between                    # its `and` has still to come
     bint is_after_in
     bint is_in_point                   # whose strings are names
+    size_t limit_distance              # tokens since the last `limit` or `offset`
 
 cdef tuple LIFTED_NAMES = tuple([f"__{number}" for number in range(LIFTED_MAX)])
 
@@ -45,7 +46,7 @@ cdef str lifted(str text, dict parameters):
     cdef const uint8_t* here = given.data
     cdef const uint8_t* copied = here
     cdef const uint8_t* behind
-    cdef Scanner scanner = Scanner(BEFORE_WHERE, False, False, False, False, False)
+    cdef Scanner scanner = Scanner(BEFORE_WHERE, False, False, False, False, False, 0)
     cdef size_t count = 0
     cdef Output shape
     if memmem(here, given.size, b"$__", 3) != NULL:
@@ -128,8 +129,14 @@ cdef void scanner_step(Scanner* scanner, const uint8_t* token, size_t size) noex
     cdef bint takes_value = token[0] in b"=<>,"
     cdef bint is_after_in = scanner.is_after_in
     scanner.is_after_in = is_word(token, size, b"in")
+    scanner.limit_distance += 1
     if is_word(token, size, b"limit") or is_word(token, size, b"offset"):
         scanner.clause, takes_value = IN_LIMIT, True
+        scanner.limit_distance = 0
+    elif token[0] == c',' and scanner.clause == IN_LIMIT:
+        # Only the comma of `limit 10, 5` counts. After a field named `limit`, or the `offset` of a time series, a comma
+        # leads to the next selected field, and a literal there is also the name of that field.
+        takes_value = scanner.limit_distance == 2
     elif (is_word(token, size, b"where") or is_word(token, size, b"filter")) and scanner.clause == BEFORE_WHERE:
         scanner.clause = IN_WHERE
     elif is_word(token, size, b"select") or is_word(token, size, b"include"):
