@@ -135,13 +135,19 @@ def _too_many() -> LimitExceeded:
 def counter_command(id: str, operations: Iterable[CounterOperation]) -> ExtensionCommand:
     """The command that runs operations on the counters of one document. Raises: InvalidArgument, LimitExceeded."""
     parts, grows = [], False
+    added_names, deletes = [], False
     for action, name, number in operations:
-        grows |= action in (CounterAction.INCREMENT, CounterAction.PUT)
+        if action in (CounterAction.INCREMENT, CounterAction.PUT):
+            grows = True
+            added_names.append(name)
+        deletes |= action is CounterAction.DELETE
         spelt = b"" if action is CounterAction.GET_ALL else checked_name(name, "a counter", id)
         if not VALUE_MIN <= number <= VALUE_MAX:
             raise InvalidArgument(f"the value for counter '{name}' of document '{id}' must fit 64 bits")
         parts.append(_OPERATION.pack(action, len(spelt), number) + spelt)
-    return ExtensionCommand(Kind.COUNTER, id, b"".join(parts), refuses_first=len(parts) == 1, grows=grows)
+    adds_to = None if deletes else added_names
+    payload = b"".join(parts)
+    return ExtensionCommand(Kind.COUNTER, id, payload, refuses_first=len(parts) == 1, grows=grows, adds_to=adds_to)
 
 
 def operations_of(command: ExtensionCommand) -> Iterator[CounterOperation]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 
@@ -52,6 +52,8 @@ class ExtensionCommand:
     payload: bytes
     refuses_first: bool = False
     grows: bool = True
+    # The names of the counters or time series to which it adds. None: it may also remove a name, or is of another kind.
+    adds_to: Sequence[str] | None = None
 
     def add(self, batch: Batch) -> None:
         batch.extend(self.kind, self.id, self.payload, refuses_first=self.refuses_first, grows=self.grows)

@@ -77,6 +77,17 @@ class DeleteCommand:
 
 
 @dataclass(slots=True)
+class DeletePrefixCommand:
+    """Delete all documents whose ids begin with a prefix.
+
+    known_ids: those that are known in advance, which later patches must see as deleted. The writer finds any others.
+    """
+
+    prefix: str
+    known_ids: Sequence[str]
+
+
+@dataclass(slots=True)
 class CheckCommand:
     """The document must have this change vector; "": there must be no document."""
 

@@ -24,9 +24,18 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
-from pynori.documents.patch import CheckCommand, DeleteCommand, PatchCommand
+from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand
 from pynori.documents.receipts import Receipt
-from pynori.documents.requests import Command, Patcher, PatchRequest, Results, append, batch_of, write
+from pynori.documents.requests import (
+    Command,
+    Patcher,
+    PatchRequest,
+    Results,
+    append,
+    batch_of,
+    write,
+    write_prefix_deletion,
+)
 from pynori.documents.view import PreparedDatabase, PreparedView
 from pynori.errors import (
     BadRequest,
@@ -209,7 +218,7 @@ class Preparer:
                 request.clear()
                 self._waiting.appendleft(request)
                 break
-            await gil.run(len(request.simple) > GIL_STEP_ITEMS, partial(view.merge, above))
+            await gil.run(above.changed_count > GIL_STEP_ITEMS, partial(view.merge, above))
             group.append(request)
             if len(batch) > PREPARE_GROUP_COMMANDS_MAX:
                 break
@@ -306,6 +315,10 @@ class Preparer:
             elif isinstance(command, ExtensionCommand) or (view.seen_counters and isinstance(command, DeleteCommand)):
                 with view.reading(self._database.snapshot()):
                     request.results.append(write(request, view, command))
+            elif isinstance(command, DeletePrefixCommand):
+                with view.reading(self._database.snapshot()):
+                    add_deletion = partial(write_prefix_deletion, request, view, command)
+                    request.results.append(await gil.run(len(command.known_ids) > GIL_STEP_ITEMS, add_deletion))
             elif isinstance(command, CheckCommand):
                 request.results.append(len(request.simple))
                 request.simple.append(command)

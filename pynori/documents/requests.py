@@ -27,6 +27,7 @@ from pynori.documents.patch import (
     SKIPPED,
     CheckCommand,
     DeleteCommand,
+    DeletePrefixCommand,
     PatchCommand,
     PatchResult,
     PatchScript,
@@ -45,7 +46,8 @@ from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYT
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 
-Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand | ExtensionCommand | Receipt
+SimpleCommand = PutCommand | DeleteCommand | DeletePrefixCommand | CheckCommand | ExtensionCommand | Receipt
+Command = SimpleCommand | PatchCommand
 Results = list[CommandResult | PatchResult]
 SIMPLE_COMMAND_SIZE_BYTES = 100  # counted for a command beside its document
 
@@ -59,7 +61,7 @@ class PatchRequest:
 
     commands: Sequence[Command]
     future: asyncio.Future[Results]
-    simple: list[PutCommand | DeleteCommand | CheckCommand | ExtensionCommand | Receipt] = field(default_factory=list)
+    simple: list[SimpleCommand] = field(default_factory=list)
     # The result of each command, as far as it is known. An int is the position of the simple command that gives it.
     results: list[PatchResult | int] = field(default_factory=list)
     # Each patch that writes, with the position of the simple command that completes its result.
@@ -275,6 +277,18 @@ def _add(request: PatchRequest, view: PreparedView, command: PutCommand | Delete
     return len(request.simple) - 1
 
 
+def write_prefix_deletion(request: PatchRequest, view: PreparedView, command: DeletePrefixCommand) -> int:
+    """Add a deletion by prefix to a request, after checks of what the request has read there. Return its position."""
+    for id in command.known_ids:
+        for guard in counter_guards(view, DeleteCommand(id), is_from_script=False):
+            _add(request, view, guard)
+        if (expected := view.expected(id)) is not None:
+            request.simple.append(CheckCommand(id, expected))
+        view.change(id, None)
+    request.simple.append(command)
+    return len(request.simple) - 1
+
+
 def check_deletion(id: str, expected: str | None) -> None:
     """Refuse a deletion that expects the change vector "", which means that there is no document."""
     if expected == "":
@@ -304,6 +318,8 @@ def append(batch: Batch, request: PatchRequest) -> None:
                 command.add(batch)
             elif isinstance(command, CheckCommand):
                 batch.check(command.id, command.change_vector)
+            elif isinstance(command, DeletePrefixCommand):
+                batch.delete_prefix(command.prefix)
             else:
                 batch.delete(command.id, command.expected_change_vector)
     except EngineError as error:

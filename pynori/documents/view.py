@@ -15,6 +15,7 @@ from typing import Protocol
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, key_of
 
+from pynori.documents.extension_lists import AddedNames, has_final_lists
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand
 from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, from_engine
@@ -60,6 +61,7 @@ class PreparedView:
     """The database with changes that are not written yet."""
 
     __slots__ = (
+        "_added_names",
         "_below",
         "_changed",
         "_extensions",
@@ -76,13 +78,15 @@ class PreparedView:
         self._changed: dict[bytes, ViewedDocument | None] = {}  # by the key of the id; None: deleted
         # The commands on each document's extensions, by its key. A None among them means that it was deleted there.
         self._extensions: dict[bytes, list[ExtensionCommand | None]] = {}
+        # By document key: the names to which these commands add. None: they may change its lists in another way.
+        self._added_names: dict[bytes, AddedNames | None] = {}
         # The id and the change vector of each document that was read from the database, by key. "" means it was
         # missing.
         self.rested_on: dict[bytes, tuple[str, str]] = {}
         # By document key and lower-case name: the counter values that scripts have read, until they have a guard.
         self.seen_counters: dict[bytes, dict[str, int | None]] = {}
         self.saw_unwritten = False  # a document was read with the unwritten changes of other requests
-        # Extensions were read from the database although other requests have changed them.
+        # Extensions, or a document's lists of them, were read without the changes of other requests.
         self.missed_unwritten = False
 
     def reading(self, snapshot: DocumentSnapshot) -> closing[DocumentSnapshot]:
@@ -95,13 +99,20 @@ class PreparedView:
         assert self._snapshot is not None
         return self._snapshot
 
+    @property
+    def changed_count(self) -> int:
+        """The number of documents that this view changes."""
+        return len(self._changed)
+
     def find(self, id: str) -> ViewedDocument | None:
         """The document of an id, with all changes. The request expects it to be the same when it is written."""
         id_key = key(id)
         view: PreparedView | None = self
         while view is not None:
             if id_key in view._changed:
-                self.saw_unwritten |= view is not self
+                if view is not self:
+                    self.saw_unwritten = True
+                    self.missed_unwritten |= not view._has_final_lists(self.snapshot, id)
                 return view._changed[id_key]
             view = view._below
         try:
@@ -138,6 +149,7 @@ class PreparedView:
         self._changed[key(id)] = document
         if body is None:
             self._extensions[key(id)] = [None]
+            self._added_names[key(id)] = None
 
     def extend(self, command: ExtensionCommand) -> CheckCommand | None:
         """Note a command on a document's extensions, and return the check that has to precede it, if any.
@@ -148,6 +160,8 @@ class PreparedView:
         document, expected = self.find(command.id), self.expected(command.id)
         self._changed[key(command.id)] = document
         self._extensions.setdefault(key(command.id), []).append(command)
+        names = None if command.adds_to is None else {(command.kind, name) for name in command.adds_to}
+        self._add_names(key(command.id), names)
         return None if expected is None else CheckCommand(command.id, expected)
 
     def extensions_of(self, id: str) -> list[ExtensionCommand | None]:
@@ -178,6 +192,20 @@ class PreparedView:
             self._extensions.setdefault(id_key, []).extend(commands)
             if (document := self._changed[id_key]) is not None:
                 self._changed[id_key] = replace(document, change_vector=None)
+        for id_key, names in above._added_names.items():
+            self._add_names(id_key, names)
+
+    def _add_names(self, id_key: bytes, names: AddedNames | None) -> None:
+        known = self._added_names.get(id_key, set())
+        self._added_names[id_key] = None if known is None or names is None else known | names
+
+    def _has_final_lists(self, snapshot: DocumentSnapshot, id: str) -> bool:
+        """Return whether a document that this view has changed lists the extensions that it will have when written."""
+        document = self._changed[key(id)]
+        if document is None:
+            return True
+        added = self._added_names.get(key(id), set())
+        return added is not None and has_final_lists(snapshot, id, document.json, added)
 
     def _is_changed(self, found_by: bytes) -> bool:
         return found_by in self._changed or (self._below is not None and self._below._is_changed(found_by))

@@ -9,16 +9,18 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+from contextlib import closing
 
 import pytest
 import uvloop
 
+from pynori.documents.counters import CounterAction, counter_command, counter_value
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.patch import DeletePrefixCommand, PatchCommand, PatchScript, PutCommand
 from pynori.documents.prepare import Preparer
 from pynori.documents.requests import Patcher
 from pynori.documents.view import PreparedDatabase
-from pynori.errors import JavaScriptError
+from pynori.errors import ConcurrencyError, JavaScriptError
 from pynori.js.scripts import Scripts
 from pynori.runtime.clock import SystemClock
 
@@ -186,3 +188,71 @@ def test_a_write_before_the_turn_of_a_patch_does_not_repeat_its_request(monkeypa
         await database.close()
 
     asyncio.run(play())
+
+
+def stored_ids(database: Database) -> list[str]:
+    with closing(database.snapshot()) as snapshot:
+        return [head.id for head in iter(snapshot.by_prefix("").next_head, None)]
+
+
+def test_a_deletion_by_prefix_takes_documents_that_were_stored_after_it_was_planned() -> None:
+    async def main() -> None:
+        database = await Database.create(None, "prefixes", DatabaseOptions(in_memory=True))
+        late_ids = [f"Cart/Line/{number}" for number in range(500)] + ["CART/É", "cart/" + "X" * 200]
+        for id in ("cars/1", "cart", "cart/head", "cart/gone", "carts/1", *late_ids):
+            await database.put(id, b"{}")
+        await database.delete("cart/gone")
+        await database.extend(counter_command("Cart/Line/7", [(CounterAction.INCREMENT, "views", 1)]))
+        etag = database.last_etag
+        deletion = DeletePrefixCommand("cART/", known_ids=["cart/head"])
+        first, second, _ = await database.prepare([deletion, deletion, PutCommand("cart/new", b"{}")])
+        assert (first.deleted, second.deleted) == (True, False)
+        assert stored_ids(database) == ["cars/1", "cart", "cart/new", "carts/1"]
+        with closing(database.snapshot()) as snapshot:
+            assert counter_value(snapshot, "Cart/Line/7", "views") is None
+            changed_ids = {head.id for head in snapshot.heads_since(etag, 1_000)}
+        assert changed_ids == {"cart/head", "cart/new", *late_ids}
+        await database.close()
+
+    uvloop.run(main())
+
+
+def test_a_refused_batch_deletes_nothing_by_prefix() -> None:
+    async def main() -> None:
+        database = await Database.create(None, "prefixes", DatabaseOptions(in_memory=True))
+        for id in ("cart/1", "other"):
+            await database.put(id, b"{}")
+        with pytest.raises(ConcurrencyError):
+            await database.prepare([DeletePrefixCommand("cart/", []), PutCommand("other", b"{}", "")])
+        assert stored_ids(database) == ["cart/1", "other"]
+        await database.close()
+
+    uvloop.run(main())
+
+
+def test_a_patch_after_a_put_of_another_request_sees_the_counters_that_the_document_keeps() -> None:
+    async def main() -> None:
+        database = await Database.create(None, "lists", DatabaseOptions(in_memory=True))
+        await database.put("a", b"{}")
+        await database.extend(counter_command("a", [(CounterAction.INCREMENT, "c", 1)]))
+        patch = PatchCommand("a", PatchScript("this.Names = counterNamesFor(this)"))
+        await asyncio.gather(database.prepare([PutCommand("a", b'{"New":1}')]), database.prepare([patch]))
+        assert json.loads(database.get("a").json)["Names"] == ["c"]
+        await database.close()
+
+    uvloop.run(main())
+
+
+def test_increments_of_a_listed_counter_share_a_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pynori.documents.prepare.PREPARE_GROUP_MS", 10_000)
+
+    async def main() -> None:
+        database = await Database.create(None, "lists", DatabaseOptions(in_memory=True))
+        await database.put("a", b'{"Runs":0}')
+        await database.extend(counter_command("a", [(CounterAction.INCREMENT, "c", 1)]))
+        patch = PatchCommand("a", PatchScript("incrementCounter(this, 'c'); this.Runs++"))
+        results = await asyncio.gather(*(database.prepare([patch]) for _ in range(20)))
+        assert len({result.written.transaction for (result,) in results}) == 1
+        await database.close()
+
+    uvloop.run(main())

@@ -331,6 +331,25 @@ cdef class Batch:
         self.add(COMMAND_DELETE, id, expected_change_vector, source_change_vector, &agreed if exact else NULL, NULL, 0,
                  NULL, 0)
 
+    def delete_prefix(self, str prefix not None):
+        """Delete every document whose id begins with the prefix, in any letter case, when the command is executed.
+
+        The result's `deleted` says whether there was one. Raises: InvalidArgument, TooLarge; nothing is added then.
+        """
+        cdef CommandHeader header
+        cdef ErrorDetail error
+        cdef uint8_t key[ID_KEY_SIZE_MAX]
+        cdef Py_ssize_t size
+        cdef const uint8_t* text = utf8_of(prefix, &size)
+        error_clear(&error)
+        self.check_room(0, &error)
+        if not 0 < size <= ID_SIZE_MAX:
+            error_set(&error, E_INVALID, b"a prefix must have 1 to 512 bytes (ID_SIZE_BYTES_MAX)")
+            raise_error(&error)
+        memset(&header, 0, sizeof(CommandHeader))
+        header.kind = COMMAND_DELETE_PREFIX
+        self.add_plain(&header, NULL, key, identifier_key(text, <size_t>size, key))
+
     def check(self, id: str, expected_change_vector: str):
         """Refuse the batch when the document has another change vector by now; "": when there is one at all.
 

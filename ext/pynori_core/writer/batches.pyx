@@ -4,8 +4,8 @@ from libc.stdint cimport uint32_t, uint64_t
 
 from pynori_core.base cimport E_TOO_LARGE, OK, error_set, output_clear, unlikely
 from pynori_core.documents cimport (
-    COMMAND_CHECK, COMMAND_DELETE, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT,
-    COMMAND_RESOLVE, COMMAND_VERSION, Command, command_decode,
+    COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PUT,
+    COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, Command, command_decode,
 )
 
 
@@ -40,6 +40,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = extension_execute(writer, &command, results, failure)
         elif command.header.kind == COMMAND_RECEIPT:
             code = receipts_execute(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_DELETE_PREFIX:
+            code = delete_prefix(writer, &command, results, failure)
         else:
             code = purge(writer, &command, results)
         if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:

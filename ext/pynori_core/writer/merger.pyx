@@ -13,7 +13,7 @@ from pynori_core.base cimport (
     output_expect, output_init, output_release, slice_shorten, thread_join, thread_start,
 )
 from pynori_core.documents cimport (
-    COMMAND_EXTEND, INDEX_ID, Command, CommandHeader, ExtensionOrder, command_decode, command_failure_release,
+    COMMAND_DELETE_PREFIX, COMMAND_EXTEND, INDEX_ID, Command, ExtensionOrder, command_decode, command_failure_release,
     monotonic_ns,
 )
 from pynori_core.storage cimport (
@@ -234,10 +234,12 @@ cdef void queue_take(Merger* merger, UserList* users) noexcept nogil:
 cdef inline bint refuses_late(const UserTxn* user) noexcept nogil:
     """Whether its only command may be refused when it has written something."""
     cdef Command command
-    if user.command_count == 0 or (<const CommandHeader*>user.commands).kind != COMMAND_EXTEND:
+    if user.command_count == 0:
         return False
     command_decode(user.commands, &command)
-    return not (<const ExtensionOrder*>command.body).refuses_first
+    if command.header.kind == COMMAND_EXTEND:
+        return not (<const ExtensionOrder*>command.body).refuses_first
+    return command.header.kind == COMMAND_DELETE_PREFIX
 
 
 cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:

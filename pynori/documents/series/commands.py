@@ -36,13 +36,14 @@ def is_incremental(name: str) -> bool:
 class SeriesChange:
     """Operations on one series, which happen in their order. All methods raise InvalidArgument or LimitExceeded."""
 
-    __slots__ = ("_grows", "_id", "_name", "_parts")
+    __slots__ = ("_deletes", "_grows", "_id", "_name", "_parts")
 
     def __init__(self, id: str, name: str, *, by_policy: bool = False) -> None:
         """by_policy: only a policy may create a rollup."""
         self._id = id
         self._name = name
         self._grows = False
+        self._deletes = False
         self._parts = [bytes([by_policy or ROLLUP_SEPARATOR not in name]), _packed_name(id, name)]
 
     def append(self, entries: Sequence[Entry]) -> Self:
@@ -83,6 +84,7 @@ class SeriesChange:
     def delete(self, low: int = 0, high: int = TIME_MAX) -> Self:
         """Delete the entries of a range, both ends included."""
         self._parts.append(struct.pack("<Bqq", DELETE, low, high))
+        self._deletes = True
         return self
 
     def note_expiry(self, last: int) -> Self:
@@ -100,7 +102,8 @@ class SeriesChange:
         return self
 
     def command(self) -> ExtensionCommand:
-        return ExtensionCommand(Kind.SERIES, self._id, b"".join(self._parts), grows=self._grows)
+        adds_to = None if self._deletes else (self._name,)
+        return ExtensionCommand(Kind.SERIES, self._id, b"".join(self._parts), grows=self._grows, adds_to=adds_to)
 
     def refused(self, reason: str) -> InvalidArgument:
         return InvalidArgument(f"time series '{self._name}' of document '{self._id[:512]}': {reason}")

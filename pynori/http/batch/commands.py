@@ -106,9 +106,8 @@ class Delete(BatchCommand, tag="DELETE"):
             "ChangeVector": result.change_vector or None,
         }
 
-    def answer_prefix(self, results: Sequence[CommandResult]) -> dict[str, Any]:
-        """results: of the deletions of all documents that were found."""
-        return {"Id": self.id, "Type": "DELETE", "Deleted": any(result.deleted for result in results)}
+    def answer_prefix(self, result: CommandResult) -> dict[str, Any]:
+        return {"Id": self.id, "Type": "DELETE", "Deleted": result.deleted}
 
 
 class Patching(BatchCommand):

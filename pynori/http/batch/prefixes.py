@@ -1,4 +1,4 @@
-"""Turns a deletion by prefix into deletions of single documents: stored ones, and those that the batch names before."""
+"""Lists the documents that a deletion by prefix will take: stored ones, and those that the batch names before it."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from pynori.documents.database import Database
-from pynori.documents.patch import DeleteCommand
+from pynori.documents.patch import DeletePrefixCommand
 from pynori.documents.view import key
-from pynori.http.batch.batch_command import BatchCommand, Step
+from pynori.http.batch.batch_command import BatchCommand
 from pynori.limits import BATCH_COMMANDS_MAX
 
 RUN_KEYS_MAX = 16_384  # a merge holds the GIL
@@ -43,10 +43,9 @@ class NamedIds:
             self._runs.append(run)
 
 
-def prefix_steps(database: Database, prefix: str, named: NamedIds, position: int) -> list[Step]:
+def prefix_deletion(database: Database, prefix: str, named: NamedIds, position: int) -> DeletePrefixCommand:
     """position: of the deletion in its batch. Raises what the engine raises."""
     with closing(database.snapshot()) as snapshot:
         ids = [head.id for head in iter(snapshot.by_prefix(prefix, count=BATCH_COMMANDS_MAX + 1).next_head, None)]
     ids += named.before(position, prefix)
-    # Where there is none, the deletion of the prefix itself says so.
-    return [DeleteCommand(id) for id in {key(id): id for id in ids}.values() or (prefix,)]
+    return DeletePrefixCommand(prefix, list({key(id): id for id in ids}.values()))

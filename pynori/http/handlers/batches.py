@@ -37,7 +37,7 @@ from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.command_list import CommandList, parse
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Patching, Put, Step
 from pynori.http.batch.fast_path import plain_answer, plain_batch, read_save
-from pynori.http.batch.prefixes import NamedIds, prefix_steps
+from pynori.http.batch.prefixes import NamedIds, prefix_deletion
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
@@ -386,9 +386,13 @@ def all_steps(database: Database, commands: Sequence[AnyCommand]) -> list[list[S
     named = NamedIds(commands)
     count = 0
     for place, command in enumerate(commands):
-        is_prefixed = deletes_prefix(command)
-        steps.append(prefix_steps(database, command.needed_id(), named, place) if is_prefixed else [*command.steps()])
-        count += len(steps[-1])
+        if deletes_prefix(command):
+            deletion = prefix_deletion(database, command.needed_id(), named, place)
+            steps.append([deletion])
+            count += len(deletion.known_ids) or 1
+        else:
+            steps.append([*command.steps()])
+            count += len(steps[-1])
         if count > BATCH_COMMANDS_MAX:
             raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
     return steps
@@ -402,7 +406,7 @@ def prepared_answers(
     for command, own in zip(commands, steps, strict=True):
         found = list(islice(rest, len(own)))
         if isinstance(command, Delete) and command.id_prefixed:
-            shapes.append(command.answer_prefix(found))
+            shapes.append(command.answer_prefix(found[0]))
         elif isinstance(command, CheckReads | MoveAttachment):
             shapes.append(command.answer(found))
         elif isinstance(command, Put):

@@ -1,0 +1,46 @@
+"""Tells whether a document that is not written yet lists the attachments, counters and time series that it will have.
+
+The writer fills `@attachments`, `@counters` and `@timeseries`. So the JSON of a prepared document may have other lists
+than the stored one will, and a script that reads them has to wait for the commit.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.kinds import Kind
+from pynori.documents.patch import CARRIES
+
+NAME_OF_A_LIST = re.compile(rb'"@(?:attachments|counters|timeseries)"')
+
+AddedNames = set[tuple[Kind, str]]  # of the counters and time series to which prepared commands add
+
+
+class _Lists(msgspec.Struct):
+    attachments: list[Any] = msgspec.field(name="@attachments", default=[])
+    counters: list[str] = msgspec.field(name="@counters", default=[])
+    series: list[str] = msgspec.field(name="@timeseries", default=[])
+
+
+class _Document(msgspec.Struct):
+    lists: _Lists = msgspec.field(name="@metadata", default_factory=_Lists)
+
+
+def has_final_lists(snapshot: DocumentSnapshot, id: str, prepared_json: bytes, added: AddedNames) -> bool:
+    """Return whether the prepared JSON has the stored lists, and whether these have all added names already."""
+    head = snapshot.head(id)
+    if head is None or not CARRIES.search(head.flags):
+        return not added and not NAME_OF_A_LIST.search(prepared_json)
+    stored = snapshot.get(id)
+    assert stored is not None
+    try:
+        lists = msgspec.json.decode(stored.json, type=_Document).lists
+        prepared_lists = msgspec.json.decode(prepared_json, type=_Document).lists
+    except (msgspec.DecodeError, RecursionError):  # a user has put something else there, or has nested it deeply
+        return False
+    listed = {(Kind.COUNTER, name) for name in lists.counters} | {(Kind.SERIES, name) for name in lists.series}
+    return prepared_lists == lists and added <= listed
