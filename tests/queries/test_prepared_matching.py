@@ -171,6 +171,23 @@ def test_python_matches_neither_for_workers_nor_many_entries_on_the_loop(
     desk(body)
 
 
+def test_a_kept_projector_shows_no_parameter_of_an_earlier_request(desk: Run) -> None:
+    texts = [
+        "from Users as u where u.Age > 1 select u.Name, $given as Given limit $take",
+        "from Users as u where u.Age > 1 load $given as f select u.Name, f.Name as Friend limit $take",
+    ]
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        for text in texts:
+            for number in (1, 2):
+                parameters = {"take": number, "given": f"users/{number}"}
+                general = await desk.ask(text, flags=GENERAL, p=parameters)
+                assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES
+
+    desk(body)
+
+
 def test_a_path_through_an_array_selects_what_the_general_path_does(desk: Run) -> None:
     dice = random.Random(7)
     values = [None, 1, 'a],"', [], [1, [2]], {}, {"B": 2}, {"B": [3, 4]}, {"C": 1}, "É"]

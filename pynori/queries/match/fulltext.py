@@ -63,7 +63,8 @@ class FullText:
         self._snapshot = snapshot
         self._names = names
         self._values = values
-        self._analyzer = analyzer
+        self._find_analyzer = analyzer
+        self._analyzers: dict[str, Analyzer] = {}  # by the name of the field
         self._alias = alias
         self._patterns = patterns
         self._like = like
@@ -76,6 +77,11 @@ class FullText:
         self._fitting: dict[tuple[int, str], Matches] = {}  # entries of patterns, by field number and pattern
         self._matches_left = SEARCH_MATCHES_MAX
         self.searched: dict[str, list[str]] = {}  # tokens and patterns by the path that the query names
+
+    def _analyzer(self, field_name: str) -> Analyzer:
+        if field_name not in self._analyzers:
+            self._analyzers[field_name] = self._find_analyzer(field_name)
+        return self._analyzers[field_name]
 
     # ---- what else takes part in a score
 

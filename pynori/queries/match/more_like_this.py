@@ -132,7 +132,8 @@ def _texts_of(value: Any, path: tuple[str, ...], depth: int) -> Iterator[tuple[t
                 yield from _texts_of(each, (*path, name), depth + 1)
     elif isinstance(value, list):
         for each in value:
-            yield from _texts_of(each, path, depth + 1)
+            if type(each) is not float:  # a vector has many of them
+                yield from _texts_of(each, path, depth + 1)
 
 
 # ---------------------------------------------------------------- the words

@@ -27,7 +27,7 @@ from pynori.queries.scripts import QueryScripts
 from pynori.queries.service import FROM_DOCUMENTS, is_volatile, unranked_score
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
-from pynori.rql.ast import Query, declared_functions, has_series_queries, included
+from pynori.rql.ast import Parameter, Query, declared_functions, has_series_queries, included, walk
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
@@ -77,7 +77,9 @@ class RowResults:
         self._projected_parameters = names_passed_on(request.text)  # those whose values may appear in results
         self._is_timed = bool(included(query, "timings"))
         self._is_explained = bool(included(query, "explanations"))
-        self._is_volatile = is_volatile(request.text)
+        fields = () if query.select is None else query.select.fields
+        selects_parameter = any(isinstance(node, Parameter) for field in fields for node in walk(field.expression))
+        self._may_keep_projector = not (selects_parameter or is_volatile(request.text))
         self._has_scripts = bool(declared_functions(query) or (query.select and query.select.script))
         require(not (self._has_scripts and request.reads_series))  # only the general path lets scripts read time series
         self._series = SeriesProjection(query, request, database) if has_series_queries(query) else None
@@ -160,7 +162,7 @@ class RowResults:
         projector = projector_of(self._query, sources)
         if self._request.metadata_only:
             projector = MetadataOnly()
-        if scripts is None and not (self._projected_parameters or self._is_volatile):
+        if scripts is None and self._may_keep_projector:
             self._constant_projector = projector
         return projector
 
