@@ -112,7 +112,7 @@ class MassPatch:
             return None
         batch = Batch()
         try:
-            for check in view.checks():
+            for check in view.take_checks():
                 batch.check(check.id, check.change_vector)
         except EngineError:
             return None

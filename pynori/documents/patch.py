@@ -80,7 +80,7 @@ class DeleteCommand:
 class DeletePrefixCommand:
     """Delete all documents whose ids begin with a prefix.
 
-    known_ids: those that are known in advance, which later patches must see as deleted. The writer finds any others.
+    known_ids: those that are known in advance, which makes requests that use them wait. The writer finds any others.
     """
 
     prefix: str

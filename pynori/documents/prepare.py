@@ -296,7 +296,7 @@ class Preparer:
         try:
             await self._prepare_commands(request, view)
             if request.simple:
-                request.simple += view.checks()
+                request.simple += view.take_checks()
         except EngineError as error:
             raise from_engine(error) from error
         finally:

@@ -278,13 +278,13 @@ def _add(request: PatchRequest, view: PreparedView, command: PutCommand | Delete
 
 
 def write_prefix_deletion(request: PatchRequest, view: PreparedView, command: DeletePrefixCommand) -> int:
-    """Add a deletion by prefix to a request, after checks of what the request has read there. Return its position."""
+    """Add a deletion by prefix to a request, after checks of what the request has read. Return its position."""
+    request.simple += view.take_checks()
     for id in command.known_ids:
         for guard in counter_guards(view, DeleteCommand(id), is_from_script=False):
             _add(request, view, guard)
-        if (expected := view.expected(id)) is not None:
-            request.simple.append(CheckCommand(id, expected))
         view.change(id, None)
+    view.delete_prefix(command.prefix)
     request.simple.append(command)
     return len(request.simple) - 1
 

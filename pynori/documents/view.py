@@ -15,6 +15,7 @@ from typing import Protocol
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, key_of
 
+from pynori.documents.deleted_prefixes import DeletedPrefixes
 from pynori.documents.extension_lists import AddedNames, has_final_lists
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand
@@ -65,7 +66,9 @@ class PreparedView:
         "_below",
         "_changed",
         "_extensions",
+        "_prefixes",
         "_snapshot",
+        "_unchecked",
         "missed_unwritten",
         "rested_on",
         "saw_unwritten",
@@ -76,6 +79,7 @@ class PreparedView:
         self._snapshot: DocumentSnapshot | None = None
         self._below = below
         self._changed: dict[bytes, ViewedDocument | None] = {}  # by the key of the id; None: deleted
+        self._prefixes = DeletedPrefixes()  # a document that these cover is deleted, whatever `_changed` has
         # The commands on each document's extensions, by its key. A None among them means that it was deleted there.
         self._extensions: dict[bytes, list[ExtensionCommand | None]] = {}
         # By document key: the names to which these commands add. None: they may change its lists in another way.
@@ -83,6 +87,7 @@ class PreparedView:
         # The id and the change vector of each document that was read from the database, by key. "" means it was
         # missing.
         self.rested_on: dict[bytes, tuple[str, str]] = {}
+        self._unchecked: dict[bytes, tuple[str, str]] = {}  # those of them that `take_checks` has not dealt with
         # By document key and lower-case name: the counter values that scripts have read, until they have a guard.
         self.seen_counters: dict[bytes, dict[str, int | None]] = {}
         self.saw_unwritten = False  # a document was read with the unwritten changes of other requests
@@ -109,6 +114,9 @@ class PreparedView:
         id_key = key(id)
         view: PreparedView | None = self
         while view is not None:
+            if view._prefixes.covers(id_key):
+                self.saw_unwritten |= view is not self
+                return None
             if id_key in view._changed:
                 if view is not self:
                     self.saw_unwritten = True
@@ -119,8 +127,9 @@ class PreparedView:
             stored = self.snapshot.get(id, conflict_raises=True)
         except EngineError as error:
             raise from_engine(error) from error
-        if can_be_stored(id):
-            self.rested_on.setdefault(id_key, (id, "" if stored is None else stored.change_vector))
+        if can_be_stored(id) and id_key not in self.rested_on:
+            self.rested_on[id_key] = (id, "" if stored is None else stored.change_vector)
+            self._unchecked[id_key] = self.rested_on[id_key]
         if stored is None:
             return None
         return ViewedDocument(stored.json, stored.change_vector, stored.last_modified, stored.collection, stored.id)
@@ -138,18 +147,23 @@ class PreparedView:
     def expected(self, id: str) -> str | None:
         """The change vector that the next write of a document states.
 
-        None when the document was not read, or when it is changed here already.
+        None when the document was not read, or when it is checked or changed here already.
         """
-        rested = self.rested_on.get(key(id))
+        rested = self._unchecked.get(key(id))
         return None if rested is None or self._is_changed(key(id)) else rested[1]
 
     def change(self, id: str, body: bytes | None) -> None:
         """Note the new body of a document; None: it is deleted."""
-        document = None if body is None else ViewedDocument(body, None, "", "", id)
-        self._changed[key(id)] = document
-        if body is None:
-            self._extensions[key(id)] = [None]
-            self._added_names[key(id)] = None
+        id_key = key(id)
+        if body is None or self._is_deleted_by_prefix(id_key):
+            self._extensions[id_key] = [None]
+            self._added_names[id_key] = None
+        self._changed[id_key] = None if body is None else ViewedDocument(body, None, "", "", id)
+        self._prefixes.note_write(id_key)
+
+    def delete_prefix(self, prefix: str) -> None:
+        """Note that all documents whose ids begin with a prefix are deleted."""
+        self._prefixes.add(key(prefix))
 
     def extend(self, command: ExtensionCommand) -> CheckCommand | None:
         """Note a command on a document's extensions, and return the check that has to precede it, if any.
@@ -166,6 +180,8 @@ class PreparedView:
 
     def extensions_of(self, id: str) -> list[ExtensionCommand | None]:
         """Return the prepared commands on a document's extensions, in order. None stands for its deletion."""
+        if self._prefixes.covers(key(id)):
+            return [None]
         below = [] if self._below is None else self._below.extensions_of(id)
         return below + self._extensions.get(key(id), [])
 
@@ -174,11 +190,11 @@ class PreparedView:
         self.load(id)
         self.missed_unwritten |= self._below is not None and bool(self._below.extensions_of(id))
 
-    def checks(self) -> list[CheckCommand]:
-        """Checks for the documents that were read and are not written."""
-        return [
-            CheckCommand(id, vector) for id_key, (id, vector) in self.rested_on.items() if id_key not in self._changed
-        ]
+    def take_checks(self) -> list[CheckCommand]:
+        """Return checks for the documents that were read since the last call, and are not written."""
+        unchecked = self._unchecked
+        self._unchecked = {}
+        return [CheckCommand(id, vector) for id_key, (id, vector) in unchecked.items() if id_key not in self._changed]
 
     def meets(self, other: PreparedView) -> bool:
         """Whether the other view has read or changed something that this view changes."""
@@ -188,6 +204,7 @@ class PreparedView:
     def merge(self, above: PreparedView) -> None:
         """Take over the changes of a view above this one."""
         self._changed.update(above._changed)
+        self._prefixes.merge(above._prefixes, above._changed)
         for id_key, commands in above._extensions.items():
             self._extensions.setdefault(id_key, []).extend(commands)
             if (document := self._changed[id_key]) is not None:
@@ -206,6 +223,11 @@ class PreparedView:
             return True
         added = self._added_names.get(key(id), set())
         return added is not None and has_final_lists(snapshot, id, document.json, added)
+
+    def _is_deleted_by_prefix(self, id_key: bytes) -> bool:
+        if self._prefixes.covers(id_key):
+            return True
+        return id_key not in self._changed and self._below is not None and self._below._is_deleted_by_prefix(id_key)
 
     def _is_changed(self, found_by: bytes) -> bool:
         return found_by in self._changed or (self._below is not None and self._below._is_changed(found_by))

@@ -256,3 +256,68 @@ def test_increments_of_a_listed_counter_share_a_commit(monkeypatch: pytest.Monke
         await database.close()
 
     uvloop.run(main())
+
+
+LATE_DELETION = DeletePrefixCommand("Cart/", known_ids=[])
+MARK_LINE = PatchCommand("cart/line", PatchScript("this.Marked = true"))
+PUT_LINE = PutCommand("cart/line", b"{}")
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        [[PatchCommand("other", PatchScript("put('cart/line', {})")), LATE_DELETION, MARK_LINE]],
+        [[PUT_LINE], [LATE_DELETION], [MARK_LINE]],
+        [[PUT_LINE], [LATE_DELETION, MARK_LINE]],
+        [[PUT_LINE, LATE_DELETION], [PutCommand("cart/line", b"{}"), LATE_DELETION], [MARK_LINE]],
+    ],
+)
+def test_a_patch_does_not_bring_back_a_document_that_a_deletion_by_prefix_did_not_know(monkeypatch, requests) -> None:
+    monkeypatch.setattr("pynori.documents.prepare.PREPARE_GROUP_MS", 10_000)
+
+    async def main() -> None:
+        database = await Database.create(None, "prefixes", DatabaseOptions(in_memory=True))
+        await database.put("other", b"{}")
+        results = await asyncio.gather(*map(database.prepare, requests))
+        assert results[-1][-1].status == "DocumentDoesNotExist"
+        assert stored_ids(database) == ["other"]
+        await database.close()
+
+    uvloop.run(main())
+
+
+def test_a_batch_may_read_a_document_that_its_deletion_by_prefix_did_not_know() -> None:
+    async def main() -> None:
+        database = await Database.create(None, "prefixes", DatabaseOptions(in_memory=True))
+        await database.put("other", b"{}")
+        await database.put("cart/line", b'{"Price":3}')
+        before = PatchCommand("other", PatchScript("this.Before = load('cart/line').Price"))
+        after = PatchCommand("other", PatchScript("this.IsGone = load('cart/line') === null"))
+        await database.prepare([before, LATE_DELETION, after])
+        stored = json.loads(database.get("other").json)
+        assert (stored["Before"], stored["IsGone"]) == (3, True)
+        assert stored_ids(database) == ["other"]
+        await database.close()
+
+    uvloop.run(main())
+
+
+@pytest.mark.parametrize("is_one_request", [True, False])
+def test_a_document_that_is_put_after_a_deletion_by_prefix_has_no_old_counters(monkeypatch, is_one_request) -> None:
+    monkeypatch.setattr("pynori.documents.prepare.PREPARE_GROUP_MS", 10_000)
+
+    async def main() -> None:
+        database = await Database.create(None, "prefixes", DatabaseOptions(in_memory=True))
+        await database.put("cart/line", b"{}")
+        await database.extend(counter_command("cart/line", [(CounterAction.INCREMENT, "views", 5)]))
+        commands = [
+            LATE_DELETION,
+            PUT_LINE,
+            PatchCommand("cart/line", PatchScript("this.Views = counter(this, 'views')")),
+        ]
+        requests = [commands] if is_one_request else [[command] for command in commands]
+        await asyncio.gather(*map(database.prepare, requests))
+        assert json.loads(database.get("cart/line").json)["Views"] is None
+        await database.close()
+
+    uvloop.run(main())
