@@ -26,6 +26,7 @@ import msgspec
 from pynori_core.scripts import Interpreter, ScriptStopped, load_library
 
 from pynori.errors import JavaScriptError, JavaScriptParseError
+from pynori.js.partial import wanted_names
 from pynori.limits import (
     MIB,
     SCRIPT_CONTEXTS_MAX,
@@ -39,6 +40,7 @@ from pynori.limits import (
     SCRIPT_WRITES_MAX,
 )
 from pynori.runtime.cache import LruCache
+from pynori.runtime.locking import Locked
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
 
@@ -67,6 +69,8 @@ EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
 }
 DEFINE_TIME_MS = 1_000  # to compile a program, and to run the top level of an index's sources
 GUARDED_DEFINE_TIME_MS = 50  # the same on the event loop
+
+PROGRAM_CONTEXTS_MAX = 8  # kept for one program, which several threads may run at the same time
 
 NAMING_KINDS = ("patch", "project")  # their names become parameters; those of other kinds are sources
 
@@ -233,6 +237,7 @@ class ScriptContext:
             "sources": [one.text for one in texts[:sources]],
             "names": [one.text for one in texts[sources:]],
             "limits": (SCRIPT_WRITES_MAX, SCRIPT_INCLUDES_MAX, SCRIPT_OUTPUT_SIZE_MAX),
+            "wanted": wanted_names(kind, [one.text for one in texts[:sources]]),
         }
         try:
             answer = self.call("define", msgspec.json.encode(form))
@@ -324,18 +329,20 @@ def definition_error(error: JavaScriptError) -> JavaScriptError:
     return parse_error
 
 
-class ScriptEngine:
+class ScriptEngine(Locked):
     """Runs programs in this process. It keeps their contexts and drops those that were not used for longest."""
 
     def __init__(self, limits: ScriptLimits | None = None, contexts_max: int = SCRIPT_CONTEXTS_MAX) -> None:
+        super().__init__()
         self.limits = limits or ScriptLimits()
+        self._program_contexts_max = min(contexts_max, PROGRAM_CONTEXTS_MAX)
         # A context is taken out while it is in use, so that no two threads meet in it.
-        self._idle: LruCache[Program, ScriptContext] = LruCache(contexts_max)
+        self._idle: LruCache[Program, list[ScriptContext]] = LruCache(contexts_max)
 
     def define(self, program: Program) -> Any:
         """Compile; returns what the program says of itself. Raises JavaScriptError."""
         script = self._take(program)
-        self._idle.put(program, script)
+        self._give_back(program, script)
         return script.described
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
@@ -355,7 +362,7 @@ class ScriptEngine:
                         script = ScriptContext(program, self.limits)
         finally:
             if not script.spoilt:
-                self._idle.put(program, script)
+                self._give_back(program, script)
         return answers
 
     def _call(self, script: ScriptContext, call: ProgramCall) -> bytes:
@@ -369,5 +376,15 @@ class ScriptEngine:
             script.allow(self.limits)
 
     def _take(self, program: Program) -> ScriptContext:
-        script = self._idle.pop(program)
-        return ScriptContext(program, self.limits) if script is None else script
+        with self._lock:
+            contexts = self._idle.get(program)
+            if contexts:
+                return contexts.pop()
+        return ScriptContext(program, self.limits)
+
+    def _give_back(self, program: Program, script: ScriptContext) -> None:
+        with self._lock:
+            contexts = self._idle.get(program) or []
+            if len(contexts) < self._program_contexts_max:
+                contexts.append(script)
+                self._idle.put(program, contexts, size=len(contexts))

@@ -57,6 +57,11 @@ class PlainCalls:
         return self._steps is not None
 
     @property
+    def is_short(self) -> bool:
+        """Whether a few calls at a time run in this process."""
+        return self._scripts.is_short(self._program)
+
+    @property
     def has_plain_arguments(self) -> bool:
         """Whether the arguments fit on one short line. Otherwise no call is made."""
         return len(self._arguments) <= SCRIPT_SHORT_INPUT_SIZE_MAX and b"\n" not in self._arguments
@@ -98,13 +103,16 @@ class PlainCalls:
     def run_in_engine(self, lines: Sequence[bytes]) -> list[bytes]:
         """As `run`, without native steps.
 
-        A line is a document, or an array of a document and the values of the program's further names.
+        A line is a document, or an array of a document, the values of the program's further names, and perhaps the
+        fields that an index stores.
         """
         if self._pause:
             self._pause -= 1
             return [b""] * len(lines)
-        if len(lines) <= 1 or not self.has_plain_arguments:
+        if not lines or not self.has_plain_arguments:
             return [b""] * len(lines)
+        if len(lines) == 1:
+            return self._try_single(lines[0])
         results = self._run_children(lines) if len(lines) > SCRIPT_SHORT_CALLS_MAX else self._run_few(lines)
         self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
         return results
@@ -122,6 +130,18 @@ class PlainCalls:
             if room_bytes < 0:
                 break
         return results + [b""] * (len(documents) - len(results))
+
+    def _try_single(self, line: bytes) -> list[bytes]:
+        """Make a single call of a query, which gains by reading its documents partially.
+
+        It never goes to a child, where a script that does not end would use up its time twice.
+        """
+        call = self._call([line])
+        if self._load is None or len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX or not self.is_short:
+            return [b""]
+        self._scripts.workers.check()
+        self._loaded_bytes = 0
+        return _results([[line]], partial(self._scripts.engine.run, self._program, [call]))
 
     def _run_few(self, documents: Sequence[bytes]) -> list[bytes]:
         """Run part after part while all calls are plain, in this process if the program is short."""

@@ -24,6 +24,7 @@ const keepValue = (key, value) => value;
 
 let program = null;   // compiled: call(input) -> text
 let is_map = false;
+let name_count = 0;   // of the program
 let call = null;      // what the running call has noted
 let exact = null;     // of the running call when it is exact
 let given_up = false; // the running call has done something that guard.js does not allow
@@ -123,7 +124,7 @@ function long_number(text, nearest, fresh) {
 
 // Reads the current text of the binding, with which a call begins. The call becomes exact if the native reader declines.
 function read_first() {
-  const value = native.parse();
+  const value = parse_documents();
   if (value !== undefined) return value;
   exact = exactness();
   return read_exactly(native.text());
@@ -218,6 +219,31 @@ function watch_inherited(name) {
 for (const name of ownKeys(OBJECT_PROTOTYPE)) if (name !== '__proto__') watch_inherited(name);
 defineProperty(OBJECT_PROTOTYPE, '__proto__', { get() { return reach(getPrototypeOf(to_object(this))); } });
 
+// ---- partial documents
+
+// The plain calls of a projection get only the properties whose names occur in its sources (partial.py). An object that
+// may lack others inherits from PARTIAL. That notices every other use of the object, and the call is then repeated with
+// fewer levels of partial objects: first only the documents themselves, and then none. Later calls keep that number.
+const ALL_LEVELS = 64;
+const wanted_names = { __proto__: null };
+let partial_levels = 0;   // of the next plain call
+let is_partial = false;   // the running call reads its documents partially
+let lacks = false;        // and has tried to use what may have been skipped
+
+function note_lack() {
+  lacks = true;
+  throw new Error('the document was read partially');
+}
+
+const partial_traps = { __proto__: null };
+for (const trap of Object.getOwnPropertyNames(Reflect)) partial_traps[trap] = note_lack;
+partial_traps.get = (_, name) => name in wanted_names && !(name in OBJECT_PROTOTYPE) ? undefined : note_lack();
+const PARTIAL = new Proxy({}, partial_traps);
+
+function parse_documents() {
+  return is_partial ? native.parsePartially(wanted_names, PARTIAL, partial_levels) : native.parse();
+}
+
 // ---- what scripts call
 
 function id(document) {
@@ -245,7 +271,8 @@ function has(part, name) {
   if (hasOwn(call[part], name)) return true;
   if (!call.fetches || !native.fetch(part, stringify(name))) return false;
   // A document that needs an exact call is asked for, so that the repeated call has all long numbers from the start.
-  const value = exact === null ? native.parse() : read_exactly(native.text());
+  const parse_fetched = name[0] === QUESTION ? native.parse : parse_documents;
+  const value = exact === null ? parse_fetched() : read_exactly(native.text());
   if (value !== undefined) defineProperty(call[part], name, { value });
   return value !== undefined;
 }
@@ -257,7 +284,7 @@ function find(id, collection, tracked) {
   if (id[0] === QUESTION) return null;
   id = id.toWellFormed();
   if (tracked) call.references.set(id, typeof collection === 'string' ? collection : null);
-  const written = call.written.get(keyOf(id));
+  const written = call.written.size > 0 ? call.written.get(keyOf(id)) : undefined;
   if (written !== undefined) return written === null ? null : named(read(written), id);
   if (!has('loaded', id)) {
     call.asked.add(id);
@@ -623,7 +650,7 @@ function overlay(document, kept) {
   const saved = new Map();   // the document's own values, until the script sets others
   for (const [name, stored] of Object.entries(kept)) {
     const enumerable = hasOwn(document, name);
-    if (enumerable && stringify(document[name]) === stringify(stored)) continue;
+    if (enumerable && (document[name] === stored || stringify(document[name]) === stringify(stored))) continue;
     if (enumerable) saved.set(name, document[name]);
     const set = value => {
       saved.delete(name);
@@ -719,10 +746,13 @@ function failure(error) {
 }
 
 function define(text) {
-  const { kind, sources, names, limits } = parse(text);
+  const { kind, sources, names, limits, wanted } = parse(text);
   [WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX] = limits;
   texts = [...sources, ...names];
   is_map = kind === 'map';
+  name_count = names.length;
+  for (const name of wanted) wanted_names[name] = true;
+  partial_levels = wanted.length > 0 ? ALL_LEVELS : 0;
   const made = kinds[kind](sources, names);
   program = typeof made === 'function' ? made : made.run;
   return stringify({ described: made.describe ?? null });
@@ -757,9 +787,10 @@ function run(is_always_exact) {
 
 const MANY_SIZE_MAX = 524288;   // characters of results, after which no further call is made
 
-// The input has the arguments on its first line, and then a line for each call: a document, or an array of a document and
-// the values of the program's further names. The output has an empty line and then the results, up to the first call that
-// is not plain (many.py). Such a call throws, or looks for something that `call` does not have here.
+// The input has the arguments on its first line, and then a line for each call: a document, or an array of a document, the
+// values of the program's further names, and perhaps the fields that an index stores. The output has an empty line and then
+// the results, up to the first call that is not plain (many.py). Such a call throws, or looks for something that `call`
+// does not have here.
 function run_many() {
   native.nextLine();
   const args = native.text(), results = [''];
@@ -771,19 +802,18 @@ function run_many() {
     written: new Map(), references: new Map(),
   };
   try {
-    while (room > 0 && native.nextLine()) {
-      exact = are_args_exact ? exactness() : null;
-      const line = are_args_exact ? read_exactly(native.text()) : read_first();
-      const is_alone = !Array.isArray(line);
-      const self = is_alone ? line : line[0];
-      call.loaded = {};
-      call.fetches = exact === null;
-      const answer = program({
-        self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside: is_alone ? [] : line.slice(1),
-      });
+    let has_line = native.nextLine();
+    while (room > 0 && has_line) {
+      const answer = run_line(args, are_args_exact);
+      if (answer === null) {
+        partial_levels = partial_levels > 1 ? 1 : 0;
+        native.sameLine();
+      } else if (is_plain) {
+        results[results.length] = answer.slice(answer.indexOf(':') + 1);
+        room -= answer.length;
+        has_line = native.nextLine();
+      }
       if (!is_plain) break;
-      results[results.length] = answer.slice(answer.indexOf(':') + 1);
-      room -= answer.length;
       call.ids.clear();
       call.references.clear();
       if (reached !== null) put_back();
@@ -792,6 +822,28 @@ function run_many() {
     // The call is made again on its own, and tells its error then.
   }
   return results.join('\n');
+}
+
+// Makes the plain call of the current line. Returns null if it has to be repeated with more of its documents.
+function run_line(args, are_args_exact) {
+  is_partial = partial_levels > 0;
+  lacks = false;
+  exact = are_args_exact ? exactness() : null;
+  const line = are_args_exact ? read_exactly(native.text()) : read_first();
+  const is_alone = !Array.isArray(line);
+  const self = is_alone ? line : line[0];
+  const beside = [];
+  for (let position = 1; !is_alone && position < name_count; position++) beside[position - 1] = line[position];
+  const kept = is_alone ? undefined : line[name_count];
+  call.loaded = {};
+  call.fetches = exact === null;
+  try {
+    const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside, kept });
+    return lacks && is_partial ? null : answer;
+  } catch (error) {
+    if (lacks && is_partial) return null;
+    throw error;
+  }
 }
 
 // A script that cuts an emoji in two has half a surrogate pair, which is no text: U+FFFD goes out in its place. JSON has it
@@ -868,6 +920,7 @@ return function host(operation) {
     return given_up ? GIVEN_UP : readable(failure(error));
   } finally {
     call = exact = null;
+    is_partial = false;
     if (reached !== null) put_back();
   }
 };

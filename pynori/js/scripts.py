@@ -66,7 +66,7 @@ class Scripts:
 
         It may wait for a child, so it belongs in a thread.
         """
-        if program.kind not in RUNNING_KINDS or self._is_short(program):
+        if program.kind not in RUNNING_KINDS or self.is_short(program):
             with contextlib.suppress(ScriptTooSlow):  # a child has more time
                 return self.engine.define(program)
         return self.workers.define(program)
@@ -77,7 +77,7 @@ class Scripts:
         Raises ScriptWouldBlock on the event loop when it has to wait for a child.
         """
         self.workers.check()
-        if len(calls) > SCRIPT_SHORT_CALLS_MAX or not self._is_short(program):
+        if len(calls) > SCRIPT_SHORT_CALLS_MAX or not self.is_short(program):
             return self._run_long(program, calls)
         if any(len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX for call in calls):
             return self._run_long(program, calls)
@@ -147,7 +147,8 @@ class Scripts:
             raise outcome
         return outcome
 
-    def _is_short(self, program: Program) -> bool:
+    def is_short(self, program: Program) -> bool:
+        """Return whether small calls of a program run in this process at present."""
         short = self._short.get(program)
         if short is None:
             short = is_short(program)

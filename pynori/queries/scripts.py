@@ -19,6 +19,7 @@ from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
+from pynori.limits import SCRIPT_SHORT_CALLS_MAX
 from pynori.queries.json_text import encode
 from pynori.rql.ast import Query
 from pynori.runtime.scheduling import jobs
@@ -58,6 +59,7 @@ class QueryScripts:
         self._declared = tuple(each.script for each in query.declarations)
         self.answers = ANSWERS  # to the questions of scripts
         self._names = (query.source.alias or UNNAMED, *(load.alias for load in query.loads))
+        self.has_loads = bool(query.loads)
         self._parameters = parameters
         self._documents = documents
         self._process = scripts
@@ -152,27 +154,41 @@ class Expression:
         """
         if not rows:
             return []
-        has_kept = any(row.kept for row in rows)
-        if self._has_further_names and not (further or has_kept or rows[0].is_group):
-            return self._completed(rows, self._with_loaded(rows))
-        if self._has_further_names or rows[0].is_group or (has_kept and self._takes_whole_document()):
+        if rows[0].is_group:
             return self._scripts.run(self._program, self._arguments, rows, further)
+        if further:
+            return self._completed(rows, self._run_lines(rows, further), further)
+        has_kept = any(row.kept for row in rows)
+        if self._has_further_names and self._plain.is_simple and not has_kept:
+            return self._completed(rows, self._steps_with_loaded(rows))
+        if self._has_further_names or (has_kept and self._takes_whole_document()):
+            return self._completed(rows, self._run_lines(rows, [row.kept for row in rows]))
         if has_kept:  # the script cannot tell them from the document's own
             words = frozenset(re.findall(r"\w+", " ".join(self._program.sources)))
             rows = [row.with_kept(words) for row in rows]
         return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
 
-    def _with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
-        """The results of plain calls over rows and their loaded documents; b"" where a call of its own is needed."""
+    def _run_lines(self, rows: Sequence[Row], last_values: Sequence[bytes | None]) -> list[bytes]:
+        """Return the results of plain calls over rows and their loaded documents; b"" where a call was not plain.
+
+        `last_values` has for each row the value of the program's last name, or else the fields that the index stores.
+        """
         if not self._plain.has_plain_arguments:
             return [b""] * len(rows)
-        if self._plain.is_simple:
-            return self._steps_with_loaded(rows)
         lines = []
-        for row in jobs.checked(rows):
-            values = [value or b"null" for value in self._scripts.loaded(row)]
-            lines.append(b"[%b]" % b",".join([row.json or b"{}", *values]))
-        return self._plain.run_in_engine(lines)
+        for row, last_value in zip(jobs.checked(rows), last_values, strict=True):
+            values = [row.json or b"{}"]
+            if self._scripts.has_loads:
+                values += [value or b"null" for value in self._scripts.loaded(row)]
+            if last_value is not None:
+                values.append(last_value)
+            lines.append(b"[%b]" % b",".join(values))
+        if len(lines) <= SCRIPT_SHORT_CALLS_MAX or not self._plain.is_short:
+            return self._plain.run_in_engine(lines)
+        results = []  # The query waits for these calls, so the round trip to a child would only add to their time.
+        for start in range(0, len(lines), SCRIPT_SHORT_CALLS_MAX):
+            results += self._plain.run_in_engine(lines[start : start + SCRIPT_SHORT_CALLS_MAX])
+        return results
 
     def _steps_with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
         """The results of a simple script over rows and their loaded documents; b"" where the engine is needed."""
@@ -181,6 +197,8 @@ class Expression:
         steps, mark, names = steps_of(self._program), BESIDE.encode(), self._program.names[1:]
         assert steps is not None
         results = [b""] * len(rows)
+        if not self._plain.has_plain_arguments:
+            return results
         for place, row in enumerate(() if any(BESIDE in each for each in self._program.sources) else rows):
             jobs.check()
             if row.json and mark not in row.json and all(name in row.loaded for name in names):
@@ -189,12 +207,13 @@ class Expression:
                 results[place] = b"" if b'"@' in result else result  # which may hold a whole document
         return results
 
-    def _completed(self, rows: Sequence[Row], results: list[bytes]) -> list[bytes]:
+    def _completed(self, rows: Sequence[Row], results: list[bytes], further: Sequence[bytes] = ()) -> list[bytes]:
         """The engine makes the results that are missing."""
         if all(results):
             return results
         left = [row for row, result in zip(rows, results, strict=True) if not result]
-        made = iter(self._scripts.run(self._program, self._arguments, left))
+        further_left = [value for value, result in zip(further, results, strict=False) if not result]
+        made = iter(self._scripts.run(self._program, self._arguments, left, further_left))
         return [result or next(made) for result in results]
 
     def _takes_whole_document(self) -> bool:

@@ -8,8 +8,10 @@ these functions, which scripts cannot reach. They work on the *current text*, wh
 | `text()` | returns the current text as a string |
 | `parse()` | returns the value of the current text, or undefined if the reader declines it |
 | `parse(string)` | the same for a string whose large numbers the script has computed, so that doubles hold them |
+| `parsePartially(wanted, prototype, levels)` | is `parse()` with a `Selection` of the reader |
 | `stringify(value)` | returns JSON with the remembered spellings of numbers |
 | `nextLine()` | makes the next line of the input current and forgets all spellings; returns false at the end |
+| `sameLine()` | makes that line current again |
 | `fetch(part, name)` | makes current what Python has under this name, given in JSON; returns false if it has nothing |
 """
 
@@ -34,6 +36,7 @@ cdef struct CallState:
     uint32_t plain_class
     const char* current         # the current text; it lies in a bytes object that lives as long as it is current
     size_t current_size
+    const char* line            # the last one that `nextLine` has made current; NULL before the first
     const char* next_line       # within the input; NULL after the last line
     const char* input_end
     bint can_fetch
@@ -55,13 +58,22 @@ cdef Value native_parse(Context context, Value this, int count, Value* arguments
     cdef size_t size
     cdef Value value
     if count == 0:
-        return read_json(context, &state.spellings, state.names, state.current, state.current_size, False)
+        return read_json(context, &state.spellings, state.names, state.current, state.current_size, False, everything())
     text = js.ToCStringLen2(context, &size, arguments[0], False)
     if text == NULL:
         return exception()
-    value = read_json(context, &state.spellings, state.names, text, size, True)
+    value = read_json(context, &state.spellings, state.names, text, size, True, everything())
     js.FreeCString(context, text)
     return value
+
+
+cdef Value native_parse_partially(Context context, Value this, int count, Value* arguments) noexcept nogil:
+    cdef CallState* state = state_of(context)
+    cdef Selection selection
+    if count != 3 or arguments[0].tag != TAG_OBJECT or arguments[1].tag != TAG_OBJECT or arguments[2].tag != TAG_INT:
+        return declined()
+    selection = Selection(arguments[0], arguments[1], <int32_t>arguments[2].payload)
+    return read_json(context, &state.spellings, state.names, state.current, state.current_size, False, selection)
 
 
 cdef Value native_stringify(Context context, Value this, int count, Value* arguments) noexcept nogil:
@@ -83,12 +95,19 @@ cdef Value native_next_line(Context context, Value this, int count, Value* argum
         return tagged(TAG_BOOL, False)
     forget_spellings(context, &state.spellings)
     line_end = <const char*>memchr(state.next_line, c'\n', state.input_end - state.next_line)
+    state.line = state.next_line
     state.current = state.next_line
     state.current_size = (state.input_end if line_end == NULL else line_end) - state.current
     state.next_line = NULL
     if line_end != NULL:
         state.next_line = line_end + 1
     return tagged(TAG_BOOL, True)
+
+
+cdef Value native_same_line(Context context, Value this, int count, Value* arguments) noexcept nogil:
+    cdef CallState* state = state_of(context)
+    state.next_line = state.line
+    return native_next_line(context, this, count, arguments)
 
 
 cdef Value native_fetch(Context context, Value this, int count, Value* arguments) noexcept nogil:
@@ -228,6 +247,7 @@ cdef class Interpreter:
     cdef void end_call(self) noexcept:
         self.state.current = ""
         self.state.current_size = 0
+        self.state.line = NULL
         self.state.next_line = NULL
         self.state.can_fetch = False
         self.fetch_callback = None
@@ -238,7 +258,7 @@ cdef class Interpreter:
     cdef bint fetch(self, const char* part, const char* name_json) noexcept:
         cdef bytes fetched
         try:
-            fetched = self.fetch_callback(part.decode(), json.loads(name_json.decode()))
+            fetched = self.fetch_callback(part.decode(), decode_name(name_json))
         except BaseException as error:
             self.fetch_error = error
             self.state.can_fetch = False
@@ -269,6 +289,13 @@ cdef class Interpreter:
             release(self.context, error)
 
 
+cdef str decode_name(bytes name_json):
+    """Return the string that a JSON string spells. Hardly any id has an escape."""
+    if b"\\" in name_json:
+        return json.loads(name_json.decode())
+    return name_json[1:-1].decode()
+
+
 cdef Value evaluate_prelude(Context context, const char* source, size_t size) noexcept nogil:
     cdef Value prelude = js.Eval(context, source, size, "<input>", 0)
     cdef Value natives
@@ -289,8 +316,10 @@ cdef Value new_natives(Context context) noexcept nogil:
     if (
         add_function(context, natives, "text", native_text)
         and add_function(context, natives, "parse", native_parse)
+        and add_function(context, natives, "parsePartially", native_parse_partially)
         and add_function(context, natives, "stringify", native_stringify)
         and add_function(context, natives, "nextLine", native_next_line)
+        and add_function(context, natives, "sameLine", native_same_line)
         and add_function(context, natives, "fetch", native_fetch)
     ):
         return natives

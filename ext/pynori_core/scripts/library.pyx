@@ -78,6 +78,7 @@ cdef struct Library:
     Value (*DupValue)(Context, Value) noexcept nogil
     void (*FreeValue)(Context, Value) noexcept nogil
     Value (*NewObject)(Context) noexcept nogil
+    Value (*NewObjectProto)(Context, Value) noexcept nogil
     Value (*NewArray)(Context) noexcept nogil
     Value (*NewStringLen)(Context, const char*, size_t) noexcept nogil
     const char* (*ToCStringLen2)(Context, size_t*, Value, c_bool) noexcept nogil
@@ -110,10 +111,10 @@ SYMBOLS = """
     JS_NewRuntime JS_FreeRuntime JS_SetMemoryLimit JS_SetMaxStackSize JS_UpdateStackTop JS_SetInterruptHandler
     JS_ComputeMemoryUsage JS_NewContext JS_FreeContext JS_SetContextOpaque JS_GetContextOpaque JS_Eval JS_Call
     JS_NewCFunction2 JS_GetException JS_ThrowInternalError JS_SetUncatchableError JS_Throw JS_DupValue JS_FreeValue
-    JS_NewObject JS_NewArray JS_NewStringLen JS_ToCStringLen2 JS_FreeCString JS_ToString JS_ValueToAtom JS_AtomToString
-    JS_DupAtom JS_FreeAtom JS_GetClassID JS_IsArray JS_IsFunction JS_GetLength JS_GetProperty JS_GetPropertyUint32
-    JS_GetOwnPropertyNames JS_FreePropertyEnum JS_DefinePropertyValue JS_DefinePropertyValueUint32 JS_ParseJSON
-    JS_JSONStringify js_realloc js_mallocz js_free js_malloc_usable_size
+    JS_NewObject JS_NewObjectProto JS_NewArray JS_NewStringLen JS_ToCStringLen2 JS_FreeCString JS_ToString
+    JS_ValueToAtom JS_AtomToString JS_DupAtom JS_FreeAtom JS_GetClassID JS_IsArray JS_IsFunction JS_GetLength
+    JS_GetProperty JS_GetPropertyUint32 JS_GetOwnPropertyNames JS_FreePropertyEnum JS_DefinePropertyValue
+    JS_DefinePropertyValueUint32 JS_ParseJSON JS_JSONStringify js_realloc js_mallocz js_free js_malloc_usable_size
 """.split()
 
 cdef Library js

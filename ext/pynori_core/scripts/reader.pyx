@@ -2,6 +2,8 @@
 
 The reader declines a text that is invalid, is nested very deeply, or has a number that a double cannot hold exactly.
 The prelude then reads that text itself, and so words all errors and keeps the digits of long numbers.
+
+It can also read objects partially. It then skips the properties that are not wanted, without validating their values.
 """
 
 from libc.math cimport fabs
@@ -22,6 +24,11 @@ cdef struct CachedName:
     uint8_t size
     char text[CACHED_NAME_SIZE_MAX]
 
+cdef struct Selection:
+    Value wanted                # borrowed; an object without a prototype that has `true` under each name to read
+    Value prototype             # borrowed; that of the objects that are read partially
+    int levels                  # of nested objects that are read partially; 0: everything is read
+
 cdef struct Reader:
     Context context
     Spellings* spellings
@@ -29,6 +36,7 @@ cdef struct Reader:
     const char* next
     const char* end
     bint allows_large_numbers   # from 2^53 on, if they are spelled as JavaScript spells them
+    Selection selection         # its `levels` count from the value that comes next
 
 cdef struct NumberText:
     const char* start
@@ -49,11 +57,21 @@ cdef inline bint is_read(Value value) noexcept nogil:
     return value.tag != TAG_EXCEPTION and value.tag != TAG_UNDEFINED
 
 
+cdef inline Selection everything() noexcept nogil:
+    return Selection(undefined(), undefined(), 0)
+
+
 cdef Value read_json(
-    Context context, Spellings* spellings, CachedName* names, const char* text, size_t size, bint allows_large_numbers
+    Context context,
+    Spellings* spellings,
+    CachedName* names,
+    const char* text,
+    size_t size,
+    bint allows_large_numbers,
+    Selection selection,
 ) noexcept nogil:
     """Return the value of a text, undefined if the reader declines it, or an exception."""
-    cdef Reader reader = Reader(context, spellings, names, text, text + size, allows_large_numbers)
+    cdef Reader reader = Reader(context, spellings, names, text, text + size, allows_large_numbers, selection)
     cdef Value value = read_value(&reader, place_in(undefined(), 0, False), 0)
     peek(&reader)
     if is_read(value) and reader.next != reader.end:
@@ -106,23 +124,33 @@ cdef inline Value read_word(Reader* reader, const char* word, size_t size, Value
 
 
 cdef Value read_object(Reader* reader, int depth) noexcept nogil:
-    cdef Value holder = js.NewObject(reader.context)
+    cdef bint is_partial = reader.selection.levels > 0
+    cdef Value holder
     cdef Value outcome
+    if is_partial:
+        holder = js.NewObjectProto(reader.context, reader.selection.prototype)
+    else:
+        holder = js.NewObject(reader.context)
     reader.next += 1
     if holder.tag == TAG_EXCEPTION or skip(reader, c'}'):
         return holder
-    outcome = read_property(reader, holder, depth)
+    reader.selection.levels -= 1
+    outcome = read_property(reader, holder, is_partial, depth)
     while is_read(outcome) and skip(reader, c','):
-        outcome = read_property(reader, holder, depth)
+        outcome = read_property(reader, holder, is_partial, depth)
+    reader.selection.levels += 1
     return close_holder(reader, holder, outcome, c'}')
 
 
-cdef inline Value read_property(Reader* reader, Value holder, int depth) noexcept nogil:
+cdef inline Value read_property(Reader* reader, Value holder, bint is_partial, int depth) noexcept nogil:
     """Add the next property to an object. Return the object as a borrowed value, or why that has failed."""
     cdef Atom name = NO_ATOM
     cdef Value value = read_name(reader, &name)
     if not is_read(value):
         return value
+    if is_partial and not is_wanted(reader, name):
+        js.FreeAtom(reader.context, name)
+        return holder if skip(reader, c':') and skip_value(reader) else declined()
     value = read_value(reader, place_in(holder, name, False), depth) if skip(reader, c':') else declined()
     if is_read(value):
         if js.DefinePropertyValue(reader.context, holder, name, value, ORDINARY_PROPERTY) < 0:
@@ -131,6 +159,37 @@ cdef inline Value read_property(Reader* reader, Value holder, int depth) noexcep
             value = holder
     js.FreeAtom(reader.context, name)
     return value
+
+
+cdef inline bint is_wanted(const Reader* reader, Atom name) noexcept nogil:
+    cdef Value mark = js.GetProperty(reader.context, reader.selection.wanted, name)
+    release(reader.context, mark)
+    return mark.tag != TAG_UNDEFINED
+
+
+cdef bint skip_value(Reader* reader) noexcept nogil:
+    """Move to the comma or the brace after the value of a property. Return False if the text ends before it."""
+    cdef size_t open_count = 0
+    cdef bint has_escapes
+    cdef const char* closing_quote
+    cdef char byte
+    while reader.next < reader.end:
+        byte = reader.next[0]
+        if byte == c'"':
+            closing_quote = find_string_end(reader, &has_escapes)
+            if closing_quote == NULL:
+                return False
+            reader.next = closing_quote
+        elif byte == c'{' or byte == c'[':
+            open_count += 1
+        elif byte == c'}' or byte == c']':
+            if open_count == 0:
+                return True
+            open_count -= 1
+        elif byte == c',' and open_count == 0:
+            return True
+        reader.next += 1
+    return False
 
 
 cdef Value read_array(Reader* reader, int depth) noexcept nogil:
