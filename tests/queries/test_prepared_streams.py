@@ -145,6 +145,21 @@ def test_short_and_long_streams_have_the_same_bytes(desk: Run, monkeypatch: pyte
     desk(body)
 
 
+@pytest.mark.parametrize("option", ["startsWith=old/", "start=0"])
+def test_a_stream_of_documents_passes_over_many_tombstones_in_a_thread(desk: Run, monkeypatch, option: str) -> None:
+    monkeypatch.setattr("pynori.http.core.stream.LOOP_ITEMS_MAX", 10)
+
+    async def body(desk: Desk) -> None:
+        puts = [{"Type": "PUT", "Id": f"old/{number}", "Document": {}} for number in range(20)]
+        deletions = [{"Type": "DELETE", "Id": put["Id"]} for put in puts[:-1]]
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": puts + deletions}, 201)
+        response = await desk.api.call("GET", f"/databases/db/streams/docs?{option}")
+        assert response.body.count(b'"@id"') == 1
+        assert response.fields["transfer-encoding"] == "chunked"
+
+    desk(body)
+
+
 def test_a_stream_that_fails_on_the_loop_ends_with_its_error(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pynori.runtime.scheduling.query_threads.Pace.is_short", lambda pace, text: True)
 

@@ -447,6 +447,10 @@ cdef class SnapshotScan:
         """The next one without its JSON; None at the end."""
         return scan_take(self, FORM_NONE)
 
+    def limit_misses(self, uint64_t count_max):
+        """Make a scan by prefix raise TooLarge when it has to pass over more ids than this, such as deleted ones."""
+        self.walk.misses_left = count_max
+
     def close(self):
         """Give nothing more. A snapshot that was made for this scan is given back."""
         self.ended = True

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import closing
 
+from pynori_core.base import TooLarge
 from pynori_core.bulk import write_scan
 from pynori_core.documents import DocumentSnapshot, SnapshotScan
 
@@ -131,16 +132,21 @@ def prefix_stream(request: Request, database: Database, between: bytes = b"") ->
 def few_documents(request: Request, database: Database) -> list[bytes] | None:
     """Return all documents of `prefix_stream` if the event loop can read them at once, and otherwise None."""
     skips_many = request.number("start", 0) > LOOP_ITEMS_MAX or request.text("matches") or request.text("exclude")
-    if skips_many or database.cold_reads.are_likely:
+    has_prefix = "startswith" in request.query  # otherwise the scan passes over any number of rows of other kinds
+    if skips_many or not has_prefix or database.cold_reads.are_likely:
         return None
     ids: list[str] = []
     size_bytes = 0
     with closing(database.snapshot()) as snapshot, _scan_of(request, snapshot, ends_snapshot=False) as scan:
-        for head in iter(scan.next_head, None):
-            ids.append(head.id)
-            size_bytes += head.size_bytes
-            if size_bytes > FEW_DOCUMENTS_SIZE_BYTES or len(ids) > FEW_DOCUMENTS_MAX:
-                return None
+        scan.limit_misses(LOOP_ITEMS_MAX)
+        try:
+            for head in iter(scan.next_head, None):
+                ids.append(head.id)
+                size_bytes += head.size_bytes
+                if size_bytes > FEW_DOCUMENTS_SIZE_BYTES or len(ids) > FEW_DOCUMENTS_MAX:
+                    return None
+        except TooLarge:  # the prefix has many tombstones
+            return None
         return [document.json for document in map(snapshot.get, ids) if document is not None]
 
 
