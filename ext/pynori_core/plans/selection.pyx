@@ -5,12 +5,15 @@ The text is the engine's own or that of an encoder: without blanks, and without 
 
 cimport cython
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint32_t
 from libc.string cimport memchr, memcmp, strlen
 
 from pynori_core.base cimport E_INVALID, OK, Output, output_append, output_byte, output_init, output_release
 from pynori_core.documents cimport Text
-from pynori_core.encoding cimport BlittableValue, blittable_get, blittable_root, json_write
+from pynori_core.encoding cimport (
+    BLITTABLE_ARRAY, BLITTABLE_OBJECT, BlittableTable, BlittableValue, blittable_get, blittable_name, blittable_open,
+    blittable_root, blittable_slot, json_write,
+)
 
 cdef extern from "Python.h" nogil:     # tuples and bytes never change, so their owner may read them without the GIL
     size_t tuple_size "PyTuple_GET_SIZE"(const void* given) noexcept
@@ -135,6 +138,10 @@ cdef bint properties_write(const void* fields, const uint8_t* body, size_t size,
             if tuple_size(path) > 1:
                 return False
             continue
+        if enters_array(path):
+            if not array_property_write(fields, index, &root, &first, output):
+                return False
+            continue
         inner = first
         for place in range(1, tuple_size(path)):
             value = inner
@@ -145,6 +152,88 @@ cdef bint properties_write(const void* fields, const uint8_t* body, size_t size,
         append_text(output, name)
         json_write(output, &first)
     return True
+
+
+cdef bint array_property_write(
+    const void* fields, size_t index, const BlittableValue* root, const BlittableValue* array, Output* output
+) noexcept nogil:
+    """Write the array that a field enters, with only those properties of its items that some field selects.
+
+    Return False if more of the document may matter. The first of the fields that enter an array writes it.
+    """
+    cdef Text name = text_at(path_of(fields, index), 0)
+    cdef const void* path
+    cdef BlittableTable items
+    cdef BlittableValue item
+    cdef size_t other
+    cdef uint32_t position
+    for other in range(tuple_size(fields)):
+        path = path_of(fields, other)
+        if is_path_below(path, name) and not (enters_array(path) and tuple_size(path) == 3):
+            return False
+        if is_path_below(path, name) and other < index:
+            return True
+    if array.type != BLITTABLE_ARRAY or array.offset == 0 or has_bracketed_property(root, name):
+        return False
+    output_byte(output, c',')
+    append_text(output, name)
+    blittable_open(array, &items)
+    for position in range(items.count):
+        blittable_slot(array, &items, position, &item)
+        if item.type != BLITTABLE_OBJECT:
+            return False
+        output_byte(output, c',' if position else c'[')
+        item_properties_write(fields, name, &item, output)
+    output_byte(output, c']')
+    return True
+
+
+cdef void item_properties_write(
+    const void* fields, Text array_name, const BlittableValue* item, Output* output
+) noexcept nogil:
+    """Write an object with the properties of an item that the fields of its array select."""
+    cdef bint is_first = True
+    cdef BlittableValue value
+    cdef Text name
+    cdef size_t index
+    output_byte(output, c'{')
+    for index in range(tuple_size(fields)):
+        if not is_path_below(path_of(fields, index), array_name):
+            continue
+        name = text_at(path_of(fields, index), 2)
+        if blittable_get(item, <const char*>name.data + 1, name.size - 3, &value) != OK:
+            continue
+        if not is_first:
+            output_byte(output, c',')
+        append_text(output, name)
+        json_write(output, &value)
+        is_first = False
+    output_byte(output, c'}')
+
+
+cdef bint has_bracketed_property(const BlittableValue* root, Text name) noexcept nogil:
+    """Return whether the name of a property of a document, which is not empty, begins with this name and `[`."""
+    cdef size_t size = name.size - 3    # without the quotes and the colon
+    cdef BlittableTable properties
+    cdef const uint8_t* other
+    cdef size_t other_size = 0
+    cdef uint32_t position
+    blittable_open(root, &properties)
+    for position in range(properties.count):
+        other = blittable_name(&properties, position, &other_size)
+        if other_size > size and other[size] == c'[' and memcmp(other, name.data + 1, size) == 0:
+            return True
+    return False
+
+
+cdef inline const void* path_of(const void* fields, size_t index) noexcept nogil:
+    return tuple_item(tuple_item(fields, index), 1)
+
+
+cdef inline bint is_path_below(const void* path, Text name) noexcept nogil:
+    if tuple_size(path) == 0 or text_at(path, 0).size != name.size:
+        return False
+    return memcmp(text_at(path, 0).data, name.data, name.size) == 0
 
 
 cdef inline bint is_id_path(const void* path) noexcept nogil:
