@@ -21,7 +21,6 @@ from pynori_core.scoring import add_column, add_where
 from pynori_core.text import edits
 
 from pynori.errors import InvalidQuery, LimitExceeded
-from pynori.indexes.entries import BOOST
 from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEARCH_TERMS_MAX, SEARCH_TERMS_STEP
 from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
 from pynori.queries.match.names import IndexNames
@@ -63,8 +62,7 @@ class FullText:
         self._snapshot = snapshot
         self._names = names
         self._values = values
-        self._find_analyzer = analyzer
-        self._analyzers: dict[str, Analyzer] = {}  # by the name of the field
+        self._analyzer = analyzer
         self._alias = alias
         self._patterns = patterns
         self._like = like
@@ -77,11 +75,6 @@ class FullText:
         self._fitting: dict[tuple[int, str], Matches] = {}  # entries of patterns, by field number and pattern
         self._matches_left = SEARCH_MATCHES_MAX
         self.searched: dict[str, list[str]] = {}  # tokens and patterns by the path that the query names
-
-    def _analyzer(self, field_name: str) -> Analyzer:
-        if field_name not in self._analyzers:
-            self._analyzers[field_name] = self._find_analyzer(field_name)
-        return self._analyzers[field_name]
 
     # ---- what else takes part in a score
 
@@ -142,7 +135,7 @@ class FullText:
 
         A value tells nothing about how well entries fit, unless their map boosted them.
         """
-        if self._factor == 0 or self._snapshot.field(field.name + BOOST) is None:
+        if self._factor == 0 or self._names.boosts_of(field.number) is None:
             return found
         return self._add_constant(found, field)
 
@@ -488,8 +481,7 @@ class FullText:
 
     def _boosts(self, number: int, ids: Ids) -> Column | None:
         """The factor by which the map boosts each entry's value of a field; None when it boosts none."""
-        name = next(each.name for each in self._snapshot.fields() if each.number == number)
-        field = self._snapshot.field(name + BOOST)
+        field = self._names.boosts_of(number)
         if field is None:
             return None
         factors = self._snapshot.terms(field.number, limit=BOOSTS_BY_TERM_MAX + 1)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 class OpenIndex:
     """An index that a query may read now. is_stale: it lacks writes that the query should see."""
 
-    __slots__ = ("_cutoffs", "_first", "_index", "_is_stale")
+    __slots__ = ("_analyzers", "_cutoffs", "_first", "_index", "_is_stale")
 
     def __init__(self, index: Index, is_stale: bool, cutoffs: tuple[int, ...] = ()) -> None:
         """cutoffs: what a successor of the index must have, as `Index.is_stale` takes it."""
@@ -37,6 +37,7 @@ class OpenIndex:
         self._index = index  # whose definition counts: the successor of a static index, once that is read
         self._is_stale = is_stale
         self._cutoffs = cutoffs
+        self._analyzers: dict[str, tuple[object, Analyzer]] = {}  # by field, with the definition that has named each
 
     @property
     def etag(self) -> tuple[object, ...]:
@@ -112,7 +113,13 @@ class OpenIndex:
             snapshot.close()
 
     def _analyzer(self, field: str) -> Analyzer:
-        return analyzer_of(field, self._index.options_of(field)) or STANDARD
+        index = self._index
+        definition = index.definition
+        known = self._analyzers.get(field)
+        if known is None or known[0] is not definition:
+            known = (definition, analyzer_of(field, index.options_of(field)) or STANDARD)
+            self._analyzers[field] = known
+        return known[1]
 
     def _spatial(self, field: str) -> SpatialOptions:
         from pynori.spatial.options import options_from

@@ -14,6 +14,7 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
 
 METADATA = "@metadata"
+KEPT_OPTIONS_MAX = 32  # An application sends the same few options again and again.
+KEPT_OPTIONS_SIZE_MAX = 1_024  # characters of their JSON
 
 Tokens = Callable[["IndexField", str], Sequence[str]]
 
@@ -61,6 +64,11 @@ class LikeOptions:
 
 def read_options(value: Any) -> LikeOptions:
     """MoreLikeThisOptions from what a client sends."""
+    is_kept = isinstance(value, str) and len(value) <= KEPT_OPTIONS_SIZE_MAX
+    return _parse_kept_options(value) if is_kept else _parse_options(value)
+
+
+def _parse_options(value: Any) -> LikeOptions:
     options = Options(value, "moreLikeThis()")
     share = options.get("MaximumDocumentFrequencyPercentage")
     return LikeOptions(
@@ -77,6 +85,9 @@ def read_options(value: Any) -> LikeOptions:
         options.text("StopWordsDocumentId"),
         tuple(options.texts("Fields")),
     )
+
+
+_parse_kept_options = lru_cache(KEPT_OPTIONS_MAX)(_parse_options)
 
 
 def stop_words_of(document: Mapping[str, Any] | None, id: str) -> frozenset[str]:
@@ -139,8 +150,7 @@ def _texts_of(value: Any, path: tuple[str, ...], depth: int) -> Iterator[tuple[t
 # ---------------------------------------------------------------- the words
 
 
-@dataclass(frozen=True, slots=True)
-class Word:
+class Word(msgspec.Struct, frozen=True):
     """A telling word of the source. weight: what it adds to the score of an entry."""
 
     field: IndexField
@@ -162,23 +172,26 @@ def telling_words(
     most = options.document_frequency_max
     if options.document_share_max is not None:
         most = min(most, documents * options.document_share_max // 100)
-    found: list[tuple[float, IndexField, str]] = []
+    least = max(options.document_frequency_min, 1)
+    may_be_noise = bool(stop_words or options.word_length_min or options.word_length_max)
+    found: list[tuple[float, str, int, IndexField]] = []  # in the order of a sort, so each score is negated
     for field in fields:
         if wanted and folded(field.name) not in wanted:
             continue
+        number = field.number
         for token, frequency in _frequencies(snapshot, field, source, options, tokens).items():
-            if frequency < options.term_frequency_min or _is_noise(token, options, stop_words):
+            if frequency < options.term_frequency_min or (may_be_noise and _is_noise(token, options, stop_words)):
                 continue
-            spread = snapshot.count_of(field.number, token)
-            if not max(options.document_frequency_min, 1) <= spread <= most:
+            spread = snapshot.count_of(number, token)
+            if not least <= spread <= most:
                 continue
             rarity = math.log(documents / (spread + 1)) + 1
-            found.append((frequency * max(rarity, 0.01), field, token))
-    found.sort(key=lambda each: (-each[0], each[2], each[1].number))
+            found.append((-frequency * max(rarity, 0.01), token, number, field))
+    found.sort()
     best = found[0][0] if found else 1.0
     return [
         Word(field, token, options.boost_factor * score / best if options.boost else 1.0)
-        for score, field, token in found[: options.terms_max]
+        for score, token, _, field in found[: options.terms_max]
     ]
 
 

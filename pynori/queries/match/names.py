@@ -11,6 +11,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from pynori.errors import FieldNotIndexed, InvalidQuery
+from pynori.indexes.entries import BOOST
 from pynori.queries.plan.grouping import grouped_path
 from pynori.queries.plan.requirements import vector_name, vector_path
 from pynori.rql.ast import Expression, Path, Query, as_path
@@ -33,6 +34,7 @@ class IndexNames:
         self._auto = auto
         self._fields = {field.name: field for field in snapshot.fields()}
         self._lowered: dict[str, IndexField] | None = None  # by their names in lower case, once one is asked for so
+        self._boosts: dict[int, IndexField | None] = {}  # what `boosts_of` has found
         self._declared = declared
 
     def has(self, name: str) -> bool:
@@ -42,6 +44,13 @@ class IndexNames:
     def number(self, name: str) -> int:
         """Of the field of exactly this name. Raises KeyError."""
         return self._fields[name].number
+
+    def boosts_of(self, number: int) -> IndexField | None:
+        """Return the field that has the boosts of the field with this number, or None if no map boosts that."""
+        if number not in self._boosts:
+            name = next(field.name for field in self._fields.values() if field.number == number)
+            self._boosts[number] = self._fields.get(name + BOOST)
+        return self._boosts[number]
 
     def find_of(self, expression: Expression, *, exact: bool = False, search: bool = False) -> IndexField | None:
         """The field that an expression means: a path, or the key or the aggregation of a group."""

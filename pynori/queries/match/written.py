@@ -45,6 +45,8 @@ def long_number(value: object) -> Decimal | None:
 
 def fitting_part(text: str) -> str:
     """Return the longest prefix of a string that fits the limit for partial matches, also when lower-cased."""
+    if text.isascii():
+        return text[:QUERY_TEXT_PART_SIZE_BYTES_MAX]
     texts = (text, lower(text))
     return text[: min(len(each.encode()[:QUERY_TEXT_PART_SIZE_BYTES_MAX].decode(errors="ignore")) for each in texts)]
 
