@@ -384,7 +384,10 @@ class ScriptEngine(Locked):
 
     def _give_back(self, program: Program, script: ScriptContext) -> None:
         with self._lock:
-            contexts = self._idle.get(program) or []
-            if len(contexts) < self._program_contexts_max:
+            contexts = self._idle.get(program)
+            if contexts is None:
+                self._idle.put(program, [script])
+            elif not contexts:  # its entry has kept its size
                 contexts.append(script)
-                self._idle.put(program, contexts, size=len(contexts))
+            elif len(contexts) < self._program_contexts_max:
+                self._idle.put(program, [*contexts, script], size=len(contexts) + 1)

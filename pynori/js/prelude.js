@@ -833,7 +833,7 @@ function run_line(args, are_args_exact) {
   const is_alone = !Array.isArray(line);
   const self = is_alone ? line : line[0];
   const beside = [];
-  for (let position = 1; !is_alone && position < name_count; position++) beside[position - 1] = line[position];
+  if (!is_alone) for (let position = 1; position < name_count; position++) beside[position - 1] = line[position];
   const kept = is_alone ? undefined : line[name_count];
   call.loaded = {};
   call.fetches = exact === null;

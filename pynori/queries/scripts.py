@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -19,7 +20,7 @@ from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
-from pynori.limits import SCRIPT_SHORT_CALLS_MAX
+from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_CALLS_MAX
 from pynori.queries.json_text import encode
 from pynori.rql.ast import Query
 from pynori.runtime.scheduling import jobs
@@ -141,6 +142,11 @@ class Expression:
         self._arguments = arguments
         self._scripts = scripts
 
+    @property
+    def is_short(self) -> bool:
+        """Whether it runs in this process, where a call with many rows saves little."""
+        return self._plain.is_short
+
     def begin(self, rows: Sequence[Row]) -> bool:
         """As in ScriptRunner."""
         if self._has_further_names or not self._plain.is_proven or not rows or any(row.kept for row in rows):
@@ -161,10 +167,10 @@ class Expression:
         has_kept = any(row.kept for row in rows)
         if self._has_further_names and self._plain.is_simple and not has_kept:
             return self._completed(rows, self._steps_with_loaded(rows))
-        if self._has_further_names or (has_kept and self._takes_whole_document()):
+        if self._has_further_names or (has_kept and _takes_whole_document(self._program)):
             return self._completed(rows, self._run_lines(rows, [row.kept for row in rows]))
         if has_kept:  # the script cannot tell them from the document's own
-            words = frozenset(re.findall(r"\w+", " ".join(self._program.sources)))
+            words = _words_of(self._program)
             rows = [row.with_kept(words) for row in rows]
         return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
 
@@ -216,7 +222,14 @@ class Expression:
         made = iter(self._scripts.run(self._program, self._arguments, left, further_left))
         return [result or next(made) for result in results]
 
-    def _takes_whole_document(self) -> bool:
-        """Whether the script may do more with the document than to read properties by their names."""
-        pattern = rf"(?<![\w$])(?:this|{re.escape(self._program.names[0])})(?![\w$]|\s*\??\.\s*\w)"
-        return re.search(pattern, " ".join(self._program.sources)) is not None
+
+@lru_cache(SCRIPT_CONTEXTS_MAX)
+def _takes_whole_document(program: Program) -> bool:
+    """Whether a script may do more with the document than to read properties by their names."""
+    pattern = rf"(?<![\w$])(?:this|{re.escape(program.names[0])})(?![\w$]|\s*\??\.\s*\w)"
+    return re.search(pattern, " ".join(program.sources)) is not None
+
+
+@lru_cache(SCRIPT_CONTEXTS_MAX)
+def _words_of(program: Program) -> frozenset[str]:
+    return frozenset(re.findall(r"\w+", " ".join(program.sources)))

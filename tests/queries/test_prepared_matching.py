@@ -193,7 +193,8 @@ def test_a_path_through_an_array_selects_what_the_general_path_does(desk: Run) -
     values = [None, 1, 'a],"', [], [1, [2]], {}, {"B": 2}, {"B": [3, 4]}, {"C": 1}, "É"]
     odd_items: list[Any] = [None, 7, [{"A": 1}], {"A": [{"B": 1}]}, {"A.B": 5}]
     odd_fields = [{"Lines[].A": 1}, {"Lines[]": [{"A": 2}]}, {"Lines": {"x": {"A": 3}}}]
-    texts = [f"from Orders as o where id() = $id select {path}" for path in ("Lines[].A", "o.Lines[].A.B as X, o.No")]
+    selects = ["Lines[].A", "o.Lines[].A.B as X, o.No", "Lines[].Z as Z, No, Lines[].A as A", "Lines[].A as A, Lines"]
+    texts = [f"from Orders as o where id() = $id select {select}" for select in selects]
 
     async def body(desk: Desk) -> None:
         for number in range(60):
@@ -264,5 +265,27 @@ def test_fuzzy_finds_exactly_the_terms_within_its_edits(desk: Run, monkeypatch: 
             text = "from Users where fuzzy(Name = $word, $similarity) select distinct Name"
             results = await desk.results(text, p={"word": word, "similarity": similarity})
             assert {result["Name"] for result in results} - {7} == expected, (word, similarity)
+
+    desk(body)
+
+
+def test_a_scripted_filter_gives_each_row_its_own_values(desk: Run) -> None:
+    """Most rows run together. One that calls `output` runs alone, and so do some after it."""
+    dice = random.Random(10)
+    users = [{"N": number, "A": dice.randrange(4), "Home": {"B": dice.randrange(4)}} for number in range(150)]
+    text = (
+        "declare function fits(u, other) { if (u.N === 100) output(1); return u.Home.B === other.A; }"
+        " from Users as u load u.Other as other filter fits(u, other) or u.A = 0 select u.N"
+    )
+
+    async def body(desk: Desk) -> None:
+        commands = []
+        for number, user in enumerate(users):
+            document = user | {"Other": f"users/{number // 2}", "@metadata": {"@collection": "Users"}}
+            commands.append({"Type": "PUT", "Id": f"users/{number}", "Document": document})
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+        expected = [n for n, user in enumerate(users) if user["Home"]["B"] == users[n // 2]["A"] or user["A"] == 0]
+        assert [result["N"] for result in await desk.results(text)] == expected
+        assert [result["N"] for result in await desk.results(text + " limit 30")] == expected[:30]
 
     desk(body)

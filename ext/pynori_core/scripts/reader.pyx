@@ -8,6 +8,9 @@ It can also read objects partially. It then skips the properties that are not wa
 
 from libc.math cimport fabs
 
+cdef extern from *:
+    int trailing_zeros "__builtin_ctzll"(uint64_t word) noexcept nogil
+
 cdef enum:
     READ_DEPTH_MAX = 64
     EXACT_DIGITS_MAX = 15       # any decimal with so many significant digits survives the trip through a double
@@ -15,6 +18,7 @@ cdef enum:
     NAME_SLOTS = 256
     CACHED_NAME_SIZE_MAX = 27
 
+cdef uint64_t EACH_BYTE = 0x0101010101010101ULL
 cdef double SAFE_INTEGER_END = 9007199254740992.0
 cdef double NORMAL_NUMBER_MIN = 1e-300
 cdef double[16] POWERS_OF_TEN = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15]
@@ -219,9 +223,28 @@ cdef inline Value close_holder(Reader* reader, Value holder, Value last_outcome,
 # ---- strings
 
 
+cdef inline const char* skip_plain_bytes(const char* here, const char* end) noexcept nogil:
+    """Move towards the next quote, backslash or control character, eight bytes at a time and while so many are left.
+
+    Subtracting from each byte sets the high bit of the first one that is smaller. Words are little endian.
+    """
+    cdef uint64_t word
+    cdef uint64_t marks
+    while end - here >= 8:
+        memcpy(&word, here, 8)
+        marks = word - EACH_BYTE * c' '
+        marks |= (word ^ (EACH_BYTE * c'"')) - EACH_BYTE
+        marks |= (word ^ (EACH_BYTE * c'\\')) - EACH_BYTE
+        marks &= ~word & (EACH_BYTE << 7)
+        if marks:
+            return here + (trailing_zeros(marks) >> 3)
+        here += 8
+    return here
+
+
 cdef inline const char* find_string_end(const Reader* reader, bint* has_escapes) noexcept nogil:
     """Return the closing quote of the string that comes next, or NULL if it has none or has a control character."""
-    cdef const char* here = reader.next + 1
+    cdef const char* here = skip_plain_bytes(reader.next + 1, reader.end)
     has_escapes[0] = False
     while here < reader.end:
         if here[0] == c'"':

@@ -96,7 +96,7 @@ class Row:
     def with_kept(self, names: Collection[str]) -> Row:
         """The row with a document in which these fields are as the index keeps them."""
         kept = {name: value for name, value in fields_of(self.kept or b"{}").items() if name in names}
-        if not kept:
+        if all(self.fields.get(name) == value for name, value in kept.items()):
             return self
         row = Row(self._snapshot, self.id, json=encode(kept | self.fields | kept))  # the metadata stays last
         row.loaded = self.loaded

@@ -86,7 +86,7 @@ class RowResults:
         if self._series is not None:
             self._projected_parameters = self._series.projected_parameters
         other_include_count = len(query.includes) - (1 if self._is_timed else 0)
-        self._may_include = self._has_scripts or other_include_count > 0
+        self._has_includes = other_include_count > 0
         self._constant_projector: Projector | None = None  # kept if it depends on nothing in the request
 
     def __call__(
@@ -116,8 +116,8 @@ class RowResults:
 
         pieces = [b",".join(results), b'],"Includes":{']
         further_members: dict[str, Any] = {}
-        if self._may_include:
-            included_by_scripts = {} if scripts is None else scripts.included
+        included_by_scripts = {} if scripts is None else scripts.included
+        if self._has_includes or included_by_scripts:
             are_whole = isinstance(projector, WholeDocuments)
             includes = Includes(self._query, values, included_by_scripts, are_whole=are_whole)
             for row, result in zip(rows, rendered, strict=True):

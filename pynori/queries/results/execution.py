@@ -300,7 +300,7 @@ class Execution:
             candidates.skip(self._page.skip)
         else:
             self._learn(self._read_batches(test, self._page.skip), self._distinct)
-        return self._read_batches(test, self._filter_limit)
+        return self._read_batches(test, self._filter_limit, self._filter.batch_size_max)
 
     def _learn(self, batches: Iterator[Sequence[Outcome]], known: Distinct) -> None:
         """Take in the results of earlier pages."""
@@ -326,7 +326,9 @@ class Execution:
     def _batches(self, rows: Iterator[Row]) -> Iterator[list[Row]]:
         return self._read_batches(lambda count: list(islice(rows, count)), None)
 
-    def _read_batches(self, read: Callable[[int], list[Item]], count_max: int | None) -> Iterator[list[Item]]:
+    def _read_batches(
+        self, read: Callable[[int], list[Item]], count_max: int | None, size_max: int = QUERY_ROWS_BATCH
+    ) -> Iterator[list[Item]]:
         """Read matches in growing batches: the first results come at once, and scripts like many rows in one call."""
         size = 1
         count_left = sys.maxsize if count_max is None else count_max
@@ -340,7 +342,7 @@ class Execution:
             yield batch
             count_left -= size
             if memory.lets_batches_grow():
-                size = min(QUERY_ROWS_BATCH, size * 8)
+                size = min(size_max, size * 8)
 
     def _ahead(self, batches: Iterator[Item], rows_of: Callable[[Item], list[Row]]) -> Iterator[Item]:
         """The same batches. While child processes project some, the next ones are read."""

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from pynori.queries.match.filter import Condition
 
 OPERATORS: Final = {"=": "===", "!=": "!=="}  # the others are JavaScript's too
+SHORT_SCRIPT_BATCH: Final = 32  # Larger batches would mostly test matches that come after the end of the page.
 GIVEN: Final = "__given"  # of a script: an array of what its native conditions say of the row
 
 
@@ -57,15 +58,23 @@ class Filter:
         self._given: list[Condition] = []  # native conditions within the script
         self._runner = scripts.runner(self._text(And(asked)), GIVEN) if asked else None
 
+    @property
+    def batch_size_max(self) -> int:
+        """How many matches it pays to test at a time."""
+        return SHORT_SCRIPT_BATCH if self._runner is not None and self._runner.is_short else QUERY_ROWS_BATCH
+
     def test(self, candidates: Candidates, count: int) -> list[Outcome]:
         """Test the next `count` matches, and return nothing if there are none."""
         outcomes = candidates.test(self._first, count)
         if self._runner is None or not outcomes:
             return outcomes
         rows = passed_rows(outcomes)
-        for row in rows:
-            load_documents(row, self._query, self._values)
-        given = [encode([condition.holds(row) for condition in self._given]) for row in rows]
+        if self._query.loads:
+            for row in rows:
+                load_documents(row, self._query, self._values)
+        given = [b"[]"] * len(rows)
+        if self._given:
+            given = [encode([condition.holds(row) for condition in self._given]) for row in rows]
         answers = self._runner.run(rows, given)
         rejected = {row for row, answer in zip(rows, answers, strict=True) if answer != b"true"}
         return [1 if outcome in rejected else outcome for outcome in outcomes]
