@@ -93,7 +93,7 @@ def listed_attachments(json: bytes, change_vector: str) -> list[Attachment]:
 
 
 def find_in_revision(snapshot: DocumentSnapshot, id: str, name: str, change_vector: str) -> Attachment | None:
-    revision = snapshot.revision(change_vector)
+    revision = snapshot.revision(change_vector, metadata_only=True)
     if revision is None or revision.deleted or lower(revision.id) != lower(id):
         return None
     listed = listed_attachments(revision.json, revision.change_vector)

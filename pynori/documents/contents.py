@@ -67,7 +67,7 @@ def read_chunk(snapshot: DocumentSnapshot, content: Content, number: int) -> byt
 
 def read_content(snapshot: DocumentSnapshot, content: Content) -> bytes:
     """A whole content in memory. Raises: Corrupt."""
-    return b"".join(read_chunk(snapshot, content, number) for number in range(content.chunk_count))
+    return b"".join([read_chunk(snapshot, content, number) for number in range(content.chunk_count)])
 
 
 class ContentDatabase(Protocol):

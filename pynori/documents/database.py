@@ -41,13 +41,13 @@ from pynori_core.documents import (
     format_database_id,
     outgoing,
 )
-from pynori_core.tools import Compaction, scrub
+from pynori_core.tools import Compaction, RowCounts, count_rows, scrub
 from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori import limits
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
-from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -69,6 +69,9 @@ from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
+    from pynori_core.tools import CollectionSpace
+
+    from pynori.documents.flagged_revisions import FlaggedEtags
     from pynori.documents.hilo import HiloRange, HiloRanges
     from pynori.documents.prepare import Preparer
     from pynori.documents.requests import Command, Results
@@ -136,6 +139,9 @@ class Database:
         self.parsing = asyncio.Semaphore(max(1, processors() // 2))
         self.series_configuration = Configuration()  # set from outside; replaced, never changed in place
         self.value_changes = 0  # how many changes of compare-exchange values it has been told of since it was opened
+        # What earlier reads have found, for later ones to build on. Any thread may replace these immutable values.
+        self.flagged_etags: dict[Flag, FlaggedEtags] = {}
+        self._row_counts: RowCounts | None = None
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit)
         self.tombstones.start()
@@ -295,10 +301,12 @@ class Database:
     # ---- reads
 
     @property
-    @with_our_errors
     def last_etag(self) -> int:
         """Etag of the newest item; 0 when nothing was ever written."""
-        return self._store.last_etag
+        try:
+            return self._store.last_etag
+        except EngineError as error:
+            raise from_engine(error) from error
 
     @with_our_errors
     def position(self, name: str) -> int:
@@ -391,10 +399,12 @@ class Database:
         with closing(DocumentSnapshot(self._store)) as snapshot:
             return snapshot.heads_since(etag, count)
 
-    @with_our_errors
     def snapshot(self) -> DocumentSnapshot:
         """Return a snapshot, for reads that belong together. Close it soon."""
-        snapshot = DocumentSnapshot(self._store)
+        try:
+            snapshot = DocumentSnapshot(self._store)
+        except EngineError as error:
+            raise from_engine(error) from error
         self._snapshots.add(snapshot)
         return snapshot
 
@@ -469,6 +479,20 @@ class Database:
     def space(self, *, collections: bool = False) -> SpaceReport:
         """Where the bytes are. With `collections` every row is read, so call it in a thread then."""
         return SpaceReport.of(self._store, self._directory, collections=collections)
+
+    @with_our_errors
+    def collection_spaces(self) -> list[CollectionSpace]:
+        """Count the rows of each collection and their bytes. The first call reads all rows, so use a thread."""
+        with closing(self.snapshot()) as snapshot:
+            self._row_counts = counts = count_rows(snapshot, self._row_counts)
+        return counts.collections
+
+    @with_our_errors
+    def known_collection_spaces(self) -> list[CollectionSpace] | None:
+        """Return the last result of `collection_spaces` if no row has come or gone since, and otherwise None."""
+        counts = self._row_counts
+        with closing(DocumentSnapshot(self._store)) as snapshot:
+            return counts.collections if counts is not None and counts.describe(snapshot) else None
 
     @with_our_errors
     def scrub(self, page: int, pages_max: int) -> tuple[int, int, list[tuple[int, int, str]]]:
@@ -742,9 +766,9 @@ class Database:
         """A range of numbers, from which a client makes ids on its own."""
         return await self._hilo.next(tag, last_batch_size, last_range_at, separator, last_max)
 
-    async def return_hilo(self, tag: str, end: int, last: int) -> None:
+    def return_hilo(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""
-        await self._hilo.give_back(tag, end, last)
+        return self._hilo.give_back(tag, end, last)
 
 
 async def _in_thread(call: Callable[[], Any]) -> Any:

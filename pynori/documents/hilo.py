@@ -96,13 +96,13 @@ class HiloRanges:
         high = await self._change(tag, advance)
         return HiloRange(tag + separator, high - size + 1, high, size, node_tag, wire_time(now))
 
-    async def give_back(self, tag: str, end: int, last: int) -> None:
+    def give_back(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Take back the unused numbers from `last` + 1 to `end`, unless a later range has been given out."""
 
         def retreat(maximum: int) -> int | None:
             return last if maximum == end and 0 <= last < end else None
 
-        await self._change(tag, retreat)
+        return self._change(tag, retreat)
 
     def _change(self, tag: str, step: Callable[[int], int | None]) -> asyncio.Future[int]:
         """Replace the tag's Max with `step(Max)`, unless that is None. The future gets the new Max."""

@@ -19,6 +19,7 @@ from pynori import limits
 from pynori.documents.attachments import delete_attachment, listed_attachments, put_attachment
 from pynori.documents.counters import Counter, CounterAction, counter_command
 from pynori.documents.database import Database
+from pynori.documents.flagged_revisions import is_in_bin
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.revisions import (
     NO_LIMIT,
@@ -28,7 +29,6 @@ from pynori.documents.revisions import (
     enforce_rules,
     history,
     is_deletion,
-    is_in_bin,
     json_of,
     members_of,
     moment_ticks,

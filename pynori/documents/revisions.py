@@ -150,19 +150,6 @@ def revised_ids(snapshot: DocumentSnapshot, after: str) -> list[str]:
     return snapshot.extension_owners(Kind.REVISION, after, limits.REVISIONS_STEP)
 
 
-def newest_first(snapshot: DocumentSnapshot, flag: Flag) -> Iterator[StreamItem]:
-    """Yield the heads of all revisions with a flag, by descending etag. This reads every revision."""
-    etag = snapshot.counts()[2] + 1
-    while heads := snapshot.extensions_since(Kind.REVISION, etag, limits.REVISIONS_STEP, False, True):
-        yield from (head for head in heads if head.item_flags & flag.value)
-        etag = heads[-1].etag
-
-
-def is_in_bin(snapshot: DocumentSnapshot, head: StreamItem) -> bool:
-    """Whether a revision is the deletion with which its document's history ends."""
-    return is_deletion(head) and next(history(snapshot, head.id)).name == head.name and snapshot.head(head.id) is None
-
-
 def included_revisions(
     snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None,
     size_bytes_max: int | None = None,

@@ -166,12 +166,15 @@ def test_waiting_requests_share_a_commit_and_keep_their_own_outcomes() -> None:
     """A refused and a cancelled request take no numbers, and a returned range is given again to the next one."""
 
     async def body(database: Database) -> None:
+        async def return_range() -> None:
+            await database.return_hilo("users", 32, 10)
+
         before, _ = database.write_counts()
         calls = [
             database.next_hilo("users", 0, None, "/", 0),
             database.next_hilo("users", 0, None, "/", 2**53),
             database.next_hilo("users", 0, None, "/", 5_000),
-            database.return_hilo("users", 32, 10),
+            return_range(),
             database.next_hilo("users", 0, None, "/", 0),
         ]
         tasks = [asyncio.ensure_future(call) for call in calls]

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport INT64_MAX, INT64_MIN
 
-from pynori_core.base cimport E_NOT_FOUND
+from pynori_core.base cimport E_NOT_FOUND, load32
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_COUNTER, CounterRow, DocumentSnapshot, ExtensionWalk, Snapshot, counter_decode,
     extension_find, extension_next, extension_walk, identifier_key, snapshot_exception, snapshot_view,
@@ -43,6 +43,55 @@ def write_counters(DocumentSnapshot documents not None, str id not None, names n
     finally:
         output_release(&output)
         documents.leave()
+
+
+def write_returned_counters(bytes payload not None, str id not None, list names not None):
+    """Write the counters that a command has returned, with commas between them, and null for a missing one.
+
+    names: one for each operation that returns something. None stands for all counters of the document. The command
+    has no operation for an empty name, whose counter is missing.
+    """
+    cdef bytes id_text = id.encode()
+    cdef bytes name
+    cdef Span owner = Span(id_text, len(id_text))
+    cdef Span rest = Span(payload, len(payload))
+    cdef CounterRow row
+    cdef Output output
+    if rest.size:                      # The first byte says whether the document's list of names has changed.
+        rest = Span(rest.data + 1, rest.size - 1)
+    output_init(&output, 0)
+    try:
+        for wanted in names:
+            if wanted is None:
+                while returned_take(&rest, &row):
+                    list_separate(&output)
+                    counter_write(&output, owner, Span(row.name, row.name_size), &row)
+                continue
+            name = (<str?>wanted).encode()
+            list_separate(&output)
+            if name and returned_take(&rest, &row):
+                counter_write(&output, owner, Span(name, len(name)), &row)
+            else:
+                word_write(&output, "null")
+        return output_bytes(&output)
+    finally:
+        output_release(&output)
+
+
+cdef bint returned_take(Span* rest, CounterRow* row) except -1:
+    """Move past the next counter of a command's result, which is a size and a body. Return whether it exists."""
+    cdef const uint8_t* body = rest.data + 4
+    cdef size_t size
+    if rest.size < 4 or load32(rest.data) > rest.size - 4:
+        raise ValueError("the result of a command has fewer counters than its operations return")
+    size = load32(rest.data)
+    rest[0] = Span(body + size, rest.size - 4 - size)
+    return counter_decode(body, size, row)
+
+
+cdef inline void list_separate(Output* output) noexcept nogil:
+    if output.size:
+        output_byte(output, c',')
 
 
 cdef int counter_find(Snapshot* snapshot, Span id, Span name, Output* output) noexcept nogil:

@@ -134,6 +134,14 @@ class CollectionSpace(TypedDict):
     versions: int
     version_bytes: int
 
+@final
+class RowCounts:
+    @property
+    def collections(self) -> list[CollectionSpace]: ...
+    def describe(self, documents: DocumentSnapshot) -> bool: ...
+
+def count_rows(documents: DocumentSnapshot, earlier: RowCounts | None = None) -> RowCounts: ...
+
 class Space(TypedDict):
     file_bytes: int
     free_bytes: int

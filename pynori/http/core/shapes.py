@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import lru_cache
 from typing import Any
 
 from pynori_core.base import EngineError
@@ -10,6 +11,8 @@ from pynori_core.base import EngineError
 from pynori.config.page import explained
 from pynori.errors import CODE_FIELD, InternalError, PynoriError, from_engine
 from pynori.http.core.response import Response, encode_json, field
+
+HUMANE_SIZES_CACHED = 1_024  # Statistics show four sizes for each collection, and few of them change.
 
 log = logging.getLogger("pynori.http")
 
@@ -51,6 +54,7 @@ def size_shape(size_bytes: int) -> dict[str, Any]:
     return {"SizeInBytes": size_bytes, "HumaneSize": humane_size(size_bytes)}
 
 
+@lru_cache(HUMANE_SIZES_CACHED)
 def humane_size(size_bytes: int) -> str:
     """A size as RavenDB's clients and Studio show it, such as `64 KBytes` or `1.5 MBytes`."""
     if size_bytes < 1024:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any
 
+from pynori.documents.database import Database
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, etag_field, json_response
@@ -31,11 +32,19 @@ def statistics(request: Request) -> Response:
     )
 
 
-async def statistics_detailed(request: Request) -> Response:
-    """Return the number of documents in each collection, and its sizes in whole pages. This reads all rows."""
+def statistics_detailed(request: Request) -> Reply:
+    """Return the number of documents in each collection, and its sizes in whole pages."""
     database = request.open_database().database
-    measured = await asyncio.to_thread(database.space, collections=True)
-    spaces = {each["name"]: each for each in measured.collections}
+    measured = database.known_collection_spaces()
+    return _measure(database) if measured is None else _detailed_response(database, measured)
+
+
+async def _measure(database: Database) -> Response:
+    return _detailed_response(database, await asyncio.to_thread(database.collection_spaces))
+
+
+def _detailed_response(database: Database, measured: Sequence[Mapping[str, Any]]) -> Response:
+    spaces = {space["name"]: space for space in measured}
     return json_response(
         {
             "CountOfDocuments": database.document_count(),

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.bulk import write_counters
+from pynori_core.bulk import write_counters, write_returned_counters
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.counters import check_included, counter_shares, included_counters
@@ -22,7 +23,7 @@ from pynori.errors import LimitExceeded, from_engine, with_our_errors
 from pynori.http.batch.counter_commands import DocumentOperations
 from pynori.http.core.request import Request
 from pynori.http.core.response import Deferred, Reply, Response, json_response
-from pynori.limits import BATCH_COMMANDS_MAX, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import BATCH_COMMANDS_MAX, LOOP_ITEMS_MAX, NAME_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.scheduling import gil
 
 
@@ -60,35 +61,88 @@ def post(request: Request) -> Reply:
     database = request.open_database().database
     if len(request.body) > STREAM_CHUNK_SIZE_BYTES:
         return post_large(request, database)
-    batch, answer = planned(request, database)
-    return Deferred(database.submit(batch), answer)
+    sent = request.decoded(CounterBatch)
+    if response := read_only_response(database, sent):
+        return response
+    return Deferred(database.submit(batch_of(database, sent)), partial(batch_response, sent))
 
 
 async def post_large(request: Request, database: Database) -> Response:
     async with request.server.turns.turn(database.id):
-        batch, answer = await asyncio.to_thread(planned, request, database)
-        return await asyncio.to_thread(answer, await database.submit(batch))
+        sent = await asyncio.to_thread(request.decoded, CounterBatch)
+        batch = await asyncio.to_thread(batch_of, database, sent)
+        return await asyncio.to_thread(batch_response, sent, await database.submit(batch))
 
 
 @with_our_errors
-def planned(request: Request, database: Database) -> tuple[Batch, Callable[[Sequence[CommandResult]], Response]]:
-    """The batch of a POST, and what makes the answer of its results. Any thread may call both."""
-    sent = request.decoded(CounterBatch)
-    if sum(len(each.operations) for each in sent.documents) > BATCH_COMMANDS_MAX:
+def read_only_response(database: Database, sent: CounterBatch) -> Response | None:
+    """Respond from a snapshot if the request only gets named counters of existing documents, and else return None."""
+    if sent.reply_with_all_nodes_values or database.cold_reads.are_likely:
+        return None
+    wanted = []
+    for document in sent.documents:
+        names = names_to_get(document)
+        if not names:
+            return None
+        wanted.append((document.document_id, names))
+    lists = []
+    with closing(DocumentSnapshot(database.store)) as snapshot:
+        for id, names in wanted:
+            if snapshot.head(id) is None:
+                return None
+            array, _ = write_counters(snapshot, id, names, len(names))
+            lists.append(array[1:-1])
+    return counters_response(lists)
+
+
+def names_to_get(document: DocumentOperations) -> list[str] | None:
+    """Return the names in a document's operations, or None unless each of them is a `Get` with a valid name."""
+    names = []
+    for operation in document.operations:
+        name = operation.counter_name
+        if operation.type != "Get" or not name or name.isspace() or len(name.encode()) > NAME_SIZE_BYTES_MAX:
+            return None
+        names.append(name)
+    return names
+
+
+@with_our_errors
+def batch_of(database: Database, sent: CounterBatch) -> Batch:
+    """Return the batch with the operations of a POST. Any thread may call it."""
+    types = [operation.type for document in sent.documents for operation in document.operations]
+    if len(types) > BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the request has more operations than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
-    if any(each.listing_count() for each in sent.documents):
+    if "GetAll" in types:
         check_listings(database, sent.documents)
-
-    def answer(results: Sequence[CommandResult]) -> Response:
-        details: list[dict[str, Any] | None] = []
-        for each, result in zip(sent.documents, results, strict=True):
-            details += each.details(result, bool(sent.reply_with_all_nodes_values))
-        return Response(200, gil.joined_object({"Counters": gil.encoded(details)}))
-
     batch = database.batch()
-    for each in sent.documents:
-        each.command().add(batch)
-    return batch, answer
+    for document in sent.documents:
+        document.command().add(batch)
+    return batch
+
+
+def batch_response(sent: CounterBatch, results: Sequence[CommandResult]) -> Response:
+    """Return the counters that were incremented or asked for. Any thread may call it."""
+    lists = []
+    for document, result in zip(sent.documents, results, strict=True):
+        if sent.reply_with_all_nodes_values:
+            lists.append(gil.encoded(document.details(result, True))[1:-1])
+        else:
+            lists.append(write_returned_counters(result.payload, document.document_id, returned_names(document)))
+    return counters_response(lists)
+
+
+def returned_names(document: DocumentOperations) -> list[str | None]:
+    """Return the name of each counter that a document's operations return, and None for each `GetAll`."""
+    return [
+        None if operation.type == "GetAll" else operation.counter_name or ""
+        for operation in document.operations
+        if operation.type not in ("Put", "Delete")
+    ]
+
+
+def counters_response(lists: list[bytes]) -> Response:
+    """Join lists of counters, which have commas and no brackets."""
+    return Response(200, b"".join((b'{"Counters":[', b",".join(filter(None, lists)), b"]}")))
 
 
 def check_listings(database: Database, documents: Sequence[DocumentOperations]) -> None:

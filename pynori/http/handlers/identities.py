@@ -21,7 +21,7 @@ from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.core.request import OWN_SITES, Request
-from pynori.http.core.response import Response, json_response
+from pynori.http.core.response import Deferred, Response, json_response
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
@@ -249,8 +249,8 @@ async def next_range(request: Request) -> Response:
     )
 
 
-async def return_range(request: Request) -> Response:
+def return_range(request: Request) -> Deferred:
     """Return the unused end of a HiLo range."""
     database = request.open_database().database
-    await database.return_hilo(request.required("tag"), request.number("end", 0), request.number("last", 0))
-    return Response(204)
+    returned = database.return_hilo(request.required("tag"), request.number("end", 0), request.number("last", 0))
+    return Deferred(returned, lambda _: Response(204))

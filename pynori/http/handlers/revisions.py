@@ -5,21 +5,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import closing
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
+from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag, Kind
-from pynori.documents.revisions import (
-    history,
-    included_revisions,
-    is_in_bin,
-    json_of,
-    moment_ticks,
-    newest_first,
-    ticks_of,
-)
+from pynori.documents.revisions import history, included_revisions, json_of, moment_ticks
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, StreamResponse, json_response
@@ -37,11 +31,11 @@ Finder = Callable[[DocumentSnapshot], tuple[Iterable[StreamItem | None], int | N
 
 def get(request: Request) -> Reply:
     """Return the revisions of a document, newest first, or the one at a point in time, or some by change vector."""
-    if vectors := request.texts("changevector"):
-        with closing(request.open_database().database.snapshot()) as snapshot:
-            if len(vectors) == 1 and with_our_errors(snapshot.revision)(vectors[0], True) is None:
-                return Response(404)
-        return answer(request, lambda snapshot: ((snapshot.revision(each, True) for each in vectors), None))
+    vectors = request.texts("changevector")
+    if len(vectors) == 1:
+        return by_change_vector(request, vectors[0])
+    if vectors:
+        return answer(request, partial(find_by_change_vectors, vectors))
     id, (start, page_size) = request.required("id"), page_of(request)
     # The Python client sends the moment as a part of the key.
     glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
@@ -57,31 +51,49 @@ def get(request: Request) -> Reply:
 
 
 @with_our_errors
+def by_change_vector(request: Request, vector: str) -> Reply:
+    database = request.open_database().database
+    with closing(database.snapshot()) as snapshot:
+        head = snapshot.revision(vector, True)
+        if head is None:
+            return Response(404)
+        response = None if database.cold_reads.are_likely else small_response(request, snapshot, [head], None)
+    return response or streamed(request, partial(find_by_change_vectors, [vector]))
+
+
+def find_by_change_vectors(vectors: list[str], snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem | None], None]:
+    return (snapshot.revision(vector, True) for vector in vectors), None
+
+
+@with_our_errors
 def count(request: Request) -> Response:
     """Return how many revisions a document has."""
     with closing(request.open_database().database.snapshot()) as snapshot:
         return json_response({"RevisionsCount": snapshot.extension_count(Kind.REVISION, request.required("id"))})
 
 
-async def deleted(request: Request) -> Answer:
+def deleted(request: Request) -> Reply:
     """Return the revisions bin: the last revision of each deleted document, newest first."""
-    return await flagged(request, Flag.DELETE_REVISION, is_in_bin)
+    return flagged(request, Flag.DELETE_REVISION, 0)
 
 
-async def resolved(request: Request) -> Answer:
+def resolved(request: Request) -> Reply:
     """Return the revisions that conflict resolution has created, newest first."""
     since = moment_ticks(request.text("since"), "'since'") if request.text("since") else 0
-    return await flagged(request, Flag.RESOLVED, lambda _, head: ticks_of(head) >= since)
+    return flagged(request, Flag.RESOLVED, since)
 
 
-async def flagged(request: Request, flag: Flag, is_wanted: Callable[[DocumentSnapshot, StreamItem], bool]) -> Answer:
+@with_our_errors
+def flagged(request: Request, flag: Flag, since_ticks: int) -> Reply:
     start, page_size = page_of(request)
-
-    def find(snapshot: DocumentSnapshot) -> tuple[list[StreamItem], None]:
-        heads = (head for head in newest_first(snapshot, flag) if is_wanted(snapshot, head))
-        return list(islice(islice(heads, start, None), page_size)), None
-
-    return await streamed(request, find)
+    database = request.open_database().database
+    search = FlaggedSearch(database.flagged_etags, flag, since_ticks, start, page_size)
+    if not database.cold_reads.are_likely:
+        with closing(database.snapshot()) as snapshot:
+            heads = search.quick_page(snapshot)
+            if heads is not None and (response := small_response(request, snapshot, heads, None)):
+                return response
+    return streamed(request, lambda snapshot: (search.page(snapshot), None))
 
 
 def page_of(request: Request) -> tuple[int, int]:
@@ -94,12 +106,20 @@ def answer(request: Request, find: Finder) -> Reply:
     database = request.open_database().database
     if not database.cold_reads.are_likely:
         with closing(database.snapshot()) as snapshot:
-            heads, total = find(snapshot)
-            first = list(islice(heads, LOOP_EXTENSIONS_MAX))
-            size_bytes = sum([each.body_size for each in first if each is not None])
-            if len(first) < LOOP_EXTENSIONS_MAX and size_bytes <= LOOP_BODY_SIZE_BYTES_MAX:
-                return Response(200, b"".join(texts(request, snapshot, lambda _: (first, total))))
+            if response := small_response(request, snapshot, *find(snapshot)):
+                return response
     return streamed(request, find)
+
+
+def small_response(
+    request: Request, snapshot: DocumentSnapshot, heads: Iterable[StreamItem | None], total: int | None
+) -> Response | None:
+    """Return the response with these revisions, or None if they are too many or too large for the event loop."""
+    first = list(islice(heads, LOOP_EXTENSIONS_MAX))
+    size_bytes = sum([head.body_size for head in first if head is not None])
+    if len(first) == LOOP_EXTENSIONS_MAX or size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
+        return None
+    return Response(200, b"".join(texts(request, snapshot, lambda _: (first, total))))
 
 
 def texts(request: Request, snapshot: DocumentSnapshot, find: Finder) -> Iterator[bytes]:
