@@ -7,14 +7,16 @@ number of documents to skip, and `count` the most to return.
 
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport E_NOT_FOUND, E_TOO_LARGE, OK
+from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, E_TOO_LARGE, OK, store64_be
 from pynori_core.trees cimport (
-    SET_ALL, IndexEntry, Value, cursor_init, cursor_next, cursor_seek, cursor_value, cursor_value_ahead, scan_next,
-    scan_start, set_skip, table_row_ask,
+    SET_ALL, SET_BITMAP_SIZE, SET_GROUP_ROWS, SET_GROUP_SHIFT, IndexEntry, Table, Value, cursor_init, cursor_next,
+    cursor_seek, cursor_value, cursor_value_ahead, scan_next, scan_start, set_previous, set_skip, table_row_ask,
+    tree_get,
 )
 
 cdef enum:
     STEPS_AHEAD = 6                # how many steps ahead a walk by prefix prefetches rows
+    OTHER_ROWS_MAX = 32            # rows of other kinds in a row, after which the bitmaps lead to the next document
 
 # ---- patterns
 
@@ -93,18 +95,67 @@ cdef int walk_set(Walk* walk, uint64_t set_id, uint64_t row_id, bint backwards) 
 cdef int walk_recent(Walk* walk, Snapshot* snapshot, uint64_t start, uint64_t count) noexcept nogil:
     """Start a walk over all documents, the last changed one first."""
     cdef DatabaseState state
-    cdef uint64_t kept
     cdef int code
     walk_init(walk, snapshot, start, count)
     code = state_read(&snapshot.tables, &state)
     if code != OK:
         return code
-    # Skipping by counts passes over all live rows. If some of them are not documents, the walk has to skip one by one.
-    kept = walk.skip if rows_counted_all(&state) != state.documents else 0
-    walk.skip -= kept
-    code = walk_set(walk, SET_ALL, state.last_etag, True)
-    walk.skip = kept
-    return code
+    if rows_counted_all(&state) == state.documents:
+        return walk_set(walk, SET_ALL, state.last_etag, True)
+    walk.skip = 0
+    code = scan_back_to_document(&walk.scan, &snapshot.tables.items, state.last_etag, start)
+    walk.empty = code == E_NOT_FOUND
+    return OK if walk.empty else code
+
+
+cdef int scan_back_to_document(RowScan* scan, Table* items, uint64_t etag, uint64_t skip) noexcept nogil:
+    """Start a backward scan of all rows at the newest document up to an etag, after `skip` others. No row is read."""
+    cdef uint8_t documents[SET_BITMAP_SIZE]
+    cdef uint64_t first
+    cdef int position, code
+    while True:
+        code = set_previous(items, SET_ALL, etag, &etag) or group_documents(items, etag >> SET_GROUP_SHIFT, documents)
+        if code != OK:
+            return code
+        first = etag - etag % SET_GROUP_ROWS
+        for position in range(<int>(etag - first), -1, -1):
+            if not (documents[position >> 3] >> (position & 7)) & 1:
+                continue
+            if skip == 0:
+                return scan_start(scan, items, SET_ALL, first + position, True)
+            skip -= 1
+        if first == 0:
+            return E_NOT_FOUND
+        etag = first - 1
+
+
+cdef int group_documents(Table* items, uint64_t group, uint8_t* documents) noexcept nogil:
+    """Make the bitmap of the documents in a group of rows: the live rows that are in no set of another kind."""
+    cdef Value bitmap
+    cdef uint8_t kind
+    cdef int index
+    cdef int code = group_bitmap(items, SET_ALL, group, &bitmap)
+    if code != OK:
+        return code
+    memcpy(documents, bitmap.data, SET_BITMAP_SIZE)
+    for kind in range(ITEM_DOCUMENT + 1, ITEM_KINDS):
+        code = group_bitmap(items, tables_set(0, kind), group, &bitmap)
+        if code == E_NOT_FOUND:
+            continue
+        if code != OK:
+            return code
+        for index in range(SET_BITMAP_SIZE):
+            documents[index] &= ~bitmap.data[index]
+    return OK
+
+
+cdef int group_bitmap(Table* items, uint64_t set_id, uint64_t group, Value* bitmap) noexcept nogil:
+    cdef uint8_t key[16]
+    cdef int code
+    store64_be(key, set_id)
+    store64_be(key + 8, group)
+    code = tree_get(&items.sets, key, sizeof(key), bitmap)
+    return E_CORRUPT if code == OK and bitmap.size < SET_BITMAP_SIZE else code
 
 
 cdef int walk_collection(Walk* walk, Snapshot* snapshot, const uint8_t* name, size_t name_size, uint64_t start,
@@ -178,6 +229,7 @@ cdef int walk_next_entry(Walk* walk, IndexEntry* entry) noexcept nogil:
 
 
 cdef int step_set(Walk* walk) noexcept nogil:
+    cdef uint64_t passed = 0
     cdef int code
     while True:
         code = scan_next(&walk.scan)
@@ -187,6 +239,11 @@ cdef int step_set(Walk* walk) noexcept nogil:
             return code
         if not walk.documents_only and not kind_extends(walk.item.header.kind):
             return OK
+        passed += 1
+        if passed == OTHER_ROWS_MAX and walk.scan.backwards and walk.scan.set_id == SET_ALL:
+            code = scan_back_to_document(&walk.scan, walk.scan.table, walk.scan.row_id, 0)
+            if code != OK:
+                return code
 
 
 cdef int step_prefix(Walk* walk, IndexEntry* entry) noexcept nogil:
