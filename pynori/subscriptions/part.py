@@ -10,12 +10,13 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from pynori_core.documents import DocumentSnapshot, key_of
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.documents.kinds import Kind
 from pynori.documents.stream.follower import Follower
 from pynori.errors import (
     DatabaseClosed,
@@ -33,7 +34,7 @@ from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
 from pynori.runtime.clock import wire_ticks
 from pynori.runtime.scheduling.jobs import Job
-from pynori.subscriptions.batches import STREAM_END, Batch, Range, backlog_of, read_batch
+from pynori.subscriptions.batches import STREAM_END, Backlog, Batch, Range, backlog_of, read_batch
 from pynori.subscriptions.criteria import criteria_of
 from pynori.subscriptions.definitions import (
     DEFAULTS,
@@ -67,6 +68,11 @@ class Restarted(SubscriptionClosed):
     code = "subscription_restarted"
 
 
+class _CountedLag(NamedTuple):
+    basis: tuple[object, ...]  # all that the count depends on
+    backlog: Backlog
+
+
 class Subscriptions(Part):
     """Belongs to the database's event loop."""
 
@@ -75,9 +81,10 @@ class Subscriptions(Part):
         self.store = store
         self.host = tasks.host
         self._tasks = tasks
-        self._feeds: dict[str, Feed] = {}  # by lower-case name, like the next two
+        self._feeds: dict[str, Feed] = {}  # by lower-case name, like the next three
         self._totals: dict[str, Totals] = {}
         self._holds: dict[str, _Hold] = {}
+        self._lags: dict[str, _CountedLag] = {}
         self._followers: dict[bytes, set[Feed]] = {}  # by the key of the collection
         self._etags: dict[str, int] = {}  # of the collections, when the feeds were last woken
         self._last_etag = 0
@@ -95,6 +102,7 @@ class Subscriptions(Part):
         entry = self.store.get(name)
         if entry is None:
             self._totals.pop(name, None)
+        self._lags.pop(name, None)
         if (feed := self._feeds.get(name)) is not None:
             self._review(feed, entry)
         hold = self._holds.get(name)
@@ -306,17 +314,17 @@ class Subscriptions(Part):
         """The state of each with its lag and its workers. They share one budget for counting."""
         steps_max = max(1, limits.SUBSCRIPTION_LAG_ITEMS_MAX // max(1, len(entries)))
         with closing(self.database.snapshot()) as snapshot:
-            return [self._status(each, snapshot, steps_max) for each in entries]
+            collections = {key_of(record[0]): record for record in snapshot.collections()}
+            return [self._status(entry, self._lag(entry, snapshot, collections, steps_max)) for entry in entries]
 
-    def _status(self, entry: Entry, snapshot: DocumentSnapshot, steps_max: int) -> dict[str, Any]:
+    def _status(self, entry: Entry, lag: Backlog) -> dict[str, Any]:
         key = entry["SubscriptionName"].lower()
         feed, hold, totals = self._feeds.get(key), self._holds.get(key), self._totals.get(key) or Totals()
-        position = feed.position if feed else Position.of(entry, self.database)
-        lag = backlog_of(entry, self.database, snapshot, position, steps_max, steps_max)
         lag_ticks = wire_ticks(self.host.clock.now()) - lag.first_ticks if lag.first_ticks else 0
+        node_tag = self.store.responsible(entry)
         return shown(entry) | {
-            "NodeTag": self.store.responsible(entry) or None,
-            "IsOnThisNode": self.store.responsible(entry) == self.database.node_tag,
+            "NodeTag": node_tag or None,
+            "IsOnThisNode": node_tag == self.database.node_tag,
             "LagDocuments": lag.documents,
             "LagIsExact": lag.is_complete,
             "LagSeconds": round(max(0, lag_ticks) / 10**7, 3),
@@ -327,6 +335,21 @@ class Subscriptions(Part):
             "Connections": [each.shown() for each in feed.workers] if feed else [],
             "CurrentPendingConnections": [each.shown() for each in feed.waiting] if feed else [],
         }
+
+    def _lag(
+        self, entry: Entry, snapshot: DocumentSnapshot, collections: Mapping[bytes, object], steps_max: int
+    ) -> Backlog:
+        """Count what a subscription has yet to deliver, unless nothing that the last count depends on has changed."""
+        key = entry["SubscriptionName"].lower()
+        feed = self._feeds.get(key)
+        position = feed.position if feed else Position.of(entry, self.database)
+        source_state = _source_state(entry, snapshot, collections)
+        basis = (entry, position, steps_max, source_state)
+        counted = self._lags.get(key)
+        if counted is None or source_state is None or counted.basis != basis:
+            counted = _CountedLag(basis, backlog_of(entry, self.database, snapshot, position, steps_max, steps_max))
+            self._lags[key] = counted
+        return counted.backlog
 
     async def advance_holds(self) -> None:
         for name, hold in list(self._holds.items()):
@@ -387,6 +410,21 @@ def _collection_key(entry: Entry) -> bytes:
     criteria = criteria_of(entry["Query"])
     is_of_one = criteria.collection and not criteria.query.source.revisions
     return key_of(criteria.collection) if is_of_one else EVERY_COMMIT
+
+
+def _source_state(entry: Entry, snapshot: DocumentSnapshot, collections: Mapping[bytes, object]) -> object | None:
+    """Return a value that changes whenever a row comes or goes that a subscription's lag is counted over.
+
+    A new row raises an etag, and a row that goes without a successor lowers a count. Nothing counts the departures from
+    a collection, so the result is None for a subscription that delivers them.
+    collections: the counts and the last etag of each, by its key.
+    """
+    key = _collection_key(entry)
+    if key != EVERY_COMMIT and entry["IncludeDeletions"]:
+        return None
+    if key != EVERY_COMMIT and key in collections:
+        return collections[key]
+    return snapshot.counts(), snapshot.extension_counts(Kind.REVISION)
 
 
 def _missing(field: str, value: object) -> SubscriptionDoesNotExist:
