@@ -27,7 +27,8 @@ string keys are case-insensitive. [Clients](clients.md#what-is-missing) lists th
 
 A request body may have `Content-Encoding: zstd` or `gzip`; the size limit applies to the decompressed body. The server
 compresses streamed responses, and other responses between 4 KB and 1 MB, with the encoding that `Accept-Encoding`
-prefers. A single document that is read by id may be sent uncompressed at any size. `Http.UseResponseCompression=false`
+prefers. A short stream of documents by prefix or of a query's results is sent in one piece, like other responses.
+A single document that is read by id may be sent uncompressed at any size. `Http.UseResponseCompression=false`
 turns response compression off.
 
 ## Errors

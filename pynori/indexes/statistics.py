@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from pynori.documents.statistics import directory_size_bytes
 from pynori.errors import PynoriError
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.settings import passed_over
@@ -124,6 +125,9 @@ def _collections(index: Index, database: Database) -> dict[str, Any]:
 
 
 def _size_bytes(index: Index) -> int:
-    if index.path is None or not index.path.exists():
+    if index.path is None:
         return 0
-    return sum(entry.stat().st_blocks * 512 for entry in index.path.iterdir())
+    try:
+        return directory_size_bytes(index.path)
+    except FileNotFoundError:
+        return 0

@@ -6,7 +6,7 @@ Iterating over a `weakref.WeakSet` raises RuntimeError when another thread adds 
 from __future__ import annotations
 
 from typing import Generic, TypeVar
-from weakref import WeakSet
+from weakref import ref
 
 from pynori.runtime.locking import Locked
 
@@ -18,21 +18,23 @@ class SharedWeakSet(Locked, Generic[Member]):
 
     def __init__(self) -> None:
         super().__init__()
-        self._members: WeakSet[Member] = WeakSet()
+        # A reference removes itself when its member is freed. Unlike in a WeakSet, that runs no Python code.
+        self._references: set[ref[Member]] = set()
 
     def __contains__(self, member: object) -> bool:
         with self._lock:
-            return member in self._members
+            return ref(member) in self._references
 
     def add(self, member: Member) -> None:
         with self._lock:
-            self._members.add(member)
+            self._references.add(ref(member, self._references.discard))
 
     def discard(self, member: Member) -> None:
         with self._lock:
-            self._members.discard(member)
+            self._references.discard(ref(member))
 
     def members(self) -> list[Member]:
         """Return the current members."""
         with self._lock:
-            return list(self._members)
+            members = [reference() for reference in self._references.copy()]
+        return [member for member in members if member is not None]

@@ -342,9 +342,9 @@ def test_the_setting_for_compressed_answers(run, open_api, is_on: bool) -> None:
 
     async def main() -> None:
         async with open_api(compress_responses=is_on) as api:
-            for size, is_streamed in ((10_000, False), (200_000, True)):
+            for size, is_streamed in ((10_000, False), (600_000, True)):
                 await api.json("PUT", "/databases/db/docs?id=a", {"Text": "x" * size}, 201)
-                answer = await api.call("GET", "/databases/db/streams/docs", accept_encoding="zstd")
+                answer = await api.call("GET", "/databases/db/streams/docs?startsWith=a", accept_encoding="zstd")
                 assert ("transfer-encoding" in answer.fields) == is_streamed
                 assert ("content-encoding" in answer.fields) == is_on
 

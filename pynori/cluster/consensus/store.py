@@ -226,17 +226,11 @@ class Store:
     ) -> Iterator[tuple[str, bytes]]:
         """(key, value) of the keys of a large table that begin with `prefix`, from `start` on, in order."""
         begin = prefix.encode("utf-8")
+        end = begin + b"\xff"  # UTF-8 never has this byte.
         with self._env.read() as txn:
-            for key, value in txn.tree(self._tree(table)).items(max(begin, start.encode("utf-8"))):
-                text = bytes(key)
-                if not text.startswith(begin) or limit == 0:
-                    return
-                if skip:
-                    skip -= 1
-                    continue
-                yield text.decode("utf-8"), bytes(value)
-                if limit is not None:
-                    limit -= 1
+            items = txn.tree(self._tree(table)).items(max(begin, start.encode("utf-8")), end)
+            for key, value in itertools.islice(itertools.islice(items, skip, None), limit):
+                yield key.decode("utf-8"), value
 
     # ---- the whole state, for a node that has fallen too far behind
 

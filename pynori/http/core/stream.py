@@ -7,6 +7,7 @@ pieces closes it by `close_chunks`, also when the client went away or the produc
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterator
 from contextlib import closing
@@ -27,8 +28,8 @@ from pynori.runtime.scheduling import gil
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
 # Up to these bounds, reading documents on the event loop costs less than starting a thread for them.
-FEW_DOCUMENTS_MAX = 128
-FEW_DOCUMENTS_SIZE_BYTES = 128 * KIB
+FEW_DOCUMENTS_MAX = 512
+FEW_DOCUMENTS_SIZE_BYTES = 512 * KIB
 
 
 async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
@@ -129,25 +130,28 @@ def prefix_stream(request: Request, database: Database, between: bytes = b"") ->
 
 
 @with_our_errors
-def few_documents(request: Request, database: Database) -> list[bytes] | None:
-    """Return all documents of `prefix_stream` if the event loop can read them at once, and otherwise None."""
+def few_documents(request: Request, database: Database, behind: bytes) -> bytes | None:
+    """Return all documents of `prefix_stream` if the event loop can read them at once, and otherwise None.
+
+    behind: follows each document.
+    """
     skips_many = request.number("start", 0) > LOOP_ITEMS_MAX or request.text("matches") or request.text("exclude")
     has_prefix = "startswith" in request.query  # otherwise the scan passes over any number of rows of other kinds
     if skips_many or not has_prefix or database.cold_reads.are_likely:
         return None
-    ids: list[str] = []
     size_bytes = 0
-    with closing(database.snapshot()) as snapshot, _scan_of(request, snapshot, ends_snapshot=False) as scan:
-        scan.limit_misses(LOOP_ITEMS_MAX)
-        try:
-            for head in iter(scan.next_head, None):
-                ids.append(head.id)
-                size_bytes += head.size_bytes
-                if size_bytes > FEW_DOCUMENTS_SIZE_BYTES or len(ids) > FEW_DOCUMENTS_MAX:
-                    return None
-        except TooLarge:  # the prefix has many tombstones
-            return None
-        return [document.json for document in map(snapshot.get, ids) if document is not None]
+    with closing(database.snapshot()) as snapshot:
+        with _scan_of(request, snapshot, ends_snapshot=False) as scan:
+            scan.limit_misses(LOOP_ITEMS_MAX)
+            try:
+                for count, head in enumerate(iter(scan.next_head, None), 1):
+                    size_bytes += head.size_bytes
+                    if size_bytes > FEW_DOCUMENTS_SIZE_BYTES or count > FEW_DOCUMENTS_MAX:
+                        return None
+            except TooLarge:  # the prefix has many tombstones
+                return None
+        with _scan_of(request, snapshot, ends_snapshot=False) as scan:
+            return write_scan(scan, sys.maxsize, b"", behind)
 
 
 @with_our_errors

@@ -58,11 +58,12 @@ def documents(request: Request) -> Response | StreamResponse:
     if form not in ("json", "jsonl"):
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{form[:40]}'")
     database = request.open_database().database
-    if (few := few_documents(request, database)) is not None:
+    separator = b"\n" if form == "jsonl" else b","
+    if (few := few_documents(request, database, separator)) is not None:
         if form == "jsonl":
-            return Response(200, b"".join(as_lines(iter(few))), content_type=JSON_LINES)
-        return Response(200, b'{"Results":[%b]}' % b",".join(few))
-    chunks = prefix_stream(request, database, b"\n" if form == "jsonl" else b",")
+            return Response(200, few, content_type=JSON_LINES)
+        return Response(200, b'{"Results":[%b]}' % few[:-1])
+    chunks = prefix_stream(request, database, separator)
     if form == "jsonl":
         return StreamResponse(made_in_thread(as_lines(chunks)), JSON_LINES)
     return StreamResponse(made_in_thread(as_object(chunks)))
