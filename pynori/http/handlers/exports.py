@@ -53,7 +53,7 @@ async def post_extensions(request: Request) -> Response:
 
 
 def documents(request: Request) -> Response | StreamResponse:
-    """Return documents as a stream, in the order of their ids. A few documents are sent at once, without a thread."""
+    """Return documents as a stream, in the order of their ids."""
     form = request.text("format", "json").lower()
     if form not in ("json", "jsonl"):
         raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{form[:40]}'")
