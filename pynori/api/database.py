@@ -397,6 +397,8 @@ class Database(Closing):
     ) -> None:  # fmt: skip
         """Create or replace a static index. Putting an identical definition has no effect.
 
+        A changed definition is built beside the old one, which answers queries until the new one has caught up.
+
         Args:
             name: The index name.
             maps: One or more map functions in JavaScript or C#.

@@ -1,4 +1,4 @@
-"""Tells whether a document that is not written yet lists the attachments, counters and time series that it will have.
+"""Reads and compares the lists of attachments, counters and time series in the metadata of a document.
 
 The writer fills `@attachments`, `@counters` and `@timeseries`. So the JSON of a prepared document may have other lists
 than the stored one will, and a script that reads them has to wait for the commit.
@@ -13,14 +13,14 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.kinds import Kind
-from pynori.documents.patch import CARRIES
 
+CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # matches the flags of a document that has extensions
 NAME_OF_A_LIST = re.compile(rb'"@(?:attachments|counters|timeseries)"')
 
 AddedNames = set[tuple[Kind, str]]  # of the counters and time series to which prepared commands add
 
 
-class _Lists(msgspec.Struct):
+class _Lists(msgspec.Struct, omit_defaults=True):
     attachments: list[Any] = msgspec.field(name="@attachments", default=[])
     counters: list[str] = msgspec.field(name="@counters", default=[])
     series: list[str] = msgspec.field(name="@timeseries", default=[])
@@ -28,6 +28,15 @@ class _Lists(msgspec.Struct):
 
 class _Document(msgspec.Struct):
     lists: _Lists = msgspec.field(name="@metadata", default_factory=_Lists)
+
+
+def list_members(document: bytes) -> bytes | None:
+    """Return the lists in a document's JSON as members of an object, without its braces. None: it has no lists."""
+    try:
+        lists = msgspec.json.decode(document, type=_Document).lists
+    except (msgspec.DecodeError, RecursionError):
+        return None
+    return msgspec.json.encode(lists)[1:-1] or None
 
 
 def has_final_lists(snapshot: DocumentSnapshot, id: str, prepared_json: bytes, added: AddedNames) -> bool:

@@ -6,9 +6,7 @@ the same transaction. This module writes nothing: requests.py turns results into
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
@@ -16,6 +14,7 @@ import msgspec
 from pynori_core.base import EngineError
 from pynori_core.encoding import FLAGS, Document, JsonCodec
 
+from pynori.documents.extension_lists import CARRIES, list_members
 from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program
@@ -31,7 +30,6 @@ NOT_MODIFIED = "NotModified"
 SKIPPED = "Skipped"
 DOCUMENT_DOES_NOT_EXIST = "DocumentDoesNotExist"
 
-CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # matches the flags of a document that has extensions
 EMPTY_DOCUMENT = b"{}"
 
 
@@ -129,6 +127,7 @@ class PatchResult:
     collection: str = ""
     document: bytes | None = None  # as it is now; None: there is none
     original: bytes | None = None  # as it was
+    keeps_lists: bool = False  # whether it still has the attachments, counters and time series that `original` lists
     output: Sequence[str] = ()
     writes: Sequence[Write] = field(default=())
     loads: Sequence[str] = ()
@@ -150,26 +149,36 @@ class PatchResult:
         self.written = written
 
     def modified_document(self) -> bytes | None:
-        """The document after the patch, with its new metadata; None: there is none."""
+        """Return the document after the patch, with its new metadata, or None if there is none.
+
+        The writer adds the lists of extensions to the metadata, and a client's session needs them. If the patch may
+        have changed them and the document has been written again since, they are those of the newer version.
+        """
         if self.document is None or self.written is None:
             return self.document
+        has_lists = CARRIES.search(self.written.flags) is not None
         is_large = len(self.document) > LOOP_BODY_SIZE_BYTES_MAX  # a read needs no GIL, and no parsing
-        if self.read is not None and (is_large or CARRIES.search(self.written.flags)):
-            # The writer adds the lists of extensions to the metadata, and a client's session needs them.
-            with suppress(PynoriError):
-                stored = self.read(self.id)
-                if stored is not None and stored.change_vector == self.change_vector:
-                    return stored.json
-        return with_metadata(self.document, self.written)
+        stored = self._read_stored() if has_lists or is_large else None
+        if stored is not None and stored.change_vector == self.change_vector:
+            return stored.json
+        source_of_lists = self.original if self.keeps_lists or stored is None else stored.json
+        lists = list_members(source_of_lists) if has_lists and source_of_lists else None
+        return with_metadata(self.document, self.written, lists)
+
+    def _read_stored(self) -> StoredDocument | None:
+        try:
+            return None if self.read is None else self.read(self.id)
+        except PynoriError:  # for example, the database was closed after the write
+            return None
 
 
-def with_metadata(document: bytes, written: CommandResult) -> bytes:
-    """JSON of the document with the metadata that it got when it was written."""
+def with_metadata(document: bytes, written: CommandResult, lists: bytes | None) -> bytes:
+    """Return the JSON of a document with the metadata that it got when it was written, and with these lists."""
     codec = JsonCodec()
     codec.parse(document, FLAGS["document"])
     return codec.write_document(
         codec.document(), written.id.encode(), written.change_vector.encode(), written.flags.encode() or None,
-        written.last_modified.encode(),
+        written.last_modified.encode(), lists,
     )  # fmt: skip
 
 

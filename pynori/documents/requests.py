@@ -150,6 +150,7 @@ class Patcher:
         else:
             is_long = is_large or (isinstance(script, JsonPatch) and script.is_long)
             result.document = await gil.run(is_long, partial(script.apply, before))
+        result.keeps_lists = current is not None and not result.writes and not view.changes(command.id)
         is_large = is_large or len(result.document) > LOOP_BODY_SIZE_BYTES_MAX
         if current is not None and not await gil.run(is_large, partial(is_modified, before, result.document)):
             result.status = NOT_MODIFIED

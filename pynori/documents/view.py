@@ -161,6 +161,10 @@ class PreparedView:
         self._changed[id_key] = None if body is None else ViewedDocument(body, None, "", "", id)
         self._prefixes.note_write(id_key)
 
+    def changes(self, id: str) -> bool:
+        """Return whether this view, and not only one below it, changes a document or its extensions."""
+        return key(id) in self._changed
+
     def delete_prefix(self, prefix: str) -> None:
         """Note that all documents whose ids begin with a prefix are deleted."""
         self._prefixes.add(key(prefix))
