@@ -20,6 +20,9 @@ READS = [
     "timeseries?docId=#&name=heat", "timeseries?docId=#&name=Heat&start=1&pageSize=2&includeTags=true",
     "timeseries/ranges?docId=#&name=Heat&from=2020-01-01T00:01:00&to=", "revisions?id=#",
     "revisions?id=#&start=1&pageSize=1&metadataOnly=true", "attachments?id=#&name=File",
+    "revisions?id=#&before=2999-01-01", "revisions?id=#&before=2001-01-01", "revisions?id=#&before=wrong",
+    "revisions?id=#&start=3&pageSize=9", "revisions?id=#&start=999", "revisions?id=#&pageSize=0", "revisions?id=#%00",
+    "revisions/bin", "revisions/bin?start=1&pageSize=1&metadataOnly=true",
 ]  # fmt: skip
 TAGS = [None, "t", 'a "b"\n', "ü😀"]
 VALUES = [0, -0.0, 1, 0.1, -2.5e-300, 1e16, 1e300, 2**53, "Infinity", "-Infinity"]
@@ -66,6 +69,9 @@ def test_the_loop_and_threads_respond_alike(run, open_api, monkeypatch) -> None:
             await api.json("POST", f"{DB}/admin/revisions/config", {"Default": {}})
             await fill(api, "small", 3)
             await fill(api, "large", LOOP_EXTENSIONS_MAX + 1)
+            for id in ("gone", "gone too"):
+                commands = [{"Type": "PUT", "Id": id, "Document": {}}, {"Type": "DELETE", "Id": id}]
+                await api.json("POST", f"{DB}/bulk_docs", {"Commands": commands}, 201)
             loop, jobs = asyncio.get_running_loop(), []
             run_in_executor = loop.run_in_executor
             monkeypatch.setattr(loop, "run_in_executor", lambda *each: jobs.append(each) or run_in_executor(*each))

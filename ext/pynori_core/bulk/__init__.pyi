@@ -21,6 +21,16 @@ def write_scan(scan: SnapshotScan, size_max: int, before: bytes, behind: bytes) 
 def put_changed(batch: Batch, documents: tuple[StoredDocument, ...], texts: tuple[bytes, ...]) -> bool: ...
 def write_counters(documents: DocumentSnapshot, id: str, names: Iterable[str], count_max: int) -> tuple[bytes, int]: ...
 def write_returned_counters(payload: bytes, id: str, names: list[str | None]) -> bytes: ...
+def write_history(
+    documents: DocumentSnapshot,
+    id: str,
+    before_ticks: int,
+    start: int,
+    count: int,
+    metadata_only: bool,
+    count_max: int,
+    size_bytes_max: int,
+) -> bytes | None: ...
 def flagged_revisions(
     documents: DocumentSnapshot, flag: int, after: int, until: int, steps_max: int
 ) -> tuple[bytes, int]: ...

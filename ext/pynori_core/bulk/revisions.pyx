@@ -1,18 +1,70 @@
-"""Searches the revisions of all documents by their flags, without a Python object for those that are passed over.
+"""Writes the history of a document, and searches all revisions by their flags, without a Python object for each row.
 
 A list of etags is a bytes object with eight bytes for each, in descending order.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
+from libc.string cimport memchr, memset
 
-from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, error_clear, let_others_run, load64, load64_be
+from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, error_clear, let_others_run, load64, load64_be, store64_be
 from pynori_core.documents cimport (
-    FORM_NONE, ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_REVISION, REVISION_NAME_SIZE, DocumentSnapshot, ExtensionWalk, Item,
-    Snapshot, extension_next, extension_walk, identifier_key, item_decode, snapshot_exception, snapshot_find,
-    snapshot_view, stream_item, tables_set,
+    FORM_FULL, FORM_METADATA, FORM_NONE, ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_REVISION, REVISION_NAME_SIZE,
+    DocumentSnapshot, ExtensionWalk, Item, Snapshot, extension_next, extension_seek, extension_walk, identifier_key,
+    item_decode, item_write, snapshot_exception, snapshot_find, snapshot_view, store_keep_output, store_take_output,
+    stream_item, tables_set,
 )
 from pynori_core.trees cimport SET_ALL, RowScan, scan_next, scan_start, set_contains, tree_get64
 from pynori_core.trees cimport Value as StoredValue
+
+
+def write_history(DocumentSnapshot documents not None, str id not None, uint64_t before_ticks, uint64_t start,
+                  uint64_t count, bint metadata_only, size_t count_max, size_t size_bytes_max):
+    """Write a page of a document's revisions, newest first, with commas between them. Later ones are left out.
+
+    Returns None if the page has more than `count_max` revisions, or if they have more than `size_bytes_max` as stored.
+    """
+    cdef bytes id_text = id.encode()
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef uint8_t first_name[REVISION_NAME_SIZE]
+    cdef size_t written = 0
+    cdef size_t size_bytes = 0
+    cdef Output* output = NULL
+    cdef ExtensionWalk walk
+    cdef Snapshot view
+    cdef int code = OK
+    if len(id_text) > ID_SIZE_MAX or memchr(<const char*>id_text, 0, len(id_text)) != NULL:
+        return b""
+    memset(first_name, 0xFF, REVISION_NAME_SIZE)
+    store64_be(first_name, before_ticks)
+    documents.enter()
+    try:
+        output = store_take_output(documents.store)
+        snapshot_view(&documents.snapshot, &view)
+        extension_walk(&walk, &view.tables, ITEM_REVISION, key, identifier_key(id_text, len(id_text), key), key, 0)
+        walk.backwards = True
+        extension_seek(&walk, first_name, REVISION_NAME_SIZE)
+        while code == OK and written < count:
+            walk.keys_only = start > 0
+            code = extension_next(&walk)
+            if code != OK:
+                break
+            if start:
+                start -= 1
+                continue
+            written += 1
+            size_bytes += walk.item.body_size
+            if written > count_max or size_bytes > size_bytes_max:
+                return None
+            list_separate(output)
+            code = item_write(&view.tables, &walk.item, FORM_METADATA if metadata_only else FORM_FULL, output, NULL,
+                              NULL)
+        if code != OK and code != E_NOT_FOUND:
+            raise snapshot_exception(&view, code)
+        return output_bytes(output)
+    finally:
+        if output != NULL:
+            store_keep_output(documents.store, output)
+        documents.leave()
 
 
 def flagged_revisions(DocumentSnapshot documents not None, uint32_t flag, uint64_t after, uint64_t until,

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import closing
-from functools import partial
 from itertools import islice
 from typing import Any
 
+from pynori_core.bulk import write_history
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
+from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag, Kind
-from pynori.documents.revisions import history, included_revisions, json_of, moment_ticks
+from pynori.documents.revisions import NO_LIMIT, history, included_revisions, json_of, moment_ticks
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, StreamResponse, json_response
@@ -32,37 +33,71 @@ Finder = Callable[[DocumentSnapshot], tuple[Iterable[StreamItem | None], int | N
 def get(request: Request) -> Reply:
     """Return the revisions of a document, newest first, or the one at a point in time, or some by change vector."""
     vectors = request.texts("changevector")
-    if len(vectors) == 1:
-        return by_change_vector(request, vectors[0])
     if vectors:
-        return answer(request, partial(find_by_change_vectors, vectors))
+        return by_change_vectors(request, vectors)
     id, (start, page_size) = request.required("id"), page_of(request)
     # The Python client sends the moment as a part of the key.
     glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
     before = request.text("before") or next(glued, "")
-
-    def find(snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem], int]:
-        if before:
-            heads = list(islice(history(snapshot, id, before=moment_ticks(before, "'before'")), 1))
-            return heads, len(heads)
-        return islice(history(snapshot, id, start), page_size), snapshot.extension_count(Kind.REVISION, id)
-
-    return answer(request, find) if start <= LOOP_ITEMS_MAX else streamed(request, find)
+    database = request.open_database().database
+    if before:
+        return at_time(request, database, id, moment_ticks(before, "'before'"))
+    return page_of_history(request, database, id, start, page_size)
 
 
 @with_our_errors
-def by_change_vector(request: Request, vector: str) -> Reply:
+def page_of_history(request: Request, database: Database, id: str, start: int, page_size: int) -> Reply:
+    def find(snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem], int]:
+        return islice(history(snapshot, id, start), page_size), snapshot.extension_count(Kind.REVISION, id)
+
+    if start <= LOOP_ITEMS_MAX and not database.cold_reads.are_likely:
+        with closing(DocumentSnapshot(database.store)) as snapshot:
+            written = small_history(request, snapshot, id, NO_LIMIT, start, page_size)
+            if written is not None:
+                return history_response(written, snapshot.extension_count(Kind.REVISION, id))
+    return streamed(request, find)
+
+
+@with_our_errors
+def at_time(request: Request, database: Database, id: str, ticks: int) -> Reply:
+    def find(snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem], int]:
+        heads = list(islice(history(snapshot, id, before=ticks), 1))
+        return heads, len(heads)
+
+    if not database.cold_reads.are_likely:
+        with closing(DocumentSnapshot(database.store)) as snapshot:
+            written = small_history(request, snapshot, id, ticks, 0, 1)
+            if written is not None:
+                return history_response(written, 1 if written else 0)
+    return streamed(request, find)
+
+
+def small_history(
+    request: Request, snapshot: DocumentSnapshot, id: str, before_ticks: int, start: int, count: int
+) -> bytes | None:
+    """Return the JSON of some revisions, or None if they are too many or too large for the event loop."""
+    metadata_only = request.flag("metadataonly")
+    return write_history(
+        snapshot, id, before_ticks, start, count, metadata_only, LOOP_EXTENSIONS_MAX, LOOP_BODY_SIZE_BYTES_MAX
+    )
+
+
+def history_response(written: bytes, total: int) -> Response:
+    return Response(200, b'{"Results":[%b],"TotalResults":%d}' % (written, total))
+
+
+@with_our_errors
+def by_change_vectors(request: Request, vectors: list[str]) -> Reply:
     database = request.open_database().database
     with closing(database.snapshot()) as snapshot:
-        head = snapshot.revision(vector, True)
-        if head is None:
-            return Response(404)
-        response = None if database.cold_reads.are_likely else small_response(request, snapshot, [head], None)
-    return response or streamed(request, partial(find_by_change_vectors, [vector]))
-
-
-def find_by_change_vectors(vectors: list[str], snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem | None], None]:
-    return (snapshot.revision(vector, True) for vector in vectors), None
+        heads: Iterable[StreamItem | None] = (snapshot.revision(vector, True) for vector in vectors)
+        if len(vectors) == 1:
+            heads = list(heads)
+            if heads == [None]:
+                return Response(404)
+        if not database.cold_reads.are_likely and (response := small_response(request, snapshot, heads)):
+            return response
+    return streamed(request, lambda snapshot: ((snapshot.revision(vector, True) for vector in vectors), None))
 
 
 @with_our_errors
@@ -91,7 +126,7 @@ def flagged(request: Request, flag: Flag, since_ticks: int) -> Reply:
     if not database.cold_reads.are_likely:
         with closing(database.snapshot()) as snapshot:
             heads = search.quick_page(snapshot)
-            if heads is not None and (response := small_response(request, snapshot, heads, None)):
+            if heads is not None and (response := small_response(request, snapshot, heads)):
                 return response
     return streamed(request, lambda snapshot: (search.page(snapshot), None))
 
@@ -100,26 +135,13 @@ def page_of(request: Request) -> tuple[int, int]:
     return request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
 
 
-@with_our_errors
-def answer(request: Request, find: Finder) -> Reply:
-    """A few small revisions are read at once. find: takes little time for each head."""
-    database = request.open_database().database
-    if not database.cold_reads.are_likely:
-        with closing(database.snapshot()) as snapshot:
-            if response := small_response(request, snapshot, *find(snapshot)):
-                return response
-    return streamed(request, find)
-
-
-def small_response(
-    request: Request, snapshot: DocumentSnapshot, heads: Iterable[StreamItem | None], total: int | None
-) -> Response | None:
+def small_response(request: Request, snapshot: DocumentSnapshot, heads: Iterable[StreamItem | None]) -> Response | None:
     """Return the response with these revisions, or None if they are too many or too large for the event loop."""
     first = list(islice(heads, LOOP_EXTENSIONS_MAX))
     size_bytes = sum([head.body_size for head in first if head is not None])
     if len(first) == LOOP_EXTENSIONS_MAX or size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
         return None
-    return Response(200, b"".join(texts(request, snapshot, lambda _: (first, total))))
+    return Response(200, b"".join(texts(request, snapshot, lambda _: (first, None))))
 
 
 def texts(request: Request, snapshot: DocumentSnapshot, find: Finder) -> Iterator[bytes]:
