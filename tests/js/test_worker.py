@@ -116,7 +116,7 @@ def test_a_program_that_compiles_slowly_in_the_server_goes_to_a_child(monkeypatc
     monkeypatch.setattr(engine_module, "DEFINE_TIME_MS", 0.001)
     program = Program("map", ("for (let n = 0; n < 100000; n++) {} map('Users', u => u)",))
     with closing(Scripts()) as scripts:
-        monkeypatch.setattr(scripts, "_is_short", lambda program: True)
+        monkeypatch.setattr(scripts, "is_short", lambda program: True)
         with pytest.raises(ScriptTooSlow):
             scripts.engine.define(program)
         assert len(scripts.define(program)) == 1
