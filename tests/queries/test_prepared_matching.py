@@ -289,3 +289,27 @@ def test_a_scripted_filter_gives_each_row_its_own_values(desk: Run) -> None:
         assert [result["N"] for result in await desk.results(text + " limit 30")] == expected[:30]
 
     desk(body)
+
+
+def test_more_like_this_counts_each_of_many_words(desk: Run) -> None:
+    dice = random.Random(11)
+    words = [f"wörd{number}" for number in range(60)]
+    texts = [words, *([dice.choice(words)] for _ in range(90))]
+    counts = {word: sum(word in text for text in texts) for word in words}
+    options = {"MinimumDocumentFrequency": 3, "MaximumDocumentFrequency": 4, "MaximumQueryTerms": 60}
+
+    async def body(desk: Desk) -> None:
+        commands = []
+        for number, text in enumerate(texts):
+            document = {"N": number, "Text": " ".join(text), "@metadata": {"@collection": "Notes"}}
+            commands.append({"Type": "PUT", "Id": f"notes/{number}", "Document": document})
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+        fields = {"Text": {"Indexing": "Search"}}
+        await desk.define("Texts", "from n in docs.Notes select new { n.Text }", Fields=fields)
+        await settled(desk)
+        query = "from index 'Texts' where moreLikeThis(id() = 'notes/0', $options)"
+        results = await desk.results(query, p={"options": options})
+        expected = {number for number, text in enumerate(texts) if number and counts[text[0]] in (3, 4)}
+        assert expected and {result["N"] for result in results} == expected
+
+    desk(body)

@@ -59,6 +59,9 @@ class Plan:
 def matches_by_value(snapshot: IndexSnapshot, field: int, values: list[Scalar], within: Matches) -> list[Matches]:
     """Return for each value the entries of `within` whose field equals it."""
 
+def counts_by_value(snapshot: IndexSnapshot, field: int, values: list[str]) -> list[int]:
+    """Return `snapshot.count_of` for each value. Threads that release the GIL for every value slow each other down."""
+
 # ---- filters
 
 @final

@@ -230,7 +230,8 @@ class FullText:
         steps = [0, *(1 << power for power in range(slop.bit_length()) if 1 << power < slop), slop]
         below = 0.0
         for step in reversed(steps):
-            found = self._snapshot.phrase(number, terms, slop=step, within=found)
+            if step < slop:
+                found = self._snapshot.phrase(number, terms, slop=step, within=found)
             if not len(found):
                 return
             self._constants.append((found, self._factor * (1 / (1 + step) - below), number))

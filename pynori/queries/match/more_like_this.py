@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 from pynori_core.index import Matches
+from pynori_core.plans import counts_by_value
 from pynori_core.scoring import add_column, add_where
 
 from pynori.errors import InvalidQuery
@@ -179,14 +180,15 @@ def telling_words(
         if wanted and folded(field.name) not in wanted:
             continue
         number = field.number
-        for token, frequency in _frequencies(snapshot, field, source, options, tokens).items():
-            if frequency < options.term_frequency_min or (may_be_noise and _is_noise(token, options, stop_words)):
-                continue
-            spread = snapshot.count_of(number, token)
+        frequencies = _frequencies(snapshot, field, source, options, tokens)
+        candidates = [token for token, frequency in frequencies.items() if frequency >= options.term_frequency_min]
+        if may_be_noise:
+            candidates = [token for token in candidates if not _is_noise(token, options, stop_words)]
+        for token, spread in zip(candidates, counts_by_value(snapshot, number, candidates), strict=True):
             if not least <= spread <= most:
                 continue
             rarity = math.log(documents / (spread + 1)) + 1
-            found.append((-frequency * max(rarity, 0.01), token, number, field))
+            found.append((-frequencies[token] * max(rarity, 0.01), token, number, field))
     found.sort()
     best = found[0][0] if found else 1.0
     return [
@@ -252,11 +254,12 @@ class Likeness:
                 self._texts.setdefault(word.field.number, []).append((word.token, word.weight))
             else:
                 self._others.append(word)
-        self.words = words
 
     def matches(self, within: Matches | None) -> Matches:
         """Entries with at least one of the words, without those of the source."""
-        parts = [self._snapshot.equal(word.field.number, word.token, within=within) for word in self.words]
+        parts = [self._snapshot.equal(word.field.number, word.token, within=within) for word in self._others]
+        for field, weighted_tokens in self._texts.items():
+            parts.append(self._snapshot.in_(field, [token for token, _ in weighted_tokens], within=within))
         return Matches.union_all(parts).minus(self._source.entries) if parts else Matches.of(())
 
     def scores(self, ids: Ids) -> Column:

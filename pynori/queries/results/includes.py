@@ -21,7 +21,7 @@ from pynori.queries.json_text import RawObject, cut, decode, fields_of, quoted, 
 from pynori.queries.match.rows import Row
 from pynori.queries.results.extensions import CounterIncludes, RevisionIncludes, SeriesIncludes
 from pynori.queries.values import Values
-from pynori.rql.ast import Path, Query, as_path, included, split_path
+from pynori.rql.ast import Call, Path, Query, as_path, included, split_path
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -68,7 +68,8 @@ class Includes:
             (as_path(given) or Path(split_path(values.text(given, "the path of cmpxchg()")))).without(alias)
             for (given,) in (each.arguments for each in included(query, "cmpxchg"))
         )
-        self._extensions = [make(query, values) for name, make in EXTENSION_INCLUDES.items() if included(query, name)]
+        called = {include.name for include in query.includes if isinstance(include, Call)}
+        self._extensions = [make(query, values) for name, make in EXTENSION_INCLUDES.items() if name in called]
         own = (each for each in self._extensions if isinstance(each, RevisionIncludes))
         self._revisions = next(own, None) or RevisionIncludes(query, values)
         self._value_keys: dict[str, None] = {}
