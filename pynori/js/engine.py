@@ -197,7 +197,9 @@ def _load_engine() -> None:
 class ScriptContext:
     """One context with one program."""
 
-    __slots__ = ("_interpreter", "_limits", "_memory_max", "_texts", "described", "spoilt")
+    __slots__ = (
+        "_interpreter", "_limits", "_memory_max", "_program", "_reads_partially", "_texts", "described", "spoilt",
+    )  # fmt: skip
 
     def __init__(self, program: Program, limits: ScriptLimits) -> None:
         """Compile a program in a new context."""
@@ -205,6 +207,8 @@ class ScriptContext:
 
         program.check()
         self.spoilt = False  # a limit was reached: not to be used again
+        self._program = program
+        self._reads_partially = program.kind == "project"
         self._limits = limits
         self._memory_max = program.memory_size_bytes_max or sys.maxsize
         # Sources as they are compiled, then names, which for an index are sources too.
@@ -237,7 +241,7 @@ class ScriptContext:
             "sources": [one.text for one in texts[:sources]],
             "names": [one.text for one in texts[sources:]],
             "limits": (SCRIPT_WRITES_MAX, SCRIPT_INCLUDES_MAX, SCRIPT_OUTPUT_SIZE_MAX),
-            "wanted": wanted_names(kind, [one.text for one in texts[:sources]]),
+            "wanted": wanted_names(self._program.sources) if self._reads_partially else [],
         }
         try:
             answer = self.call("define", msgspec.json.encode(form))
@@ -258,11 +262,21 @@ class ScriptContext:
         except ScriptStopped as error:
             self.spoilt = True
             raise self._limit_error(str(error)) from None
+        if self._interpreter.lacks:
+            self._restart_with_whole_documents()
+            return self.call(operation, text, fetch)
         if answer == GIVEN_UP:
             raise ScriptTooSlow("the script takes too long for the event loop")
         if answer.startswith(ERROR_BEGIN):
             raise self._failure(answer)
         return answer
+
+    def _restart_with_whole_documents(self) -> None:
+        """Replace the interpreter, because the script has kept a partial document from an earlier call."""
+        self._reads_partially = False
+        self.spoilt = True  # until the new one is complete
+        self._start(self._program.kind, self._texts, len(self._program.sources), self._limits)
+        self.spoilt = False
 
     def _failure(self, answer: bytes) -> JavaScriptError:
         failure = decode_error(answer)

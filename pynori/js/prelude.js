@@ -126,6 +126,7 @@ function long_number(text, nearest, fresh) {
 function read_first() {
   const value = parse_documents();
   if (value !== undefined) return value;
+  is_partial = false;
   exact = exactness();
   return read_exactly(native.text());
 }
@@ -221,27 +222,24 @@ defineProperty(OBJECT_PROTOTYPE, '__proto__', { get() { return reach(getPrototyp
 
 // ---- partial documents
 
-// The plain calls of a projection get only the properties whose names occur in its sources (partial.py). An object that
-// may lack others inherits from PARTIAL. That notices every other use of the object, and the call is then repeated with
-// fewer levels of partial objects: first only the documents themselves, and then none. Later calls keep that number.
+// The plain calls of a projection get only the properties whose names occur in its sources (partial.py). The binding
+// notices every other use of such an object (partial.pyx), and the call is then repeated with fewer levels of partial
+// objects: first only the documents themselves, and then none. Later calls keep that number.
 const ALL_LEVELS = 64;
-const wanted_names = { __proto__: null };
+let wanted_names = [];
 let partial_levels = 0;   // of the next plain call
 let is_partial = false;   // the running call reads its documents partially
-let lacks = false;        // and has tried to use what may have been skipped
 
-function note_lack() {
-  lacks = true;
-  throw new Error('the document was read partially');
+function want(names) {
+  const marks = { __proto__: null };
+  for (const name of names) marks[name] = true;
+  native.want(marks);
+  wanted_names = names;
+  partial_levels = names.length > 0 ? ALL_LEVELS : 0;
 }
 
-const partial_traps = { __proto__: null };
-for (const trap of Object.getOwnPropertyNames(Reflect)) partial_traps[trap] = note_lack;
-partial_traps.get = (_, name) => name in wanted_names && !(name in OBJECT_PROTOTYPE) ? undefined : note_lack();
-const PARTIAL = new Proxy({}, partial_traps);
-
 function parse_documents() {
-  return is_partial ? native.parsePartially(wanted_names, PARTIAL, partial_levels) : native.parse();
+  return is_partial ? native.parsePartially(partial_levels) : native.parse();
 }
 
 // ---- what scripts call
@@ -648,7 +646,9 @@ function prepared(input) {
 // A script reads the fields that an index stores in the place of the document's own. The document is written without them.
 function overlay(document, kept) {
   const saved = new Map();   // the document's own values, until the script sets others
-  for (const [name, stored] of Object.entries(kept)) {
+  for (const name of is_partial ? wanted_names : Object.keys(kept)) {
+    if (!hasOwn(kept, name)) continue;
+    const stored = kept[name];
     const enumerable = hasOwn(document, name);
     if (enumerable && (document[name] === stored || stringify(document[name]) === stringify(stored))) continue;
     if (enumerable) saved.set(name, document[name]);
@@ -751,8 +751,7 @@ function define(text) {
   texts = [...sources, ...names];
   is_map = kind === 'map';
   name_count = names.length;
-  for (const name of wanted) wanted_names[name] = true;
-  partial_levels = wanted.length > 0 ? ALL_LEVELS : 0;
+  want(wanted);
   const made = kinds[kind](sources, names);
   program = typeof made === 'function' ? made : made.run;
   return stringify({ described: made.describe ?? null });
@@ -806,6 +805,7 @@ function run_many() {
     while (room > 0 && has_line) {
       const answer = run_line(args, are_args_exact);
       if (answer === null) {
+        if (!is_partial) break;   // The script has kept an object of an earlier call, and engine.py starts anew.
         partial_levels = partial_levels > 1 ? 1 : 0;
         native.sameLine();
       } else if (is_plain) {
@@ -826,8 +826,7 @@ function run_many() {
 
 // Makes the plain call of the current line. Returns null if it has to be repeated with more of its documents.
 function run_line(args, are_args_exact) {
-  is_partial = partial_levels > 0;
-  lacks = false;
+  is_partial = partial_levels > 0 && !are_args_exact;
   exact = are_args_exact ? exactness() : null;
   const line = are_args_exact ? read_exactly(native.text()) : read_first();
   const is_alone = !Array.isArray(line);
@@ -839,9 +838,9 @@ function run_line(args, are_args_exact) {
   call.fetches = exact === null;
   try {
     const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside, kept });
-    return lacks && is_partial ? null : answer;
+    return native.lacks() ? null : answer;
   } catch (error) {
-    if (lacks && is_partial) return null;
+    if (native.lacks()) return null;
     throw error;
   }
 }

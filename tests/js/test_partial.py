@@ -42,6 +42,16 @@ EXPRESSIONS = [
     "Object.keys(o)",
     "\\u004fbject.keys(o)",
     "({}).constructor.keys(o)",
+    "({})['con' + 'structor'].keys(o)",
+    "({})['\\x63onstructor'].entries(o.a ?? {})",
+    "({})['hasOwn' + 'Property'].call(o, $name)",
+    "Object.hasOwn(o, $name)",
+    "Object.getPrototypeOf(o) === Object.prototype",
+    "typeof Object.defineProperty(o, $name, { enumerable: false })[$name]",
+    "Reflect.ownKeys(new Proxy(o, {}))",
+    "caught(() => [...Iterator.zipKeyed(o)].length)",
+    "revivedKeys(o)",
+    "JSON.stringify(o, ['a', $name])",
     "caught(() => o.hasOwnProperty($name))",
     "{ ...o }",
     "(({ a, ...rest }) => rest)(o)",
@@ -52,6 +62,11 @@ EXPRESSIONS = [
 FUNCTIONS = (
     "function firstKey(value) { for (const key in value) return key; }",
     "function caught(run) { try { return run(); } catch { return 'caught'; } }",
+    """function revivedKeys(value) {
+        const keys = [];
+        JSON.parse('[1, 1]', function (key, item) { if (keys.push(key) === 1) this[1] = value; return item; });
+        return keys;
+    }""",
 )
 ARGUMENTS = b'{"name":"hidden"}'
 METADATA = '"@metadata":{"@collection":"C","@id":"x"}'
@@ -105,6 +120,28 @@ def test_properties_that_a_script_does_not_name_take_no_memory():
     document = b'{"a":1,"unread":[%b],%b}' % (b",".join([b"{}"] * 100_000), METADATA.encode())
     engine = ScriptEngine(ScriptLimits(memory_size_bytes=2_000_000))
     assert engine.run(Program("project", ("o.a",), ("o",)), [ProgramCall(RUN_MANY, b"{}\n" + document)]) == [b"\n1"]
+
+
+@pytest.mark.parametrize("operation", [RUN, RUN_MANY])
+def test_a_document_that_a_script_has_kept_from_an_earlier_call_is_whole(operation):
+    engine = ScriptEngine()
+    program = Program("project", ("(Math.rates ??= load('x'))[o.a] ?? 'none'",), ("o",))
+
+    def run(operation, name):
+        document = b'{"a":"%b",%b}' % (name, METADATA.encode())
+        text = b"{}\n" + document if operation == RUN_MANY else document_input(document, "x").call().text
+        (answer,) = engine.run(program, [ProgramCall(operation, text, lambda part, id: b'{"a":1,"hidden":2}')])
+        return json.loads(answer) if operation == RUN_MANY else json.loads(answer)["value"]
+
+    assert run(RUN_MANY, b"a") == 1
+    assert run(operation, b"hidden") == 2
+
+
+def test_stored_fields_leave_a_document_partial():
+    document = b'{"a":1,"unread":[%b],%b}' % (b",".join([b"{}"] * 100_000), METADATA.encode())
+    engine = ScriptEngine(ScriptLimits(memory_size_bytes=2_000_000))
+    call = ProgramCall(RUN_MANY, b'{}\n[%b,{"b":2,"other":3}]' % document)
+    assert engine.run(Program("project", ("o.a + o.b",), ("o",)), [call]) == [b"\n3"]
 
 
 def test_a_call_is_repeated_on_its_own_line_after_it_has_loaded():

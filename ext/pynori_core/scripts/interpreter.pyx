@@ -8,7 +8,9 @@ these functions, which scripts cannot reach. They work on the *current text*, wh
 | `text()` | returns the current text as a string |
 | `parse()` | returns the value of the current text, or undefined if the reader declines it |
 | `parse(string)` | the same for a string whose large numbers the script has computed, so that doubles hold them |
-| `parsePartially(wanted, prototype, levels)` | is `parse()` with a `Selection` of the reader |
+| `want(names)` | sets, once, the names that partial objects are read with |
+| `parsePartially(levels)` | is `parse()` with so many levels of partial objects |
+| `lacks()` | returns whether the call of the current line has tried to use what a partial object may lack |
 | `stringify(value)` | returns JSON with the remembered spellings of numbers |
 | `nextLine()` | makes the next line of the input current and forgets all spellings; returns false at the end |
 | `sameLine()` | makes that line current again |
@@ -26,25 +28,6 @@ cdef double SET_UP_TIME_MS = 60_000
 
 class ScriptStopped(Exception):
     """A limit has ended the call, so that the prelude could not report the failure. The message is the engine's."""
-
-
-cdef struct CallState:
-    Timer timer
-    Spellings spellings
-    CachedName names[NAME_SLOTS]
-    Atom to_json
-    uint32_t plain_class
-    const char* current         # the current text; it lies in a bytes object that lives as long as it is current
-    size_t current_size
-    const char* line            # the last one that `nextLine` has made current; NULL before the first
-    const char* next_line       # within the input; NULL after the last line
-    const char* input_end
-    bint can_fetch
-    PyObject* interpreter       # borrowed, since that owns this
-
-
-cdef inline CallState* state_of(Context context) noexcept nogil:
-    return <CallState*>js.GetContextOpaque(context)
 
 
 cdef Value native_text(Context context, Value this, int count, Value* arguments) noexcept nogil:
@@ -67,12 +50,23 @@ cdef Value native_parse(Context context, Value this, int count, Value* arguments
     return value
 
 
+cdef Value native_want(Context context, Value this, int count, Value* arguments) noexcept nogil:
+    cdef CallState* state = state_of(context)
+    if count == 1 and arguments[0].tag == TAG_OBJECT and state.wanted.tag != TAG_OBJECT:
+        state.wanted = js.DupValue(context, arguments[0])
+    return undefined()
+
+
+cdef Value native_lacks(Context context, Value this, int count, Value* arguments) noexcept nogil:
+    return tagged(TAG_BOOL, state_of(context).lacks)
+
+
 cdef Value native_parse_partially(Context context, Value this, int count, Value* arguments) noexcept nogil:
     cdef CallState* state = state_of(context)
     cdef Selection selection
-    if count != 3 or arguments[0].tag != TAG_OBJECT or arguments[1].tag != TAG_OBJECT or arguments[2].tag != TAG_INT:
+    if count != 1 or arguments[0].tag != TAG_INT or state.wanted.tag != TAG_OBJECT:
         return declined()
-    selection = Selection(arguments[0], arguments[1], <int32_t>arguments[2].payload)
+    selection = Selection(state.wanted, state.partial_class, <int32_t>arguments[0].payload)
     return read_json(context, &state.spellings, state.names, state.current, state.current_size, False, selection)
 
 
@@ -95,6 +89,7 @@ cdef Value native_next_line(Context context, Value this, int count, Value* argum
         return tagged(TAG_BOOL, False)
     forget_spellings(context, &state.spellings)
     line_end = <const char*>memchr(state.next_line, c'\n', state.input_end - state.next_line)
+    state.lacks = False
     state.line = state.next_line
     state.current = state.next_line
     state.current_size = (state.input_end if line_end == NULL else line_end) - state.current
@@ -143,6 +138,7 @@ cdef class Interpreter:
     def __cinit__(self, size_t stack_size_bytes, size_t memory_size_bytes):
         cdef Value plain
         self.entry = undefined()
+        self.state.wanted = undefined()
         if not is_library_loaded:
             raise RuntimeError("load_library must be called before an Interpreter is made")
         self.runtime = js.NewRuntime()
@@ -161,6 +157,8 @@ cdef class Interpreter:
         self.state.to_json = new_atom(self.context, "toJSON", 6)
         if plain.tag == TAG_EXCEPTION or self.state.to_json == NO_ATOM:
             raise MemoryError("the system has refused memory to the JavaScript engine")
+        if not add_partial_class(self.runtime, self.context):
+            raise MemoryError("the system has refused memory to the JavaScript engine")
 
         self.state.timer.allowed_ms = SET_UP_TIME_MS
         start_timer(&self.state.timer)
@@ -176,6 +174,7 @@ cdef class Interpreter:
             for position in range(NAME_SLOTS):
                 js.FreeAtom(self.context, self.state.names[position].atom)
             js.FreeAtom(self.context, self.state.to_json)
+            release(self.context, self.state.wanted)
             release(self.context, self.entry)
             js.FreeContext(self.context)
         if self.runtime != NULL:
@@ -218,6 +217,7 @@ cdef class Interpreter:
             raise RuntimeError("an Interpreter runs one call at a time")
         self.is_running = True
         self.fetch_callback = fetch
+        self.state.lacks = False
         self.state.can_fetch = fetch is not None
         self.state.current = text
         self.state.current_size = len(text)
@@ -237,6 +237,11 @@ cdef class Interpreter:
         finally:
             js.FreeCString(self.context, result)
             self.end_call()
+
+    @property
+    def lacks(self):
+        """Whether the last call has ended after a use of what a partial object may lack."""
+        return self.state.lacks
 
     @property
     def used_memory_bytes(self):
@@ -293,7 +298,7 @@ cdef str decode_name(bytes name_json):
     """Return the string that a JSON string spells. Hardly any id has an escape."""
     if b"\\" in name_json:
         return json.loads(name_json.decode())
-    return name_json[1:-1].decode()
+    return name_json[1:len(name_json) - 1].decode()
 
 
 cdef Value evaluate_prelude(Context context, const char* source, size_t size) noexcept nogil:
@@ -316,7 +321,9 @@ cdef Value new_natives(Context context) noexcept nogil:
     if (
         add_function(context, natives, "text", native_text)
         and add_function(context, natives, "parse", native_parse)
+        and add_function(context, natives, "want", native_want)
         and add_function(context, natives, "parsePartially", native_parse_partially)
+        and add_function(context, natives, "lacks", native_lacks)
         and add_function(context, natives, "stringify", native_stringify)
         and add_function(context, natives, "nextLine", native_next_line)
         and add_function(context, natives, "sameLine", native_same_line)

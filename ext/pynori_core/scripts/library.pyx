@@ -34,6 +34,7 @@ cdef enum:
 
 cdef enum:
     ORDINARY_PROPERTY = 7       # configurable, writable and enumerable
+    WITHOUT_HOOKS = 1 << 17     # defines a property without asking the `ClassHooks` of the object
     ENUMERABLE_STRING_KEYS = 17
     NO_ATOM = 0
 
@@ -55,6 +56,19 @@ cdef struct MemoryUsage:
 
 ctypedef Value (*NativeFunction)(Context, Value, int, Value*) noexcept nogil
 ctypedef int (*InterruptHandler)(Runtime, void*) noexcept nogil
+
+# The engine asks these about the properties that an object of the class does not hold itself. -1: the hook has thrown.
+cdef struct ClassHooks:
+    int (*get_own_property)(Context, void*, Value, Atom) noexcept nogil
+    int (*get_own_property_names)(Context, PropertyName**, uint32_t*, Value) noexcept nogil
+    void* delete_property
+    int (*define_own_property)(Context, Value, Atom, Value, Value, Value, int) noexcept nogil
+    void* derived_hooks[3]      # If they are NULL, the engine uses the others for `in`, reads and assignments.
+
+cdef struct ClassDefinition:
+    const char* name
+    void* callbacks[3]          # for the garbage collector and for calls
+    ClassHooks* hooks           # The engine keeps this pointer.
 
 cdef struct Library:
     Runtime (*NewRuntime)() noexcept nogil
@@ -78,7 +92,11 @@ cdef struct Library:
     Value (*DupValue)(Context, Value) noexcept nogil
     void (*FreeValue)(Context, Value) noexcept nogil
     Value (*NewObject)(Context) noexcept nogil
-    Value (*NewObjectProto)(Context, Value) noexcept nogil
+    Value (*NewObjectClass)(Context, uint32_t) noexcept nogil
+    uint32_t (*NewClassID)(Runtime, uint32_t*) noexcept nogil                      # The id has to be 0 before.
+    int (*NewClass)(Runtime, uint32_t, const ClassDefinition*) noexcept nogil
+    Value (*GetClassProto)(Context, uint32_t) noexcept nogil
+    void (*SetClassProto)(Context, uint32_t, Value) noexcept nogil                 # takes the prototype
     Value (*NewArray)(Context) noexcept nogil
     Value (*NewStringLen)(Context, const char*, size_t) noexcept nogil
     const char* (*ToCStringLen2)(Context, size_t*, Value, c_bool) noexcept nogil
@@ -96,6 +114,7 @@ cdef struct Library:
     Value (*GetPropertyUint32)(Context, Value, uint32_t) noexcept nogil
     int (*GetOwnPropertyNames)(Context, PropertyName**, uint32_t*, Value, int) noexcept nogil
     void (*FreePropertyEnum)(Context, PropertyName*, uint32_t) noexcept nogil
+    int (*DefineProperty)(Context, Value, Atom, Value, Value, Value, int) noexcept nogil
     int (*DefinePropertyValue)(Context, Value, Atom, Value, int) noexcept nogil            # takes the new value
     int (*DefinePropertyValueUint32)(Context, Value, uint32_t, Value, int) noexcept nogil  # takes the new value
     Value (*ParseJSON)(Context, const char*, size_t, const char*) noexcept nogil           # the text ends with a NUL
@@ -111,10 +130,11 @@ SYMBOLS = """
     JS_NewRuntime JS_FreeRuntime JS_SetMemoryLimit JS_SetMaxStackSize JS_UpdateStackTop JS_SetInterruptHandler
     JS_ComputeMemoryUsage JS_NewContext JS_FreeContext JS_SetContextOpaque JS_GetContextOpaque JS_Eval JS_Call
     JS_NewCFunction2 JS_GetException JS_ThrowInternalError JS_SetUncatchableError JS_Throw JS_DupValue JS_FreeValue
-    JS_NewObject JS_NewObjectProto JS_NewArray JS_NewStringLen JS_ToCStringLen2 JS_FreeCString JS_ToString
-    JS_ValueToAtom JS_AtomToString JS_DupAtom JS_FreeAtom JS_GetClassID JS_IsArray JS_IsFunction JS_GetLength
-    JS_GetProperty JS_GetPropertyUint32 JS_GetOwnPropertyNames JS_FreePropertyEnum JS_DefinePropertyValue
-    JS_DefinePropertyValueUint32 JS_ParseJSON JS_JSONStringify js_realloc js_mallocz js_free js_malloc_usable_size
+    JS_NewObject JS_NewObjectClass JS_NewClassID JS_NewClass JS_GetClassProto JS_SetClassProto JS_NewArray
+    JS_NewStringLen JS_ToCStringLen2 JS_FreeCString JS_ToString JS_ValueToAtom JS_AtomToString JS_DupAtom JS_FreeAtom
+    JS_GetClassID JS_IsArray JS_IsFunction JS_GetLength JS_GetProperty JS_GetPropertyUint32 JS_GetOwnPropertyNames
+    JS_FreePropertyEnum JS_DefineProperty JS_DefinePropertyValue JS_DefinePropertyValueUint32 JS_ParseJSON
+    JS_JSONStringify js_realloc js_mallocz js_free js_malloc_usable_size
 """.split()
 
 cdef Library js

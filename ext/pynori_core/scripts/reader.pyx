@@ -30,7 +30,7 @@ cdef struct CachedName:
 
 cdef struct Selection:
     Value wanted                # borrowed; an object without a prototype that has `true` under each name to read
-    Value prototype             # borrowed; that of the objects that are read partially
+    uint32_t partial_class      # of the objects that are read partially
     int levels                  # of nested objects that are read partially; 0: everything is read
 
 cdef struct Reader:
@@ -62,7 +62,7 @@ cdef inline bint is_read(Value value) noexcept nogil:
 
 
 cdef inline Selection everything() noexcept nogil:
-    return Selection(undefined(), undefined(), 0)
+    return Selection(undefined(), 0, 0)
 
 
 cdef Value read_json(
@@ -132,7 +132,7 @@ cdef Value read_object(Reader* reader, int depth) noexcept nogil:
     cdef Value holder
     cdef Value outcome
     if is_partial:
-        holder = js.NewObjectProto(reader.context, reader.selection.prototype)
+        holder = js.NewObjectClass(reader.context, reader.selection.partial_class)
     else:
         holder = js.NewObject(reader.context)
     reader.next += 1
@@ -152,12 +152,12 @@ cdef inline Value read_property(Reader* reader, Value holder, bint is_partial, i
     cdef Value value = read_name(reader, &name)
     if not is_read(value):
         return value
-    if is_partial and not is_wanted(reader, name):
+    if is_partial and not is_wanted(reader.context, reader.selection.wanted, name):
         js.FreeAtom(reader.context, name)
         return holder if skip(reader, c':') and skip_value(reader) else declined()
     value = read_value(reader, place_in(holder, name, False), depth) if skip(reader, c':') else declined()
     if is_read(value):
-        if js.DefinePropertyValue(reader.context, holder, name, value, ORDINARY_PROPERTY) < 0:
+        if js.DefinePropertyValue(reader.context, holder, name, value, ORDINARY_PROPERTY | WITHOUT_HOOKS) < 0:
             value = exception()
         else:
             value = holder
@@ -165,9 +165,9 @@ cdef inline Value read_property(Reader* reader, Value holder, bint is_partial, i
     return value
 
 
-cdef inline bint is_wanted(const Reader* reader, Atom name) noexcept nogil:
-    cdef Value mark = js.GetProperty(reader.context, reader.selection.wanted, name)
-    release(reader.context, mark)
+cdef inline bint is_wanted(Context context, Value wanted, Atom name) noexcept nogil:
+    cdef Value mark = js.GetProperty(context, wanted, name)
+    release(context, mark)
     return mark.tag != TAG_UNDEFINED
 
 

@@ -1,0 +1,24 @@
+"""What the native functions of one context share."""
+
+from cpython.ref cimport PyObject
+
+cdef struct CallState:
+    Timer timer
+    Spellings spellings
+    CachedName names[NAME_SLOTS]
+    Atom to_json
+    uint32_t plain_class
+    uint32_t partial_class
+    Value wanted                # owned; the names that partial objects are read with, as in `Selection`
+    bint lacks                  # the script has tried to use what a partial object may lack
+    const char* current         # the current text; it lies in a bytes object that lives as long as it is current
+    size_t current_size
+    const char* line            # the last one that `nextLine` has made current; NULL before the first
+    const char* next_line       # within the input; NULL after the last line
+    const char* input_end
+    bint can_fetch
+    PyObject* interpreter       # borrowed, since that owns this
+
+
+cdef inline CallState* state_of(Context context) noexcept nogil:
+    return <CallState*>js.GetContextOpaque(context)
