@@ -61,5 +61,6 @@ def test_a_post_returns_the_counters_of_a_model(run, open_api) -> None:
             assert snapshot_reads > 10
             for id, name in (("a", " "), ("a", "ü" * 257), ("", "likes"), ("x" * 513, "likes")):
                 await api.json("POST", f"{DB}/counters", {"Documents": [operations(id, ("Get", name))]}, 400)
+            await api.json("POST", f"{DB}/counters", {"Documents": [operations("a", ("Get", "likes", 2**63))]}, 400)
 
     run(main())

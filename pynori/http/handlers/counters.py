@@ -15,7 +15,7 @@ from pynori_core.base import EngineError
 from pynori_core.bulk import write_counters, write_returned_counters
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.counters import check_included, counter_shares, included_counters
+from pynori.documents.counters import VALUE_MAX, VALUE_MIN, check_included, counter_shares, included_counters
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Kind
 from pynori.documents.view import key
@@ -96,11 +96,13 @@ def read_only_response(database: Database, sent: CounterBatch) -> Response | Non
 
 
 def names_to_get(document: DocumentOperations) -> list[str] | None:
-    """Return the names in a document's operations, or None unless each of them is a `Get` with a valid name."""
+    """Return the names in a document's operations, or None unless each of them is a valid `Get`."""
     names = []
     for operation in document.operations:
         name = operation.counter_name
         if operation.type != "Get" or not name or name.isspace() or len(name.encode()) > NAME_SIZE_BYTES_MAX:
+            return None
+        if not VALUE_MIN <= (operation.delta or 0) <= VALUE_MAX:
             return None
         names.append(name)
     return names
