@@ -116,6 +116,7 @@ class PreparedView:
         while view is not None:
             if view._prefixes.covers(id_key):
                 self.saw_unwritten |= view is not self
+                self._refuse_conflict(id)
                 return None
             if id_key in view._changed:
                 if view is not self:
@@ -227,6 +228,15 @@ class PreparedView:
             return True
         added = self._added_names.get(key(id), set())
         return added is not None and has_final_lists(snapshot, id, document.json, added)
+
+    def _refuse_conflict(self, id: str) -> None:
+        """Raise DocumentConflict if a document is in conflict, for a deletion by prefix leaves such a document."""
+        if self._is_changed(key(id)):
+            return
+        try:
+            self.snapshot.head(id, conflict_raises=True)
+        except EngineError as error:
+            raise from_engine(error) from error
 
     def _is_deleted_by_prefix(self, id_key: bytes) -> bool:
         if self._prefixes.covers(id_key):

@@ -20,9 +20,10 @@ from pynori.documents.patch import DeletePrefixCommand, PatchCommand, PatchScrip
 from pynori.documents.prepare import Preparer
 from pynori.documents.requests import Patcher
 from pynori.documents.view import PreparedDatabase
-from pynori.errors import ConcurrencyError, JavaScriptError
+from pynori.errors import ConcurrencyError, DocumentConflict, JavaScriptError
 from pynori.js.scripts import Scripts
 from pynori.runtime.clock import SystemClock
+from tests.documents.test_replication import conflict, with_two
 
 DOCUMENTS = 40
 REQUESTS = 1_500
@@ -321,3 +322,18 @@ def test_a_document_that_is_put_after_a_deletion_by_prefix_has_no_old_counters(m
         await database.close()
 
     uvloop.run(main())
+
+
+def test_a_patch_meets_the_conflict_that_a_deletion_by_prefix_leaves() -> None:
+    async def body(database: Database, other: Database) -> None:
+        await conflict(database, other)
+        deletion = DeletePrefixCommand("users/", known_ids=[])
+        patch = PatchCommand("users/1", PatchScript("this.Marked = true"), if_missing=PatchScript("this.Name = 'new'"))
+        with pytest.raises(DocumentConflict):
+            await database.prepare([deletion, patch])
+        await database.prepare([deletion])
+        assert len(database.conflicts("users/1")) == 2
+        await database.prepare([PutCommand("users/1", b"{}"), deletion, patch])
+        assert json.loads(database.get("users/1").json)["Name"] == "new"
+
+    with_two(body)
