@@ -395,9 +395,7 @@ class Database(Closing):
         self, /, name: str, *maps: str, reduce: str | None = None, fields: Mapping[str, Any] | None = None,
         **more: Any,
     ) -> None:  # fmt: skip
-        """Create or replace a static index. Putting an identical definition has no effect.
-
-        A changed definition is built beside the old one, which answers queries until the new one has caught up.
+        """Create a static index, or replace one when its new definition has caught up. An identical one has no effect.
 
         Args:
             name: The index name.
