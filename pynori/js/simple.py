@@ -40,6 +40,7 @@ _LEVELS = ("?? ||", "&&", "== != === !==", "< <= > >=", "+ -", "* / %")
 PRECEDENCE: Final = {operator: level for level, each in enumerate(_LEVELS) for operator in each.split()}
 MATH: Final = ("round", "floor", "ceil", "abs")
 TEXT_METHODS: Final = ("toUpperCase", "toLowerCase")
+SUBSTRING_METHODS: Final = ("substring", "substr")
 END: Final = ""
 STEPS_MAX: Final = 512  # of a ScriptSteps
 BESIDE: Final = "@beside:"  # begins the properties of a document that hold the values of a projection's further names
@@ -288,6 +289,11 @@ class _Compiler:
         if not self._takes("("):
             return read
         owner, method = self._target(read)
+        if method in SUBSTRING_METHODS:
+            bounds = [self._expression()]
+            if self._takes(","):
+                bounds.append(self._expression())
+            return self._closed(self._step(method, owner, *bounds), ")")
         require(method in TEXT_METHODS or method == "filter")
         return self._closed(self._filter(owner) if method == "filter" else self._step(method, owner), ")")
 

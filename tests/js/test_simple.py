@@ -15,7 +15,7 @@ from pynori.js.bridge import call_all, document_input, load_nothing
 from pynori.js.engine import Program, ScriptEngine
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
-from pynori.js.simple import MATH, PRECEDENCE, TEXT_METHODS, steps_of
+from pynori.js.simple import MATH, PRECEDENCE, SUBSTRING_METHODS, TEXT_METHODS, steps_of
 
 NUMBERS = ["0", "1", "2", "7", "0.1", "1.0", "2.50", "0.5", "0.49999999999999994", "4503599627370497", "0.00001"]
 STORED_NUMBERS = [*NUMBERS, "-0", "-0.0", "-1", "-2.5", "-0.5", "1e2", "1E-7", "-2147483648", "0.30000000000000004"]
@@ -106,6 +106,26 @@ def test_random_scripts_give_the_results_of_the_engine(seed: int) -> None:
         if (steps := steps_of(program)) is not None:
             compared += count_equal(program, documents, steps.run(b"\n".join(documents), ARGUMENTS).split(b"\n"))
     assert compared > 400
+
+
+@pytest.mark.parametrize("method", SUBSTRING_METHODS)
+@pytest.mark.parametrize("bounds", ["d.a", "d.a, d.b"])
+@pytest.mark.parametrize("form", ["project", "patch"])
+def test_parts_of_strings_are_those_of_the_engine(method: str, bounds: str, form: str) -> None:
+    """Positions count UTF-16 units. Unusual ones, and those within a surrogate pair, are left to the engine."""
+    dice = random.Random(2)
+    positions = [*range(9), 2**40, -1, 1.5, 2.0, None, "1", True]
+    documents = []
+    for _ in range(300):
+        value = "".join(dice.choices(TEXTS, k=dice.randrange(5))) if dice.random() < 0.9 else dice.choice([None, 5, []])
+        fields = {"s": value, "a": dice.choice(positions), "b": dice.choice(positions)}
+        present = {name: field for name, field in fields.items() if dice.random() < 0.95}
+        documents.append(Document.from_json(json.dumps(present).encode()).to_json())
+    call = f"d.s.{method}({bounds})"
+    source = f"{{part: {call}, more: {call} ? {call} + '.' : 0}}" if form == "project" else f"d.part = {call}"
+    program = Program(form, (source,), ("d",))
+    results = steps_of(program).run(b"\n".join(documents), ARGUMENTS).split(b"\n")
+    assert count_equal(program, documents, results) > 70
 
 
 def test_computed_numbers_are_spelt_as_the_engine_spells_them() -> None:

@@ -18,14 +18,15 @@ cdef enum:
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
 cdef enum Operation:
-    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_FILTER, OP_NOT
-    OP_MEMBER, OP_DELETE, OP_UPPER, OP_LOWER, OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
+    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_FILTER
+    OP_SUBSTRING, OP_SUBSTR, OP_NOT, OP_MEMBER, OP_DELETE, OP_UPPER, OP_LOWER
+    OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
     OP_ASSIGN, OP_PUSH, OP_SPLICE, OP_ITEM, OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY
     OP_DIVIDE, OP_REMAINDER
 
 OPERATIONS = (
-    "undefined scope json return ; if && || ?? filter ! . delete toUpperCase toLowerCase round floor ceil abs "
-    "= push splice [ === == + < <= - * / %"
+    "undefined scope json return ; if && || ?? filter substring substr ! . delete toUpperCase toLowerCase "
+    "round floor ceil abs = push splice [ === == + < <= - * / %"
 ).split()
 
 cdef struct Step:
@@ -169,6 +170,8 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return of_one(run, step, first)
     if operation == OP_FILTER:
         return filtered(run, step, first)
+    if operation == OP_SUBSTRING or operation == OP_SUBSTR:
+        return substring_of(run, step, first)
     if operation == OP_IF:
         return evaluate(run, step.operands[1 if is_true(first) else 2])
     if operation == OP_OTHERWISE and first.kind > NULL_VALUE:
@@ -284,6 +287,43 @@ cdef size_t utf16_length(Span text) noexcept nogil:
         length += ((text.data[index] & 0xC0) != 0x80) + (text.data[index] >= 0xF0)
         index += 2 if text.data[index] == c'\\' else 1
     return length
+
+
+cdef Value substring_of(Run* run, const Step* step, Value value) noexcept nogil:
+    """Return a part of a string. The second operand is its start, and the third its end or, for `substr`, its size."""
+    cdef Value first = evaluate(run, step.operands[1])
+    cdef Value second = evaluate(run, step.operands[2])
+    cdef double start = first.number
+    cdef double end = second.number
+    cdef size_t start_offset, end_offset
+    if value.kind != STRING or not is_position(first):
+        return give_up(run)
+    if second.kind == UNDEFINED:
+        end = start + value.text.size
+    elif not is_position(second):
+        return give_up(run)
+    elif step.operation == OP_SUBSTR:
+        end += start
+    start_offset = utf16_offset(run, value.text, min(start, end))
+    end_offset = utf16_offset(run, value.text, max(start, end))
+    return string(value.text.data + start_offset, end_offset - start_offset)
+
+
+cdef inline bint is_position(Value value) noexcept nogil:
+    return value.kind == NUMBER and value.number >= 0 and value.number == floor(value.number)
+
+
+cdef size_t utf16_offset(Run* run, Span text, double position) noexcept nogil:
+    """Return the offset of a UTF-16 position, or the size if the text is shorter. Give up within a surrogate pair."""
+    cdef size_t offset = 0
+    cdef size_t length = 0
+    while offset < text.size and length < position:
+        length += 2 if text.data[offset] >= 0xF0 else 1
+        offset += 2 if text.data[offset] == c'\\' else 1
+        while offset < text.size and (text.data[offset] & 0xC0) == 0x80:
+            offset += 1
+    run.given_up |= length > position
+    return min(offset, text.size)
 
 
 cdef Value other_case(Run* run, Span text, uint8_t first_letter) noexcept nogil:
