@@ -67,6 +67,8 @@ def read_chunk(snapshot: DocumentSnapshot, content: Content, number: int) -> byt
 
 def read_content(snapshot: DocumentSnapshot, content: Content) -> bytes:
     """A whole content in memory. Raises: Corrupt."""
+    if 0 < content.size_bytes <= CHUNK_SIZE_BYTES:
+        return read_chunk(snapshot, content, 0)
     return b"".join([read_chunk(snapshot, content, number) for number in range(content.chunk_count)])
 
 

@@ -8,6 +8,7 @@ import random
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -93,6 +94,22 @@ def test_contents_come_back_and_are_stored_once(shelf) -> None:
             "Size": 3,
         }
         assert (await metadata(api, "a"))["@attachments"] == [listed]
+
+    shelf(steps)
+
+
+@pytest.mark.parametrize(
+    ("name", "file_name"),
+    [("a-Z_0.~", "a-Z_0.~"), ("folder/b.png", "b.png"), ("folder/", ""), ('é "%b\n', "%C3%A9%20%22%25b%0A")],
+)
+def test_a_download_describes_its_file(shelf, name: str, file_name: str) -> None:
+    async def steps(api: Any) -> None:
+        target = FILE + quote(name)
+        stored = await api.json("PUT", target, b"abc", 201)
+        fields = (await api.call("GET", target)).fields
+        assert fields["content-disposition"] == f"attachment; filename=\"{file_name}\"; filename*=UTF-8''{file_name}"
+        assert (fields["attachment-hash"], fields["attachment-size"]) == (stored["Hash"], "3")
+        assert (fields["x-content-type-options"], fields["content-security-policy"]) == ("nosniff", "sandbox")
 
     shelf(steps)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from binascii import b2a_base64
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, closing
 from functools import partial
@@ -48,8 +49,16 @@ from pynori.limits import (
 from pynori.server.base.bodies import not_supported
 
 RANGE = re.compile(rb"bytes=\s*(\d{0,19})-(\d{0,19})\s*", re.IGNORECASE)
+NEEDS_ENCODING = re.compile(r"[^A-Za-z0-9_.~-]")
 # Whatever a user has stored, a browser saves it, and runs nothing of it under this server's name.
-FIXED_FIELDS = b"Accept-Ranges: bytes\r\nX-Content-Type-Options: nosniff\r\nContent-Security-Policy: sandbox\r\n"
+CONTENT_FIELDS = (
+    b"Content-Disposition: attachment; filename=\"%b\"; filename*=UTF-8''%b\r\n"
+    b"Attachment-Hash: %b\r\n"
+    b"Attachment-Size: %d\r\n"
+    b"Accept-Ranges: bytes\r\n"
+    b"X-Content-Type-Options: nosniff\r\n"
+    b"Content-Security-Policy: sandbox\r\n"
+)
 Span = tuple[Content, int, int]  # with the offsets of its start and its end
 Finder = Callable[[DocumentSnapshot, str, str], Attachment | None]  # by the id and the name
 
@@ -176,7 +185,8 @@ def download(request: Request, find: Finder) -> Reply:
 @with_our_errors
 def small_download(request: Request, database: Database, find: Finder) -> Response | None:
     """None: the content is large. Any thread may call it."""
-    with closing(database.snapshot()) as snapshot:
+    snapshot = database.snapshot()
+    try:
         attachment = find(snapshot, request.required("id"), request.required("name"))
         response, span = planned(request, attachment)
         if span is not None:
@@ -184,6 +194,8 @@ def small_download(request: Request, database: Database, find: Finder) -> Respon
             if content.size_bytes > STREAM_CHUNK_SIZE_BYTES:
                 return None
             response.body, response.is_encodable = read_content(snapshot, content)[start:end], False
+    finally:
+        snapshot.close()
     return response
 
 
@@ -207,23 +219,30 @@ def planned(request: Request, attachment: Attachment | None) -> tuple[Response, 
     if request.has_cached(attachment.change_vector):
         return Response(304, fields=fields), None
     content = attachment.content
-    wanted = wanted_range(request, attachment)
+    wanted = wanted_range(request, attachment) if b"range" in request.fields else None
     start, end = wanted or (0, content.size_bytes)
     if wanted is not None:
         if start >= end:
             return Response(416, fields=fields + field("Content-Range", f"bytes */{content.size_bytes}")), None
         fields += field("Content-Range", f"bytes {start}-{end - 1}/{content.size_bytes}")
-    file_name = quote(attachment.name.rpartition("/")[2], safe="")
-    fields += field("Content-Disposition", f"attachment; filename=\"{file_name}\"; filename*=UTF-8''{file_name}")
-    fields += field("Attachment-Hash", content.hash) + field("Attachment-Size", str(content.size_bytes))
+    file_name = encode_file_name(attachment.name)
+    fields += CONTENT_FIELDS % (file_name, file_name, b2a_base64(content.digest, newline=False), content.size_bytes)
     # Clients read an empty field for an attachment without a type. To a listener, b"" stands for no field.
     content_type = field_value(attachment.content_type).encode("ascii") or b" "
-    return Response(200 if wanted is None else 206, b"", fields + FIXED_FIELDS, content_type), (content, start, end)
+    return Response(200 if wanted is None else 206, b"", fields, content_type), (content, start, end)
+
+
+def encode_file_name(name: str) -> bytes:
+    """Return the part of an attachment's name after its last slash, percent-encoded for a header."""
+    file_name = name.rpartition("/")[2]
+    if NEEDS_ENCODING.search(file_name):
+        file_name = quote(file_name, safe="")
+    return file_name.encode("ascii")
 
 
 def wanted_range(request: Request, attachment: Attachment) -> tuple[int, int] | None:
     """Start and end of the one range that a request asks for; None: it gets everything, as RFC 9110 allows."""
-    found = RANGE.fullmatch(request.fields.get(b"range", b""))
+    found = RANGE.fullmatch(request.fields[b"range"])
     if found is None or request.etag(b"if-range") not in (None, attachment.change_vector):
         return None
     (first, last), size_bytes = found.groups(), attachment.content.size_bytes
