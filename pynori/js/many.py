@@ -94,7 +94,7 @@ class PlainCalls:
             return results
         if not self.has_plain_arguments:
             return [b""] * len(documents)
-        results = self._run_steps(documents)
+        results = self.run_steps(documents)
         left = [place for place, result in enumerate(results) if not result]
         for place, result in zip(left, self.run_in_engine([documents[place] for place in left]), strict=True):
             results[place] = result
@@ -117,7 +117,8 @@ class PlainCalls:
         self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
         return results
 
-    def _run_steps(self, documents: Sequence[bytes]) -> list[bytes]:
+    def run_steps(self, documents: Sequence[bytes]) -> list[bytes]:
+        """As `run`, with native steps only."""
         if self._steps is None:
             return [b""] * len(documents)
         results = []

@@ -8,7 +8,7 @@ nothing is nested under a name, the dots after it may belong to the name of a pr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -40,6 +40,9 @@ def fields_of(json: bytes) -> RawObject:
 
 def cut(fields: RawObject, parts: Sequence[str]) -> bytes | None:
     """The JSON text at a path. fields: the properties of the object in which the path begins."""
+    if len(parts) == 1 and not parts[0].endswith("]"):
+        found = fields.get(parts[0])
+        return None if found is None else bytes(found)
     name, entered = split_part(parts[0])
     found = fields.get(name)
     if found is None and parts[0] in fields:
@@ -107,18 +110,23 @@ def split_part(part: str) -> tuple[str, int | str | None]:
     return (name, int(inner)) if inner.isdecimal() else (name, "[]")
 
 
-def texts_at(fields: RawObject, parts: Sequence[str]) -> Iterator[str]:
-    """Every string at a path: ids of documents to include or to load. Other values are skipped."""
+def texts_at(fields: RawObject, parts: Sequence[str]) -> list[str]:
+    """Return every string at a path, such as the ids of documents to load. Other values are skipped."""
     found = cut(fields, parts)
     if found is None:
-        return
-    waiting = [_decode_any(found)]
+        return []
+    value = _decode_any(found)
+    if isinstance(value, str):
+        return [value]
+    texts = []
+    waiting = [value]
     while waiting:
         value = waiting.pop()
         if isinstance(value, str):
-            yield value
+            texts.append(value)
         elif isinstance(value, list):
             waiting.extend(reversed(value))
+    return texts
 
 
 def quoted(text: str) -> bytes:

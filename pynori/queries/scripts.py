@@ -21,7 +21,7 @@ from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
 from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_CALLS_MAX
-from pynori.queries.json_text import encode
+from pynori.queries.json_text import encode, quoted
 from pynori.rql.ast import Query
 from pynori.runtime.scheduling import jobs
 
@@ -116,8 +116,7 @@ class QueryScripts:
 
     def loaded(self, row: Row) -> list[bytes | None]:
         """The JSON of the documents that `load` names; None: there is none."""
-        found = [row.loaded.get(name) for name in self._names[1:]]
-        return [None if each is None else encode(each) for each in found]
+        return [None if each is None else encode(each) for each in map(row.loaded.get, self._names[1:])]
 
     def _call(self, program: Program, inputs: Sequence[Input]) -> list[bytes]:
         """Raises JavaScriptError, and ScriptWouldBlock on the event loop when the calls belong into a child."""
@@ -166,7 +165,7 @@ class Expression:
             return self._completed(rows, self._run_lines(rows, further), further)
         has_kept = any(row.kept for row in rows)
         if self._has_further_names and self._plain.is_simple and not has_kept:
-            return self._completed(rows, self._steps_with_loaded(rows))
+            return self._completed(rows, self._run_simple_with_loaded(rows))
         if self._has_further_names or (has_kept and _takes_whole_document(self._program)):
             return self._completed(rows, self._run_lines(rows, [row.kept for row in rows]))
         if has_kept:  # the script cannot tell them from the document's own
@@ -196,22 +195,37 @@ class Expression:
             results += self._plain.run_in_engine(lines[start : start + SCRIPT_SHORT_CALLS_MAX])
         return results
 
+    def _run_simple_with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
+        """As `_run_lines` for a simple script, which the engine runs only for the rows that its steps give up."""
+        results = self._steps_with_loaded(rows)
+        left = [row for row, result in zip(rows, results, strict=True) if not result]
+        if not left:
+            return results
+        from_engine = iter(self._run_lines(left, [None] * len(left)))
+        return [result or next(from_engine) for result in results]
+
     def _steps_with_loaded(self, rows: Sequence[Row]) -> list[bytes]:
         """The results of a simple script over rows and their loaded documents; b"" where the engine is needed."""
-        from pynori.js.simple import BESIDE, steps_of
+        from pynori.js.simple import BESIDE
 
-        steps, mark, names = steps_of(self._program), BESIDE.encode(), self._program.names[1:]
-        assert steps is not None
-        results = [b""] * len(rows)
-        if not self._plain.has_plain_arguments:
-            return results
-        for place, row in enumerate(() if any(BESIDE in each for each in self._program.sources) else rows):
+        if not self._plain.has_plain_arguments or any(BESIDE in source for source in self._program.sources):
+            return [b""] * len(rows)
+        mark = BESIDE.encode()
+        aliases = self._program.names[1:]
+        openings = [(alias, quoted(BESIDE + alias) + b":") for alias in aliases]
+        lines = []
+        for row in rows:
             jobs.check()
-            if row.json and mark not in row.json and all(name in row.loaded for name in names):
-                beside = encode({BESIDE + name: row.loaded[name] for name in names})
-                result = steps.run(b"%b,%b" % (beside[:-1], row.json[1:]), self._arguments)
-                results[place] = b"" if b'"@' in result else result  # which may hold a whole document
-        return results
+            json = row.json
+            if not json or mark in json or len(row.loaded) != len(aliases):
+                return [b""] * len(rows)
+            pieces = [b"{"]
+            for alias, opening in openings:
+                pieces += (opening, encode(row.loaded[alias]), b",")
+            pieces.append(json[1:])
+            lines.append(b"".join(pieces))
+        # A result with such a name may hold the whole document, to which the loaded ones were added.
+        return [b"" if b'"@' in result else result for result in self._plain.run_steps(lines)]
 
     def _completed(self, rows: Sequence[Row], results: list[bytes], further: Sequence[bytes] = ()) -> list[bytes]:
         """The engine makes the results that are missing."""

@@ -18,7 +18,8 @@ from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidQuery, JavaScriptError, JavaScriptParseError
 from pynori.js.engine import Program
 from pynori.queries.json_text import METADATA, decode, encode, fields_of
-from pynori.queries.match.rows import Row, load_documents
+from pynori.queries.match.loads import load_documents
+from pynori.queries.match.rows import Row
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.includes import Includes
 from pynori.queries.results.projection import Sources, WholeDocuments, projector_of
@@ -90,9 +91,8 @@ class Renderer:
         rows = passed = [Row(snapshot, each.id, stored=each) for each in versions]
         if self._filter is not None:
             passed = self._filter.passing(rows)
-        for row in passed if self._query.loads else ():
-            if not row.loaded:
-                load_documents(row, self._query, self._values)
+        if self._query.loads:
+            load_documents([row for row in passed if not row.loaded], self._query, self._values)
         made: dict[Row, bytes] = {}
         has_includes = includes.wanted
         for row, result in zip(passed, self._projector.render(passed), strict=True):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
 
 from tests.queries.conftest import Desk
+from tests.queries.helpers import repeated
 
 Run = Any
 
@@ -49,6 +51,53 @@ def test_arrays_of_loaded_documents(desk: Run) -> None:
             answer = await desk.ask(teams + selected)
             assert [each["name"] for each in answer["Results"]] == ["Ada", "Bob"]
             assert (answer["TotalResults"], answer["SkippedResults"]) == (3, 1)
+
+    desk(test)
+
+
+@pytest.mark.parametrize(
+    "select",
+    [
+        "{ Part: m.Text.substring(1, 4), Author: a.Name, Team: t.Name }",
+        "{ Part: [m.Text][0].substring(1, 4), Author: a.Name, Team: t.Name }",
+    ],
+    ids=["native steps", "script engine"],
+)
+def test_rows_that_load_the_same_documents(desk: Run, select: str) -> None:
+    """Ids repeat, differ in case, or name nothing. A few rows have values that native steps leave to the engine."""
+    dice = random.Random(3)
+    teams = {"teams/1": "Größe", "teams/2": "@all"}
+    users = {f"users/{number}": (f"名前 {number}", f"teams/{number % 3}") for number in range(5)}
+    authors = [*users, "USERS/1", "users/9", "", None, 7]
+    texts = ["hello there", "", 'é\n"quoted"', "x@beside:", "a\x01bcd"]
+    messages = [(dice.choices(texts, [9, 3, 9, 0.3, 1])[0], dice.choice(authors)) for _ in range(40)]
+
+    async def test(desk: Desk) -> None:
+        for id, name in teams.items():
+            await desk.put(id, "Teams", Name=name)
+        for id, (name, team) in users.items():
+            await desk.put(id, "Users", Name=name, Team=team)
+        expected = []
+        for number, (text, author) in enumerate(messages):
+            await desk.put(f"messages/{number:02}", "Messages", Text=text, Author=author)
+            author_name, team_id = users.get(str(author).lower(), (None, ""))
+            expected.append({"Part": text[1:4], "Author": author_name, "Team": teams.get(team_id)})
+        query = f"from Messages as m load m.Author as a, a.Team as t select {select}"
+        assert await repeated(desk, query) == expected
+        for start in range(0, len(messages), 8):
+            assert await repeated(desk, f"{query} limit {start}, 8") == expected[start : start + 8]
+
+    desk(test)
+
+
+def test_a_script_that_changes_a_loaded_document_does_so_for_one_row(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        await desk.put("tallies/1", "Tallies", Count=1)
+        for number in range(3):
+            await desk.put(f"votes/{number}", "Votes", Tally="tallies/1")
+        function = "declare function f(v, t) { t.Count += 1; return { Count: t.Count } }"
+        query = f"{function} from Votes as v load v.Tally as t select f(v, t)"
+        assert await repeated(desk, query) == [{"Count": 2}] * 3
 
     desk(test)
 

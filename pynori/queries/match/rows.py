@@ -11,9 +11,7 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
 from pynori.queries import memory
-from pynori.queries.json_text import METADATA, RawObject, cut, decode, encode, fields_of, texts_at
-from pynori.queries.values import Values
-from pynori.rql.ast import Load, Parameter, Query
+from pynori.queries.json_text import METADATA, RawObject, cut, decode, encode, fields_of
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
@@ -108,11 +106,6 @@ class Row:
         found = None if text is None else decode(text)
         return found if isinstance(found, list) else [] if found is None else [found]
 
-    def load(self, id: str) -> RawObject | None:
-        """The properties of another document."""
-        found = self._snapshot.get(id)
-        return None if found is None else fields_of(found.json)
-
     def metadata_json(self) -> bytes | None:
         """The JSON of the metadata. That of a document is its last property, and is found without parsing."""
         parts = (self.json or b"").split(b'"@metadata":', 2)
@@ -126,27 +119,3 @@ class Row:
         raw = self.fields.get(METADATA)
         found: dict[str, Any] = {} if raw is None else decode(raw)
         return found
-
-
-def load_documents(row: Row, query: Query, values: Values) -> None:
-    """Load the documents of `load` into `row.loaded`. A later one may start from an earlier one."""
-    for load in query.loads:
-        ids = _ids_of(load, row, query.source.alias, values)
-        if load.array:
-            row.loaded[load.alias] = [found for found in map(row.load, ids) if found is not None]
-        else:
-            row.loaded[load.alias] = row.load(ids[0]) if ids else None
-
-
-def _ids_of(load: Load, row: Row, alias: str | None, values: Values) -> list[str]:
-    if isinstance(load.path, Parameter):
-        return [each for each in values.scalars([load.path]) if isinstance(each, str)]
-    if load.written_id is not None and load.path.parts[0] not in row.fields:
-        return [load.written_id]
-    parts = load.path.without(alias).parts
-    start: RawObject | list[RawObject] | None = row.fields
-    if len(load.path.parts) > 1 and load.path.parts[0] in row.loaded:
-        start, parts = row.loaded[load.path.parts[0]], load.path.parts[1:]
-    if start is None:
-        return []
-    return [id for each in (start if isinstance(start, list) else [start]) for id in texts_at(each, parts)]

@@ -14,8 +14,9 @@ from pynori_core.plans import NotNative
 
 from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
+from pynori.queries.match.loads import load_documents
 from pynori.queries.match.native import Compiler, require
-from pynori.queries.match.rows import Row, load_documents
+from pynori.queries.match.rows import Row
 from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
 from pynori.queries.request import QueryRequest, names_passed_on
@@ -108,7 +109,9 @@ class RowResults:
         scripts = self._scripts_for(documents, values) if self._has_scripts else None
         projector = self._constant_projector or self._projector_for(values, scripts)
         with span(timings, "Retrieve"):
-            rows = [self._row_for(match, documents, values) for match in matches]
+            rows = [self._row_for(match, documents) for match in matches]
+            if self._query.loads:
+                load_documents(_rows_with_json(rows), self._query, values)
         with span(timings, "Project"):
             rendered = list(projector.render(rows))  # for each row its JSON, None, or several results
         results = [result for result in rendered if isinstance(result, bytes)]
@@ -166,16 +169,13 @@ class RowResults:
             self._constant_projector = projector
         return projector
 
-    def _row_for(self, match: Match, documents: DocumentSnapshot, values: Values) -> Row:
-        """Turn a match into the row that projectors read, with the documents of its `load` clauses."""
+    def _row_for(self, match: Match, documents: DocumentSnapshot) -> Row:
+        """Turn a match into the row that projectors read."""
         stored = None if match.stored == JSON_NULL else bytes(match.stored)
         row = Row(documents, match.id, json=stored or b"{}") if self._are_groups else Row(documents, match.id)
         row.kept = stored if self._reads_stored and not self._are_groups else None
         row.score = self._default_score if match.score is None else match.score
         row.distance = match.distance
-        if self._query.loads and row.json is not None:
-            jobs.check()
-            load_documents(row, self._query, values)
         return row
 
     def _annotations(self, values: Values, rows: list[Row]) -> dict[str, Any]:
@@ -198,6 +198,16 @@ class RowResults:
             jobs.check()
             highlights.add(row.id, row.values_at)
         return highlights.found
+
+
+def _rows_with_json(rows: list[Row]) -> list[Row]:
+    """Read the documents of the rows within the deadline, and leave out the rows whose documents are gone."""
+    present = []
+    for row in rows:
+        jobs.check()
+        if row.json is not None:
+            present.append(row)
+    return present
 
 
 def _included_documents(includes: Includes, documents: DocumentSnapshot) -> list[bytes]:

@@ -23,7 +23,8 @@ from pynori.queries import memory
 from pynori.queries.json_text import encode
 from pynori.queries.match.candidates import Outcome, RowCandidates, passed_rows
 from pynori.queries.match.found import Found
-from pynori.queries.match.rows import Row, load_documents
+from pynori.queries.match.loads import load_documents
+from pynori.queries.match.rows import Row
 from pynori.queries.options import Options
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import PAGE_SIZE_MAX
@@ -357,9 +358,8 @@ class Execution:
 
     def _rendered(self, rows: list[Row]) -> Iterable[bytes | list[bytes] | None]:
         """What the projection makes of each row."""
-        for row in rows if self.query.loads else ():
-            if row.json is not None and not row.loaded:
-                load_documents(row, self.query, self._values)
+        if self.query.loads:
+            load_documents([row for row in rows if row.json is not None and not row.loaded], self.query, self._values)
         for row in rows if self._unranked_score is not None else ():
             if row.score is None:
                 row.score = self._unranked_score

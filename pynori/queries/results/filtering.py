@@ -15,7 +15,8 @@ from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
 from pynori.queries.match.candidates import Candidates, Outcome, RowCandidates, passed_rows
-from pynori.queries.match.rows import Row, load_documents
+from pynori.queries.match.loads import load_documents
+from pynori.queries.match.rows import Row
 from pynori.queries.results.projection import script_text
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.values import Values
@@ -69,9 +70,7 @@ class Filter:
         if self._runner is None or not outcomes:
             return outcomes
         rows = passed_rows(outcomes)
-        if self._query.loads:
-            for row in rows:
-                load_documents(row, self._query, self._values)
+        load_documents(rows, self._query, self._values)
         given = [b"[]"] * len(rows)
         if self._given:
             given = [encode([condition.holds(row) for condition in self._given]) for row in rows]
