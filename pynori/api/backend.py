@@ -312,8 +312,24 @@ class Backend(ABC):
     @abstractmethod
     def write(self, transaction: Transaction) -> Sequence[Written]: ...
 
-    def transaction(self) -> Transaction:
-        return Transaction()
+    def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
+        return Transaction(checks=checks)
+
+    def require_versions(self, transaction: Transaction) -> None:
+        """Raise ConcurrencyError if a transaction was made from a version of a document that is outdated.
+
+        Call this before refusing it for a duplicate value. Made again from the current version, it may have none.
+        """
+        versions = {command.id: command.expected for command in transaction.commands if command.expected}
+        if not (versions := versions | transaction.checks):
+            return
+        texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=_Loaded).results
+        documents = [ReceivedDocument.of(text) for text in texts if len(text) > len(b"null")]
+        current = {folded(document.id): document.change_vector for document in documents}
+        for id, expected in versions.items():
+            if (actual := current.get(folded(id), "")) != expected:
+                message = f"document '{id}' must have the change vector '{expected}', got '{actual}'"
+                raise ConcurrencyError(message, document_id=id, expected=expected, actual=actual)
 
     def put(self, command: Command) -> Written:
         return self.write(Transaction([command]))[0]
@@ -541,7 +557,7 @@ class Connected(Locked):
         if not self._has_declared:
             self.declare()
         if self._checks:
-            self._check(transaction.commands)
+            self._check(transaction)
         try:
             return self.backend.write(transaction)
         except ConcurrencyError:
@@ -549,13 +565,23 @@ class Connected(Locked):
                 raise
         return self.backend.write(Transaction(transaction.commands, transaction.checks))
 
+    def write_short_keys(self, transaction: Transaction) -> Sequence[Written]:
+        """Write a transaction whose checks only say that the other ids of its short keys are still free."""
+        try:
+            return self.write(transaction)
+        except InvalidArgument:
+            if not transaction.checks:
+                raise
+        # The holder of the folder may have version 0.1.0, which knows no checks. Any other error occurs again.
+        return self.write(Transaction(transaction.commands))
+
     def put(self, command: Command) -> Written:
         if running_transactions.get():
             self.refuse_in_transaction([command.id])
         if not self._has_declared:
             self.declare()
         if self._checks:
-            self._check([command])
+            self._check(Transaction([command]))
         try:
             return self.backend.put(command)
         except ConcurrencyError:
@@ -583,12 +609,13 @@ class Connected(Locked):
             self.backend.write(Transaction([Command(stored.id, None, stored.change_vector)]))
         return True
 
-    def _check(self, commands: Sequence[Command]) -> None:
+    def _check(self, transaction: Transaction) -> None:
         for (collection, fields), check in self._checks.items():
             try:
-                check(self, commands)
+                check(self, transaction.commands)
             except DuplicateValue:
                 if fields in self.unique_fields(collection):  # else the declaration has been deleted
+                    self.backend.require_versions(transaction)
                     raise
 
     def checks_field(self, collection: str, names: set[str]) -> bool:

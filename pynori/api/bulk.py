@@ -125,13 +125,20 @@ class BulkPut:
         used = {folded(each.id) for each in map(received, texts) if each is not None}
         return [key for key, id in others if folded(id) in used]
 
+    def _free_other_ids(self, keys: list[Key], with_other_ids: list[Key]) -> dict[str, str]:
+        """Return the checks that no other writer has created a document under the other id of a short key."""
+        used = set(with_other_ids)
+        return {ids[1]: "" for key in keys if key not in used and len(ids := self._ids_for(key)) > 1}
+
     def _write(self, values: list[Any], prepared: list[Members | bytes | None], keys: list[Key | None]) -> None:
         documents, first = self._documents, len(self.ids)
-        asked = [key for key in keys if key is not None]
-        asked = asked if self._table else self._with_other_ids(asked)
+        given_keys = [key for key in keys if key is not None]
+        with_other_ids = self._with_other_ids(given_keys)
+        checks = self._free_other_ids(given_keys, with_other_ids)
+        asked = given_keys if self._table else with_other_ids
         found = dict(zip(asked, documents.find_many(asked), strict=True))
         new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
-        transaction, written = documents.database.backend.transaction(), set()
+        transaction, written = documents.database.backend.transaction(checks), set()
         for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), first + 1):
             stored = None if key is None else found.get(key)
             id = next(new_ids) if key is None else self._ids_for(key)[0]
@@ -149,5 +156,5 @@ class BulkPut:
                 command = Command(id, documents.body_for(value, members, id), "" if is_new else None, False, is_new)
             transaction.add(command)
             if transaction.size_bytes > limits.PUT_MANY_SIZE_BYTES or self._row == first + len(values):
-                self.ids += [each.id for each in documents.database.write(transaction)]
-                transaction = documents.database.backend.transaction()
+                self.ids += [each.id for each in documents.database.write_short_keys(transaction)]
+                transaction = documents.database.backend.transaction(checks)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
 from functools import cached_property
@@ -15,7 +16,7 @@ from pynori import limits
 from pynori.api import frameworks, queries
 from pynori.api.backend import Command, Connected, Transaction, running_transactions
 from pynori.api.batch import Batch
-from pynori.api.document import METADATA, Document, Members, members_of
+from pynori.api.document import METADATA, Document, Members
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.models import DICTS, Key, Model, model_of
@@ -29,7 +30,6 @@ from pynori.errors import (
     ConcurrencyError,
     Conflict,
     DocumentDoesNotFit,
-    DuplicateValue,
     InvalidArgument,
     with_our_errors,
 )
@@ -227,17 +227,29 @@ class Collection(Generic[T]):
             ConcurrencyError: The document does not have the expected change vector.
         """
         members = (ttl is None and self.model.usual_text(value)) or self._members(value, ttl)
-        documents, expected = self.documents, expected_change_vector
-        if (key := documents.given_key(value, id)) is None:
-            return self._put(value, members, documents.prefix, expected, batch)
-        if batch is None and self._database.backend.is_remote and len(ids := documents.ids_for(key)) > 1:
-            command = Command(ids[0], documents.body_for(value, members, ids[0]), expected)
+        key = self.documents.given_key(value, id)
+        if batch is None:
+            return self._put_by_key(value, members, key, expected_change_vector)
+        whole_id = self.documents.prefix if key is None else self.documents.existing_id(key)
+        return self._put(value, members, whole_id, expected_change_vector, batch)
+
+    def _put_by_key(self, value: Any, members: Members | bytes, key: Key | None, expected: str | None) -> str:
+        """Write a value under the id that its key names at the time of the commit, or under a new id."""
+        documents = self.documents
+        ids = (documents.prefix,) if key is None else documents.ids_for(key)
+        if key is None or len(ids) == 1:
+            return self._put(value, members, ids[0], expected, None)
+        # The other id is nearly always free, and a server checks that without a second request.
+        id, free_id = ids if self._database.backend.is_remote else documents.place_of(key)
+        for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
+            command = Command(id, documents.body_for(value, members, id), expected)
             try:
-                return self._database.write(Transaction([command], {ids[1]: ""}))[0].id
-            except Conflict as error:  # the key's other id is in use, or the value is: perhaps by that very document
-                if folded(getattr(error, "document_id", "")) != folded(ids[1]):
+                return self._database.write_short_keys(Transaction([command], {free_id: ""} if free_id else {}))[0].id
+            except ConcurrencyError as error:
+                if not (free_id and folded(error.document_id) == folded(free_id) and tries_left):
                     raise
-        return self._put(value, members, documents.existing_id(key), expected, batch)
+            id, free_id = documents.place_of(key)
+        raise AssertionError("the last try returns or raises")
 
     def _members(self, value: Any, ttl: timedelta | float | None) -> Members:
         members = self.model.members(value)
@@ -279,16 +291,15 @@ class Collection(Generic[T]):
         Raises:
             AlreadyExists: A document with this id exists, or one with the value of a unique field.
         """
-        members, whole_id = self._members(value, ttl), self.documents.given_id(value, id)
+        members = self._members(value, ttl)
+        key = self.documents.given_key(value, id)
         try:
-            return self._put(value, members, whole_id, "", None)
+            return self._put_by_key(value, members, key, "")
         except ConcurrencyError:
-            stored = self._database.backend.read_latest(whole_id)
-        try:
-            if stored is None:  # it was deleted meanwhile
-                return self._put(value, members, whole_id, "", None)
-        except ConcurrencyError:
-            pass
+            whole_id = self.documents.prefix if key is None else self.documents.existing_id(key)
+        if self._database.backend.read_latest(whole_id) is None:  # it was deleted meanwhile
+            with suppress(ConcurrencyError):
+                return self._put_by_key(value, members, key, "")
         raise AlreadyExists(f"document '{whole_id}' already exists")
 
     def upsert(
@@ -301,30 +312,17 @@ class Collection(Generic[T]):
             on: A field, or a combination of fields, that was declared in `unique`.
             ttl: As for `put`.
         """
-        from pynori.api.unique import are_alike
+        from pynori.api.upsert import Upsert
 
         fields, database = _stored_names(self.model, on), self._database
         if (self.name, fields) not in database.unique and fields not in database.unique_fields(self.name):
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
-        members, id = self._members(value, ttl), self.documents.given_id(value, None)
-        for _ in range(limits.WRITE_TRIES_MAX):
-            try:
-                return self._put(value, members, id, None, None)
-            except DuplicateValue as error:
-                # The first broken rule may be another one, by the very document that is to be replaced.
-                owner = self._database.backend.read_latest(error.document_id)
-                if owner is not None and database.sweep(owner):
-                    continue
-                theirs = {} if owner is None else members_of(owner.json)
-                if tuple(error.fields) != fields and not are_alike(
-                    database.backend, self.name, fields, theirs, members
-                ):
-                    raise
-                id = error.document_id
-                self.model.note_fixed_id(value, members, theirs)
-        return self._put(value, members, id, None, None)
+        members = self._members(value, ttl)
+        key = self.documents.given_key(value, None)
+        upsert = Upsert(self.documents, fields, value, members)
+        return upsert.run(lambda: self._put_by_key(value, members, key, None))
 
     def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
         """Store many objects, or the rows of a data frame, and return their ids.

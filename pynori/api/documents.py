@@ -87,6 +87,21 @@ class Documents(Generic[T]):
             found = database.read(other) and self.find(key, database.read)
         return usual if found is None or folded(found.id) == folded(usual) else other
 
+    def place_of(self, key: Key) -> tuple[str, str]:
+        """Return the id under which a short key is written, and its other id, or "" if a document has that.
+
+        The write must check that the other id is still free, or two writers could each create one of the two.
+        """
+        usual, other = self.ids_for(key)
+        read = self.database.backend.read_latest
+        if (under_other := read(other)) is None:
+            return usual, other
+        if not self.holds(under_other):
+            return usual, ""
+        if (under_usual := read(usual)) is None:
+            return other, usual
+        return usual if self.holds(under_usual) else other, ""
+
     def given_id(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored; one that ends with a slash still needs a number."""
         key = self.given_key(value, key)

@@ -106,6 +106,7 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
             if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
                 claim = Claim(command.id or place, [members[name] for name in fields])
                 if value in claims:
+                    backend.require_versions(transaction)
                     raise duplicate(value, claim, claims[value].id)
                 claims[value] = claim
     return claims
@@ -190,6 +191,7 @@ def check(
                 and folded(id) not in rewritten
                 and not _has_expired(text, backend.operations)
             ):
+                backend.require_versions(transaction)
                 raise duplicate(value, claims[value], id)
 
 

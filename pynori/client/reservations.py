@@ -66,6 +66,7 @@ def write_unique(
             reply, node = router.send(Call("GET", database_path(database, "/stats")))
             has = counts_of(reply.json()["DatabaseChangeVector"] or "")
             for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
+                backend.require_versions(transaction)
                 raise unique.duplicate(values[key], claims[values[key]], others[key].id)
         unique.check(lambda query: exchange.ask(query.body, node), backend, rules, transaction, claims, timeout_ms)
         results = write()

@@ -240,8 +240,8 @@ class Held(Backend):
 
     # ---- writes
 
-    def transaction(self) -> Transaction:
-        return Transaction(is_native=True)
+    def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
+        return Transaction(checks=checks, is_native=True)
 
     def put(self, command: Command) -> CommandResult:
         rules, unique_writes = self._unique, self._unique_writes

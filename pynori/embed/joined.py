@@ -229,8 +229,8 @@ class Joined(Backend):
             results = self._once("write", commands)
         return [ReceivedResult(*each) if isinstance(each, list) else each for each in results]
 
-    def transaction(self) -> Transaction:
-        return Transaction(is_native=True)
+    def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
+        return Transaction(checks=checks, is_native=True)
 
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None

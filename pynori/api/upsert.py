@@ -1,0 +1,75 @@
+"""Replaces the document that has a unique value, or creates one.
+
+The value is first written as a document of its own. If that is refused as a duplicate, the error names the owner of
+the value. The owner is replaced only in the version that has the value, since another writer may change it meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from pynori.api.backend import Command, Transaction
+from pynori.api.document import Members, body_of, members_of
+from pynori.api.documents import Documents
+from pynori.api.unique import are_alike
+from pynori.errors import ConcurrencyError, DuplicateValue
+
+
+class Upsert:
+    """One call of `Collection.upsert`, for the unique `fields` of a value whose JSON has these `members`."""
+
+    def __init__(self, documents: Documents[Any], fields: tuple[str, ...], value: Any, members: Members) -> None:
+        self._documents = documents
+        self._database = documents.database
+        self._fields = fields
+        self._value = value
+        self._members = members
+        self._unconfirmed: dict[str, str] = {}  # the id and change vector of an owner that may not have the value
+        self._has_lost_race = False
+
+    def run(self, put_alone: Callable[[], str]) -> str:
+        """Write the value, and return its id. `put_alone` writes it under its own id, or a new one."""
+        # Upserts that meet take turns, like updates of one document.
+        turn_name = f"{self._documents.name} by {self._fields}"
+        return self._database.backend.retried(turn_name, partial(self._attempt, put_alone))
+
+    def _attempt(self, put_alone: Callable[[], str]) -> str:
+        """Raise ConcurrencyError if the upsert has to begin again."""
+        try:
+            return put_alone()
+        except DuplicateValue as error:
+            duplicate = error
+        id = duplicate.document_id
+        owner = self._database.backend.read_latest(id)
+        if owner is not None and self._database.sweep(owner):
+            raise ConcurrencyError(f"document '{id}' has expired")
+        version = {id: "" if owner is None else owner.change_vector}
+        theirs = {} if owner is None else members_of(owner.json)
+        if not are_alike(self._database.backend, self._documents.name, self._fields, theirs, self._members):
+            # The owner may have changed since the error. It may also have the value by default, or on another node.
+            # If the same error occurs again without a change of the owner, it is about this version.
+            if version != self._unconfirmed:
+                self._unconfirmed = version
+                raise ConcurrencyError(f"document '{id}' keeps changing")
+            if tuple(duplicate.fields) != self._fields:
+                raise duplicate
+        return self._replace(id, version, theirs)
+
+    def _replace(self, id: str, version: dict[str, str], theirs: Members) -> str:
+        """Write the value over the owner, whose members are `theirs`, if that still has the given version."""
+        model = self._documents.model
+        members = dict(self._members)
+        model.note_fixed_id(self._value, members, theirs)
+        body = self._documents.body_for(self._value, members, id)
+        # A command that expects a version, and keeps its unique values, is not checked against other documents. That
+        # would overlook duplicates from before the declaration, but is quick enough to get between frequent updates.
+        command = Command(id, body, version[id] if self._has_lost_race else None)
+        try:
+            return self._database.write(Transaction([command], {} if self._has_lost_race else version))[0].id
+        except ConcurrencyError:
+            self._has_lost_race = True
+            own_members = members_of(body_of(self._members, self._documents.name))
+            model.note_fixed_id(self._value, members, own_members)  # the next attempt begins with its own id
+            raise

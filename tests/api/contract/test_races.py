@@ -1,0 +1,153 @@
+"""A call that reads to choose its document gives a serial result when a rival writes between its steps."""
+
+import contextvars
+import itertools
+from dataclasses import dataclass
+
+import pytest
+
+import pynori
+from pynori import errors
+
+STEPS = ("read", "read_latest", "ask", "put", "write")
+
+
+def run_with_rival(db, call, rival, step_number):
+    """Make a call, and run the rival before one of its calls of the backend. Return whether that step was reached."""
+    backend = db.connected.backend
+    steps = itertools.count()
+    depth = 0
+    has_run = False
+
+    def interrupted(method):
+        def step(*arguments):
+            nonlocal depth, has_run
+            depth += 1
+            try:
+                if depth == 1 and next(steps) == step_number:
+                    has_run = True
+                    rival()
+                return method(*arguments)
+            finally:
+                depth -= 1
+
+        return step
+
+    with pytest.MonkeyPatch.context() as patch:
+        for name in STEPS:
+            patch.setattr(backend, name, interrupted(getattr(backend, name)))
+        call()
+    return has_run
+
+
+def check_each_step(race):
+    """Run a race with the rival before each step in turn, until the call has no more steps."""
+    step_count = next(number for number in itertools.count() if not race(number))
+    assert step_count > 0
+
+
+def test_an_upsert_does_not_undo_a_change_of_its_unique_field(db: pynori.Database) -> None:
+    users = db.collection("Users", unique=["email"])
+
+    def race(number):
+        old, new = f"old{number}", f"new{number}"
+        id = users.put({"email": old})
+        has_run = run_with_rival(
+            db, lambda: users.upsert({"email": old, "by": "upsert"}, on="email"), lambda: users.update(id, email=new),
+            number,
+        )  # fmt: skip
+        assert dict(users[id]) == ({"email": new} if has_run else {"email": old, "by": "upsert"})
+        assert [user["by"] for user in users.query("email = $old", old=old)] == ["upsert"]
+        return has_run
+
+    check_each_step(race)
+
+
+def test_an_upsert_does_not_bring_back_a_deleted_document(db: pynori.Database) -> None:
+    @dataclass
+    class User:
+        id: int
+        email: str
+
+    users = db.collection(User, unique=["email"])
+
+    def race(number):
+        old_key, new_key = 2 * number, 2 * number + 1
+        users.put(User(old_key, f"a{number}"))
+        user = User(new_key, f"a{number}")
+        has_run = run_with_rival(db, lambda: users.upsert(user, on="email"), lambda: users.delete(old_key), number)
+        assert user.id == (new_key if has_run else old_key)
+        assert users.get_many([old_key, new_key]) == ([None, user] if has_run else [user, None])
+        return has_run
+
+    check_each_step(race)
+
+
+def test_an_upsert_replaces_an_owner_that_was_updated_meanwhile(db: pynori.Database) -> None:
+    users = db.collection("Users", unique=["email"])
+    id = users.put({"email": "a"})
+
+    def race(number):
+        value = {"email": "a", "number": number}
+        has_run = run_with_rival(db, lambda: users.upsert(value, on="email"), lambda: users.update(id, n=1), number)
+        assert [dict(user) for user in users] == [value]
+        return has_run
+
+    check_each_step(race)
+
+
+def test_an_upsert_does_not_choose_between_earlier_duplicates(db: pynori.Database) -> None:
+    db.collection("Users").put_many([{"email": "a"}, {"email": "a"}])
+    with pytest.raises(errors.DuplicateValue):
+        db.collection("Users", unique=["email"]).upsert({"email": "a"}, on="email")
+
+
+def insert_unless_present(items, key):
+    try:
+        items.insert({"by": "call"}, id=key)
+    except errors.AlreadyExists:
+        assert items[key]["by"] == "rival"
+
+
+WRITES_WITH_PREFIX = {
+    "put": lambda items, key: items.put({"by": "call"}, id=key),
+    "insert": insert_unless_present,
+    "put_many": lambda items, key: items.put_many([{"sku": str(key), "by": "call"}], id="sku"),
+}
+
+
+@pytest.mark.parametrize("write", WRITES_WITH_PREFIX.values(), ids=WRITES_WITH_PREFIX)
+def test_two_forms_of_a_short_key_create_one_document(db: pynori.Database, write) -> None:
+    items = db.collection("Items")
+
+    def race(key):
+        has_run = run_with_rival(db, lambda: write(items, key), lambda: items.put({"by": "rival"}, id=str(key)), key)
+        assert (db.get(str(key)) is not None, db.get(f"items/{key}") is not None) == (has_run, not has_run)
+        return has_run
+
+    check_each_step(race)
+
+
+UPDATES = {
+    "update": lambda db, guests: guests.update("guests/a", lambda guest: guest.update(drinks=1)),
+    "transaction": lambda db, guests: db.transaction(lambda session: session.get(guests, "guests/a").update(drinks=1)),
+}
+
+
+@pytest.mark.parametrize("update", UPDATES.values(), ids=UPDATES)
+def test_an_update_begins_again_after_a_swap_of_unique_values(db: pynori.Database, update) -> None:
+    guests = db.collection("Guests", unique=["seat"])
+
+    def seat(first, second):
+        with db.batch() as batch:
+            batch.put("guests/a", {"seat": first}, collection="Guests")
+            batch.put("guests/b", {"seat": second}, collection="Guests")
+
+    def race(number):
+        seat(1, 2)
+        outside_transaction = contextvars.Context()
+        has_run = run_with_rival(db, lambda: update(db, guests), lambda: outside_transaction.run(seat, 2, 1), number)
+        assert dict(guests["guests/a"]) == {"seat": 2 if has_run else 1, "drinks": 1}
+        return has_run
+
+    check_each_step(race)
