@@ -672,7 +672,8 @@ _unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database 
 
 
 def _reconnected(location: str, options: Options, unique: list[Declaration]) -> Connected:
-    if (known := _unpickled.get(location)) not in _in_use or known is None or known.options.key != options.key:
+    known = _unpickled.get(location)
+    if known is None or known not in _in_use or known.options.key != options.key:
         known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
     known.note_unique(unique)
     return known

@@ -37,6 +37,13 @@ class JsonPatch:
         # Whether applying it may take long enough to belong in a thread.
         self.is_long = size_bytes > STREAM_CHUNK_SIZE_BYTES or any(operation.kind == "copy" for operation in operations)
 
+    @property
+    def reads_metadata(self) -> bool:
+        """Whether an operation tests, copies or moves the metadata, a part of it, or the whole document."""
+        tested = [operation.path for operation in self.operations if operation.kind == "test"]
+        sources = [operation.source for operation in self.operations if operation.kind in ("copy", "move")]
+        return any(not path or path[0] == "@metadata" for path in tested + sources)
+
     @classmethod
     def parse(cls, text: bytes) -> JsonPatch:
         """Parse `{"Operations": [...]}`. Raise InvalidJson or InvalidArgument if it is malformed."""

@@ -133,21 +133,26 @@ class Patcher:
         result = PatchResult(command.id if current is None else current.id, CREATED if current is None else PATCHED)
         result.original = None if current is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
+        is_unwritten = current is not None and view.has_unwritten_version(command.id)
         if (
             isinstance(script, PatchScript)
             and current
+            and not is_unwritten
             and current.id == command.id
             and (stepped := run_steps(script, current))
         ):
             result.document = stepped
         elif isinstance(script, PatchScript):
-            outcome = await self._call(script, before, command.id, view, ScriptReads(view).load, request.job)
+            reads = ScriptReads(view)
+            document = reads.marked(command.id, before) if is_unwritten else before
+            outcome = await self._call(script, document, command.id, view, reads.load, request.job)
             is_large = is_large or len(outcome.document) > LOOP_BODY_SIZE_BYTES_MAX
             result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
             result.writes = outcome.writes
             result.loads = [id for id, _ in outcome.references]
         else:
+            view.missed_unwritten |= is_unwritten and isinstance(script, JsonPatch) and script.reads_metadata
             is_long = is_large or (isinstance(script, JsonPatch) and script.is_long)
             result.document = await gil.run(is_long, partial(script.apply, before))
         result.keeps_lists = current is not None and not result.writes and not view.changes(command.id)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
@@ -36,7 +36,7 @@ from pynori.documents.revisions import (
     ticks_of,
 )
 from pynori.documents.uploads import Upload
-from pynori.errors import Conflict, OperationFailed, with_our_errors
+from pynori.errors import ConcurrencyError, Conflict, OperationFailed, with_our_errors
 
 Found = TypeVar("Found")
 
@@ -152,7 +152,15 @@ async def revert_documents(database: Database, change_vectors: Mapping[str, str]
             _add_revert(batch, snapshot, id, revision)
         return batch
 
-    await database.submit(await _read(database, plan))
+    # A plan holds for the versions that it has read, so it is made again when another write has come between.
+    for _ in range(limits.PREPARE_TRIES_MAX):
+        with suppress(ConcurrencyError):
+            await database.submit(await _read(database, plan))
+            return
+    raise ConcurrencyError(
+        f"a document was changed by other writers PREPARE_TRIES_MAX ({limits.PREPARE_TRIES_MAX}) times "
+        "while it was being reverted"
+    )
 
 
 async def revert_all(

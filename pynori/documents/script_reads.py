@@ -3,6 +3,9 @@
 A counter changes without its document, so the document's change vector does not guard it. A request that reads a
 counter and changes or deletes it gets a guard: a command that expects the value that was read. One that only reads it
 gets none, since a stream of increments could then refuse the patch without end.
+
+A document that another request has changed gets its change vector and time only when it is written. It is marked for
+the prelude, which reports any read of them. The request is then prepared again after that write.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from pynori.documents.view import PreparedView, key
 from pynori.js.bridge import QUESTION
 from pynori.text.filters import lower
 
+UNWRITTEN_MARK = b'"\\u0001unwritten":true'  # UNWRITTEN of prelude.js
+
 
 class ScriptReads:
     """The reads of one script."""
@@ -33,9 +38,22 @@ class ScriptReads:
     def load(self, name: str) -> bytes | None:
         """Return the JSON of a document by its id. A name that begins with QUESTION asks about extensions instead."""
         if not name.startswith(QUESTION):
-            return self._view.load(name)
+            document = self._view.load(name)
+            return None if document is None else self.marked(name, document)
         stored = {topic: partial(self._stored, read) for topic, read in ANSWERS.items()}
-        return answer(self._view.snapshot, name, stored | {"counter": self._counter})
+        return answer(self._view.snapshot, name, stored | {"counter": self._counter, "version": self._version})
+
+    def marked(self, id: str, document: bytes) -> bytes:
+        """Return the JSON of a document for the script, with a mark if another request has changed it."""
+        if not self._view.has_unwritten_version(id):
+            return document
+        members = bytes(document).partition(b"{")[2].lstrip()
+        separator = b"" if members.startswith(b"}") else b","
+        return b"{%b%b%b" % (UNWRITTEN_MARK, separator, members)
+
+    def _version(self, snapshot: DocumentSnapshot) -> None:
+        """Note that the script has read the change vector, the time or the flags of a marked document."""
+        self._view.missed_unwritten = True
 
     def _stored(self, read: Callable[..., Any], snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
         """Answer a question about extensions from what is stored, which lacks the changes that are being prepared."""

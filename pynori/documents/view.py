@@ -91,7 +91,7 @@ class PreparedView:
         # By document key and lower-case name: the counter values that scripts have read, until they have a guard.
         self.seen_counters: dict[bytes, dict[str, int | None]] = {}
         self.saw_unwritten = False  # a document was read with the unwritten changes of other requests
-        # Extensions, or a document's lists of them, were read without the changes of other requests.
+        # Extensions, or a document's lists of them or its version, were read without the changes of other requests.
         self.missed_unwritten = False
 
     def reading(self, snapshot: DocumentSnapshot) -> closing[DocumentSnapshot]:
@@ -165,6 +165,10 @@ class PreparedView:
     def changes(self, id: str) -> bool:
         """Return whether this view, and not only one below it, changes a document or its extensions."""
         return key(id) in self._changed
+
+    def has_unwritten_version(self, id: str) -> bool:
+        """Return whether another request has changed a document, which will get a change vector that nobody knows."""
+        return self._below is not None and self._below._is_changed(key(id))
 
     def delete_prefix(self, prefix: str) -> None:
         """Note that all documents whose ids begin with a prefix are deleted."""

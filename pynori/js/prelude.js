@@ -300,9 +300,53 @@ function belongs(document, collection) {
 }
 
 function named(document, id) {
+  correct_metadata(document, id);
   const metadata = document['@metadata'];
   call.ids.set(document, metadata && metadata['@id'] || id);
   return document;
+}
+
+// A document that is not written yet has the metadata of whatever it was made from, until the writer replaces that.
+const VERSION_FIELDS = ['@change-vector', '@last-modified', '@flags'];
+const UNWRITTEN = QUESTION + 'unwritten';   // a property that marks what another request has changed (script_reads.py)
+let storing = null;   // the metadata of a document that is being written, and how many of these fields are left to write
+
+function correct_metadata(document, id) {
+  const metadata = document['@metadata'];
+  const own_id = metadata?.['@id'];
+  if (typeof own_id === 'string' && own_id !== id && keyOf(own_id) !== keyOf(id)) {   // it is a copy of another one
+    if (String(metadata['@flags']).includes('Archived')) delete metadata['@archived'];
+    for (const name of [...VERSION_FIELDS, '@attachments', '@counters', '@timeseries']) delete metadata[name];
+    metadata['@id'] = id;
+  }
+  if (call.new_ids !== null && hasOwn(document, UNWRITTEN)) {
+    delete document[UNWRITTEN];
+    if (typeof (metadata ?? {}) === 'object') watch_version(getMetadata(document));
+  }
+}
+
+// Report each read of the version, which makes the patch run again after the other request's commit.
+function watch_version(metadata) {
+  for (const name of VERSION_FIELDS) {
+    const outdated = metadata[name];
+    const get = () => {
+      const is_only_stored = storing?.metadata === metadata && storing.reads_left-- > 0;
+      if (!is_only_stored) forExtensions.ask('version');
+      return outdated;
+    };
+    const set = value => defineProperty(metadata, name, { value, writable: true });
+    defineProperty(metadata, name, { get, set, enumerable: true, configurable: true });
+  }
+}
+
+// The writer ignores the version in a document's own metadata, so writing it there does not count as a read.
+function write_document(document) {
+  storing = { metadata: document['@metadata'], reads_left: VERSION_FIELDS.length };
+  try {
+    return write(document);
+  } finally {
+    storing = null;
+  }
 }
 
 function load(id, collection) {
@@ -353,7 +397,7 @@ function put(id, document, expected) {
   if (document === null || typeof document !== 'object' || Array.isArray(document))
     throw new TypeError('put(id, doc) takes an object to store');
   const stored = wholeId(id ?? '');
-  note('put', stored, stored === (id ?? '') ? expected : '', write(document));
+  note('put', stored, stored === (id ?? '') ? expected : '', write_document(document));
   return stored;
 }
 
@@ -583,8 +627,9 @@ const kinds = {
     return input => {
       call.uses_del = asks;
       const self = prepared(input);
+      if (input.id !== null) correct_metadata(self, input.id);
       make(input.args).call(self, self, ...beside(input, self));
-      return '"document":' + write(self);
+      return '"document":' + write_document(self);
     };
   },
 

@@ -21,7 +21,7 @@ class SharedWeakSet(Locked, Generic[Member]):
         # A reference removes itself when its member is freed. Unlike in a WeakSet, that runs no Python code.
         self._references: set[ref[Member]] = set()
 
-    def __contains__(self, member: object) -> bool:
+    def __contains__(self, member: Member) -> bool:
         with self._lock:
             return ref(member) in self._references
 

@@ -1,4 +1,4 @@
-"""Patches that are prepared together see each other's attachments, counters and time series."""
+"""Patches that are prepared together see each other's attachments, counters, time series and versions."""
 
 import asyncio
 import json
@@ -6,7 +6,8 @@ import json
 import pytest
 
 from pynori.documents.counters import CounterAction, counter_command
-from pynori.documents.patch import PatchCommand, PatchScript
+from pynori.documents.json_patch import JsonPatch
+from pynori.documents.patch import PatchCommand, PatchScript, PutCommand
 
 ONCE_ONLY = {
     "counter": "if (!counterNamesFor(this).length) { incrementCounter(this, 'c'); this.Runs++ }",
@@ -51,3 +52,91 @@ def test_each_patch_of_a_group_returns_its_document_with_the_lists_of_extensions
                 assert "@timeseries" not in document["@metadata"]
 
     run(main())
+
+
+def patch(id, script, **arguments):
+    return PatchCommand(id, PatchScript(script, json.dumps(arguments).encode()))
+
+
+def run_group(run, open_api, documents, requests_for):
+    """Store documents, and submit requests together. Return the outcomes, and the documents before and after."""
+
+    observed = []
+
+    async def main():
+        async with open_api() as api:
+            database = api.server.databases.find("db").database
+
+            def read_all():
+                return {id: (stored := database.get(id)) and json.loads(stored.json) for id in documents}
+
+            for id, document in documents.items():
+                await api.json("PUT", f"/databases/db/docs?id={id}", document, 201)
+            before = read_all()
+            outcomes = await asyncio.gather(*map(database.prepare, requests_for(before)), return_exceptions=True)
+            observed.extend([outcomes, before, read_all()])
+
+    run(main())
+    return observed
+
+
+VERSION_CONDITIONS = {
+    "change vector": "if (getMetadata(this)['@change-vector'] === args.metadata['@change-vector']) this.Wins++",
+    "time": "if (this['@metadata']['@last-modified'] === args.metadata['@last-modified']) this.Wins++",
+    "text": "if (JSON.stringify(this).includes(args.metadata['@change-vector'])) this.Wins++",
+    "loaded": "if (getMetadata(load('a'))['@change-vector'] === args.metadata['@change-vector']) this.Wins++",
+}
+
+
+@pytest.mark.parametrize("script", VERSION_CONDITIONS.values(), ids=VERSION_CONDITIONS)
+def test_a_condition_on_the_version_has_one_winner(run, open_api, script) -> None:
+    def requests(before):
+        return [[patch("a", script, metadata=before["a"]["@metadata"])]] * 5
+
+    _, _, after = run_group(run, open_api, {"a": {"Wins": 0}}, requests)
+    assert after["a"]["Wins"] == 1
+
+
+def test_a_json_patch_that_tests_the_version_has_one_winner(run, open_api) -> None:
+    def requests(before):
+        operations = [
+            {"op": "test", "path": "/@metadata/@change-vector", "value": before["a"]["@metadata"]["@change-vector"]},
+            {"op": "add", "path": "/Wins/-", "value": 1},
+        ]
+        return [[PatchCommand("a", JsonPatch.parse(json.dumps({"Operations": operations}).encode()))]] * 5
+
+    _, _, after = run_group(run, open_api, {"a": {"Wins": []}}, requests)
+    assert after["a"]["Wins"] == [1]
+
+
+@pytest.mark.parametrize("copy", ["this.Log.push({...getMetadata(this)})", "this.Log.push(getMetadata(this))"])
+def test_each_patch_copies_the_version_that_the_previous_one_has_made(run, open_api, copy) -> None:
+    outcomes, before, after = run_group(run, open_api, {"a": {"Log": []}}, lambda _: [[patch("a", copy)]] * 4)
+    versions = [before["a"]["@metadata"]["@change-vector"]] + [result.change_vector for (result,) in outcomes]
+    assert [entry["@change-vector"] for entry in after["a"]["Log"]] == versions[:-1]
+
+
+def test_patches_that_do_not_read_the_version_share_a_commit(run, open_api) -> None:
+    script = "for (const step of [1]) this.Runs += step; getMetadata(this).Seen = id(this); put('b', this)"
+    outcomes, _, after = run_group(run, open_api, {"a": {"Runs": 0}, "b": {}}, lambda _: [[patch("a", script)]] * 3)
+    assert len({result.last_modified for (result,) in outcomes}) == 1
+    assert after["a"].keys() == after["b"].keys() == {"Runs", "@metadata"}
+    assert (after["a"]["Runs"], after["b"]["Runs"], after["a"]["@metadata"]["Seen"]) == (3, 3, "a")
+
+
+DELETE_COPY = patch("other", "del(id(load('copy')))")
+COPIES = {
+    "one script": lambda _: [[patch("original", "put('copy', this); del(id(load('copy')))")]],
+    "one batch": lambda _: [[patch("original", "put('copy', this)"), DELETE_COPY]],
+    "two requests": lambda _: [[patch("original", "put('copy', this)")], [DELETE_COPY]],
+    "a put": lambda before: [[PutCommand("copy", json.dumps(before["original"]).encode()), DELETE_COPY]],
+    "its own patch": lambda _: [
+        [patch("original", "put('copy', this)"), patch("copy", "del(getMetadata(this)['@id'])")]
+    ],
+}
+
+
+@pytest.mark.parametrize("requests", COPIES.values(), ids=COPIES)
+def test_a_copy_that_is_not_written_yet_has_its_own_id(run, open_api, requests) -> None:
+    _, before, after = run_group(run, open_api, {"original": {"Name": "Tea"}, "copy": {}, "other": {}}, requests)
+    assert (after["original"], after["copy"]) == (before["original"], None)

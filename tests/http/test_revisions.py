@@ -212,6 +212,27 @@ def test_a_revert_brings_back_attachments_and_counters(in_shop) -> None:
     in_shop(steps)
 
 
+def test_a_revert_of_documents_is_planned_again_after_another_write(in_shop, monkeypatch) -> None:
+    async def steps(shop: Shop) -> None:
+        await shop.configure(Users={})
+        await shop.put("a", 1)
+        vector = (await shop.get("a"))["@metadata"]["@change-vector"]
+        database = shop.api.server.databases.find("db").database
+        submit = type(database).submit
+
+        async def submit_after_a_save(self, batch):
+            monkeypatch.undo()
+            await shop.put("a", 2)
+            return await submit(self, batch)
+
+        monkeypatch.setattr(type(database), "submit", submit_after_a_save)
+        await shop.ask("POST", "/revisions/revert/docs", {"IdToChangeVector": {"a": vector}})
+        revisions = (await shop.ask("GET", "/revisions?id=a"))["Results"]
+        assert [revision["n"] for revision in revisions] == [1, 2, 1]
+
+    in_shop(steps)
+
+
 def test_a_revert_deletes_only_what_is_known_to_be_younger(in_shop) -> None:
     """Earlier limits or a request have taken the old revisions, which the present rule does not show."""
 

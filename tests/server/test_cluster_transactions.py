@@ -1,6 +1,7 @@
 """Cluster-wide transactions reach their database: after a restart, once, in order, whatever stands in their way."""
 
 import asyncio
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import uvloop
 from pynori import limits
 from pynori.config import Settings
 from pynori.documents.database import Database
+from pynori.documents.revisions import history
 from pynori.errors import ClusterTransactionConcurrency, NoLeader, StorageFailed
 from pynori.server.parts.cluster_transactions import POSITION
 from pynori.server.server import Server
@@ -193,6 +195,32 @@ def test_callers_that_wait_together_get_their_own_results_or_errors(
             ids = [f"{prefix}/{number}" for number in range(count)]
             assert await asyncio.gather(*map(save, ids)) == [[id] for id in ids]
         assert opened.database.collections() == {"Users": 3 * count} and not opened.transactions.problems()
+        await server.stop()
+
+    uvloop.run(main())
+
+
+@pytest.mark.parametrize("is_deletion", [False, True])
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_transaction_gets_a_later_revision_than_a_save_that_it_replaces(tmp_path, is_deletion, is_committed) -> None:
+    """The save comes between the agreement and its application, and may still be waiting for the writer."""
+
+    async def main() -> None:
+        server = await started(tmp_path)
+        await server.databases.create({"DatabaseName": "db", "Revisions": {"Default": {"Disabled": False}}}, 1)
+        found = server.databases.find("db")
+        database = found.database
+        await database.put("users/1", b'{"n":1}')
+        async with found.transactions.standing_still() as apply_until:
+            index = await server.state.transactions.propose("db", [], [document("users/1", "Users", n=3)], True)
+            save = database.delete("users/1") if is_deletion else database.put("users/1", b'{"n":2}')
+            if is_committed:
+                await save
+            await asyncio.gather(save, apply_until(index))
+        with closing(database.snapshot()) as snapshot:
+            revisions = [head.change_vector for head in history(snapshot, "users/1")]
+        assert b'"n":3' in database.get("users/1").json
+        assert len(revisions) == 3 and revisions[0] == database.get("users/1").change_vector
         await server.stop()
 
     uvloop.run(main())
