@@ -143,6 +143,8 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     elif revises and not subject.found and revisions_any(writer, owner) == E_NOT_FOUND:
         version.flags |= ITEM_CREATION
     code = formers_write(writer, owner)
+    if code == OK and revises and origin == MADE_ANYWHERE:
+        code = revision_date_last(writer, owner, &version)
     if code == OK and revises:
         code = revision_make(writer, owner, &version)
     if code == OK and limits and subject.flags & ITEM_HAS_REVISIONS:

@@ -9,7 +9,9 @@ from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset, strlen
 
-from pynori_core.base cimport E_NOT_FOUND, E_NO_MEMORY, OK, atomic_load64, min64, output_append, output_clear, unlikely
+from pynori_core.base cimport (
+    E_NOT_FOUND, E_NO_MEMORY, OK, atomic_load64, load64_be, min64, output_append, output_clear, unlikely,
+)
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
     ITEM_FLAGS_LISTS, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES,
@@ -189,6 +191,29 @@ cdef int revision_make(Writer* writer, Owner* owner, const Arrival* version) noe
     if builder != NULL:
         builder_return(builder)
     return code
+
+
+cdef int revision_date_last(Writer* writer, Owner* owner, Arrival* version) noexcept nogil:
+    """Date the revision of a cluster-wide write after all others of its document, if its own time is earlier.
+
+    That time is when the cluster agreed, and the write may replace a save that came later. The document keeps that
+    time, because it must be the same on all instances.
+    """
+    cdef ExtensionWalk walk
+    cdef uint64_t newest_time
+    cdef int code
+    owner_walk(writer, owner, ITEM_REVISION, &walk)
+    walk.keys_only = walk.backwards = True
+    code = extension_next(&walk)
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    if walk.item.name_size != REVISION_NAME_SIZE:
+        return broken(writer, b"the name of a revision")
+    newest_time = load64_be(walk.item.name)
+    if newest_time > version.last_modified:
+        version.last_modified = min64(newest_time + 1, TICKS_MAX)
+        version.flags |= ITEM_FROM_OLD     # so that it is sent to instances that have the version
+    return OK
 
 
 cdef int revision_of_deletion(Writer* writer, Owner* owner, Builder* builder) noexcept nogil:

@@ -7,10 +7,6 @@ wait, and have no document in common, share a commit.
 Every instance gives a document the same change vector and time, so it has the same bytes everywhere, and the instances
 do not send it to each other. The number in the vector grows with each document command. It shows when a version that
 another instance sent is newer than a command, which then leaves the document as it is.
-
-An ordinary save may get between the agreement and its application. Revisions are ordered by time, so a database's only
-instance then dates the transaction by its own clock. With several instances, the times must stay equal: they decide
-which version wins when the save reaches an instance that has applied the transaction first.
 """
 
 from __future__ import annotations
@@ -27,7 +23,6 @@ from pynori.cluster.model.compare_exchange import POSITION, Transaction
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
-from pynori.documents.revisions import history, ticks_of
 from pynori.documents.view import key
 from pynori.errors import BadRequest, ConcurrencyError, Conflict, DocumentConflict, OperationFailed, PynoriError
 from pynori.parts.part import Part
@@ -35,8 +30,6 @@ from pynori.runtime import log
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
-
-TICKS_OF_COMMIT = 0  # makes the writer use the time at which it executes a command
 
 
 class ClusterTransactions(Part):
@@ -225,13 +218,11 @@ class ClusterTransactions(Part):
         return True
 
     async def _apply(self, transaction: Transaction) -> None:
-        has_lost_race = False
         for tries_left in reversed(range(limits.CLUSTER_TRANSACTION_TRIES_MAX)):
             try:
-                (results,) = await self._submit([transaction], has_lost_race)
+                (results,) = await self._submit([transaction])
                 break
             except ConcurrencyError:
-                has_lost_race = True
                 # Another instance or a client has written the document since its version was read.
                 if not tries_left:
                     raise
@@ -245,11 +236,11 @@ class ClusterTransactions(Part):
                 del self._results[next(iter(self._results))]
             self._results[transaction.index] = results
 
-    async def _submit(self, group: list[Transaction], has_lost_race: bool = False) -> list[list[CommandResult | Seen]]:
+    async def _submit(self, group: list[Transaction]) -> list[list[CommandResult | Seen]]:
         batch, needs_thread = self._database.batch(), is_long(group)
         batch.set_position(POSITION, group[-1].index)
         first = len(batch)
-        left_out = await gil.run(needs_thread, lambda: [self._add(batch, each, has_lost_race) for each in group])
+        left_out = await gil.run(needs_thread, lambda: [self._add(batch, each) for each in group])
         written = iter((await self._database.submit_accepted(batch))[first:])
 
         def results(transaction: Transaction, seen: dict[int, Seen]) -> list[CommandResult | Seen]:
@@ -266,22 +257,11 @@ class ClusterTransactions(Part):
                 vectors[id] = "" if document is None else document.change_vector
         return vectors
 
-    def _has_later_revision(self, transaction: Transaction) -> bool:
-        """Return whether a document of a transaction has a revision that was made after the agreement."""
-        with contextlib.closing(self._database.snapshot()) as snapshot:
-            newest = (next(history(snapshot, command.id), None) for command in transaction.commands)
-            return any(head is not None and ticks_of(head) >= transaction.ticks for head in newest)
-
-    def _add(self, batch: Batch, transaction: Transaction, has_lost_race: bool) -> dict[int, Seen]:
+    def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
         """Returns by their places the results of the commands that it leaves out. Any thread may call it."""
         group, seen = group_id(self._record), dict[int, Seen]()
         has_others = len(instances(self._record)) > 1
-        orders_revisions = not has_others and bool(self._record.get("Revisions"))
-        needs_versions = has_others or (orders_revisions and not has_lost_race)
-        vectors = self._present([command.id for command in transaction.commands]) if needs_versions else {}
-        ticks = transaction.ticks
-        if orders_revisions and (has_lost_race or self._has_later_revision(transaction)):
-            ticks = TICKS_OF_COMMIT
+        vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
         # A document may stand in a transaction more than once; what is expected of it holds before the first.
         expected = dict(vectors)
         for number, command in enumerate(transaction.commands, transaction.first):
@@ -293,10 +273,12 @@ class ClusterTransactions(Part):
                 vector += f", TRXN:{transaction.index}-{self._trxn_id}"
             before = expected.pop(command.id, None)
             if command.document is None:
-                batch.delete(command.id, before, source_change_vector=vector, exact=True, ticks=ticks)
+                batch.delete(command.id, before, source_change_vector=vector, exact=True, ticks=transaction.ticks)
             else:
                 body = command.document.encode()
-                batch.put(command.id, body, before, source_change_vector=vector, exact=True, ticks=ticks)
+                batch.put(
+                    command.id, body, before, source_change_vector=vector, exact=True, ticks=transaction.ticks
+                )  # fmt: skip
         return seen
 
 
