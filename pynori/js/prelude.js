@@ -24,6 +24,7 @@ const keepValue = (key, value) => value;
 
 let program = null;   // compiled: call(input) -> text
 let is_map = false;
+let is_patch = false;
 let name_count = 0;   // of the program
 let call = null;      // what the running call has noted
 let exact = null;     // of the running call when it is exact
@@ -319,7 +320,7 @@ function correct_metadata(document, id) {
     for (const name of [...VERSION_FIELDS, '@attachments', '@counters', '@timeseries']) delete metadata[name];
     metadata['@id'] = id;
   }
-  if (call.new_ids !== null && hasOwn(document, UNWRITTEN)) {
+  if (is_patch && hasOwn(document, UNWRITTEN)) {
     delete document[UNWRITTEN];
     if (typeof (metadata ?? {}) === 'object') watch_version(getMetadata(document));
   }
@@ -795,6 +796,7 @@ function define(text) {
   [WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX] = limits;
   texts = [...sources, ...names];
   is_map = kind === 'map';
+  is_patch = kind === 'patch';
   name_count = names.length;
   want(wanted);
   const made = kinds[kind](sources, names);

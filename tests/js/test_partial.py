@@ -172,3 +172,9 @@ def test_calls_at_the_same_time_keep_a_context_each():
     for _ in range(3):
         answers.extend(engine.run(program, [ProgramCall(RUN, text, run_another)]))
     assert [json.loads(answer)["value"] for answer in answers] == [1, 1, 2, 2, 3, 3]
+
+
+def test_a_patch_runs_in_a_batch():
+    program = Program("patch", ("for (const step of [1]) this.n += step",), ("o",))
+    (answer,) = ScriptEngine().run(program, [ProgramCall(RUN_MANY, b'{}\n{"n":1,%b}' % METADATA.encode())])
+    assert json.loads(answer)["n"] == 2
