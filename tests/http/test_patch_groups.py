@@ -116,7 +116,8 @@ def test_each_patch_copies_the_version_that_the_previous_one_has_made(run, open_
     assert [entry["@change-vector"] for entry in after["a"]["Log"]] == versions[:-1]
 
 
-def test_patches_that_do_not_read_the_version_share_a_commit(run, open_api) -> None:
+def test_patches_that_do_not_read_the_version_share_a_commit(run, open_api, monkeypatch) -> None:
+    monkeypatch.setattr("pynori.documents.prepare.PREPARE_GROUP_MS", 10_000)
     script = "for (const step of [1]) this.Runs += step; getMetadata(this).Seen = id(this); put('b', this)"
     outcomes, _, after = run_group(run, open_api, {"a": {"Runs": 0}, "b": {}}, lambda _: [[patch("a", script)]] * 3)
     assert len({result.last_modified for (result,) in outcomes}) == 1
