@@ -321,7 +321,7 @@ class Backend(ABC):
         Call this before refusing it for a duplicate value. Made again from the current version, it may have none.
         """
         versions = {command.id: command.expected for command in transaction.commands if command.expected}
-        if not (versions := versions | transaction.checks):
+        if not (versions := transaction.checks | versions):  # as in a write, a failed check is reported first
             return
         texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=_Loaded).results
         documents = [ReceivedDocument.of(text) for text in texts if len(text) > len(b"null")]

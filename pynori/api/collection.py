@@ -237,7 +237,7 @@ class Collection(Generic[T]):
         """Write a value under the id that its key names at the time of the commit, or under a new id."""
         documents = self.documents
         ids = (documents.prefix,) if key is None else documents.ids_for(key)
-        if key is None or len(ids) == 1:
+        if key is None or len(ids) == 1 or ids[0].endswith("|"):  # that asks for an identity, and names no document
             return self._put(value, members, ids[0], expected, None)
         # The other id is nearly always free, and a server checks that without a second request.
         id, free_id = ids if self._database.backend.is_remote else documents.place_of(key)

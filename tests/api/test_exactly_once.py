@@ -87,3 +87,8 @@ def test_a_put_with_a_short_key_is_one_request_that_can_be_repeated(relays: list
             db.backend.router.nodes[0].ticket = ""
         a.lose = "answer"
         assert users.put({}, id=7) == "users/7" and users[7].change_vector.startswith("A:2-")
+
+
+def test_a_cluster_wide_insert_takes_a_key_that_asks_for_an_identity(relays: list[Relay]) -> None:
+    with pynori.open(made_on(relays[0], "A"), cluster_wide=True) as db:
+        assert db.collection("Users").insert({}, id="guests|") == "guests/1"

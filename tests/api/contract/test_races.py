@@ -151,3 +151,10 @@ def test_an_update_begins_again_after_a_swap_of_unique_values(db: pynori.Databas
         return has_run
 
     check_each_step(race)
+
+
+def test_a_put_expects_the_version_of_the_document_that_its_short_key_names(db: pynori.Database) -> None:
+    users = db.collection("Users", unique=["email"])
+    users.put({"email": "a"}, id=7)
+    _, change_vector = users.get_versioned("7")
+    assert users.put({"email": "a", "n": 1}, id="7", expected_change_vector=change_vector) == "users/7"
