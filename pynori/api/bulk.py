@@ -116,13 +116,17 @@ class BulkPut:
         return ids[::-1] if self._column is not None and isinstance(key, str) else ids
 
     def _with_other_ids(self, keys: list[Key]) -> list[Key]:
-        """The short keys whose other id is in use. That is rare, so the documents to be replaced are not read."""
+        """The short keys whose other id is in use. That is rare, so the documents to be replaced are not read.
+
+        A document that has expired is deleted, so that the write can check that its id is still free.
+        """
         others = [(key, ids[1]) for key in keys if len(ids := self._ids_for(key)) > 1]
         database = self._documents.database
         if database.backend.is_local or not others:
-            return [key for key, id in others if database.read(id) is not None]
+            documents = ((key, database.read(id)) for key, id in others)
+            return [key for key, stored in documents if stored is not None and not database.sweep(stored)]
         texts = read_answer(database.backend.ask([Load(tuple(id for _, id in others))])[0]).results
-        used = {folded(each.id) for each in map(received, texts) if each is not None}
+        used = {folded(each.id) for each in map(received, texts) if each is not None and not database.sweep(each)}
         return [key for key, id in others if folded(id) in used]
 
     def _free_other_ids(self, keys: list[Key], with_other_ids: list[Key]) -> dict[str, str]:

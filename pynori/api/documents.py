@@ -93,14 +93,18 @@ class Documents(Generic[T]):
         The write must check that the other id is still free, or two writers could each create one of the two.
         """
         usual, other = self.ids_for(key)
-        read = self.database.backend.read_latest
-        if (under_other := read(other)) is None:
+        if (under_other := self._read_unless_expired(other)) is None:
             return usual, other
         if not self.holds(under_other):
             return usual, ""
-        if (under_usual := read(usual)) is None:
+        if (under_usual := self._read_unless_expired(usual)) is None:
             return other, usual
         return usual if self.holds(under_usual) else other, ""
+
+    def _read_unless_expired(self, id: str) -> Stored | None:
+        """Return the document with an id. One that has expired is deleted, so that a write can check for a free id."""
+        stored = self.database.backend.read_latest(id)
+        return None if stored is None or self.database.sweep(stored) else stored
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored; one that ends with a slash still needs a number."""

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori.api.backend import Backend, Command, Load, Operations, Query, Rules, Transaction
-from pynori.api.document import is_due, members_of
+from pynori.api.document import METADATA, is_due, members_of
 from pynori.api.names import folded, quoted
 from pynori.api.queries import waiting
 from pynori.api.records import metadata_of
@@ -113,7 +113,10 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
 
 
 def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
-    """Whether each write replaces a known version, and leaves its unique fields as they are."""
+    """Whether each write replaces a known version, and leaves its unique fields and its expiry as they are.
+
+    A document that gets a new expiry may have expired already, and another one may have taken its values.
+    """
     if not all(command.expected for command, _, _ in writes):
         return False
     texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
@@ -121,8 +124,14 @@ def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[st
     return all(
         (before := versions.get((folded(command.id), command.expected or ""))) is not None
         and all(before.get(name) == members.get(name) for fields in rules for name in fields)
+        and _expiry_of(before) in (None, _expiry_of(members))
         for command, rules, members in writes
     )
+
+
+def _expiry_of(members: dict[str, Any]) -> Any:
+    metadata = bytes(members.get(METADATA, b"{}"))
+    return members_of(metadata).get("@expires") if b'"@expires"' in metadata else None
 
 
 def _value_of(

@@ -77,7 +77,7 @@ async def post_large(request: Request, database: Database) -> Response:
 @with_our_errors
 def read_only_response(database: Database, sent: CounterBatch) -> Response | None:
     """Respond from a snapshot if the request only gets named counters of existing documents, and else return None."""
-    if sent.reply_with_all_nodes_values or database.cold_reads.are_likely:
+    if not sent.documents or sent.reply_with_all_nodes_values or database.cold_reads.are_likely:
         return None
     wanted = []
     for document in sent.documents:

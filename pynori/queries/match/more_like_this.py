@@ -254,6 +254,7 @@ class Likeness:
                 self._texts.setdefault(word.field.number, []).append((word.token, word.weight))
             else:
                 self._others.append(word)
+        self.words = words
 
     def matches(self, within: Matches | None) -> Matches:
         """Entries with at least one of the words, without those of the source."""

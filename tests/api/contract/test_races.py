@@ -128,6 +128,39 @@ def test_two_forms_of_a_short_key_create_one_document(db: pynori.Database, write
     check_each_step(race)
 
 
+def stop_sweeping(db):
+    """Make documents expire, and stay stored until a write deletes them."""
+    db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
+
+
+@pytest.mark.parametrize("write", WRITES_WITH_PREFIX.values(), ids=WRITES_WITH_PREFIX)
+def test_two_forms_of_a_short_key_create_one_document_over_an_expired_one(db: pynori.Database, write) -> None:
+    stop_sweeping(db)
+    items = db.collection("Items")
+
+    def race(key):
+        items.put({"by": "nobody"}, id=str(key), ttl=-60)
+
+        def rival():
+            db.put(str(key), {"by": "rival"}, collection="Items")
+
+        has_run = run_with_rival(db, lambda: write(items, key), rival, key)
+        assert db.get(f"items/{key}") is None if has_run else items[key]["by"] == "call"
+        return has_run
+
+    check_each_step(race)
+
+
+def test_a_renewal_does_not_keep_a_value_that_was_taken_after_the_expiry(db: pynori.Database) -> None:
+    stop_sweeping(db)
+    users = db.collection("Users", unique=["email"])
+    expired = db.put("users/old", {"email": "a", "@metadata": {"@expires": "2001-01-01T00:00:00Z"}}, collection="Users")
+    users.put({"email": "a"})
+    with pytest.raises(errors.Conflict):
+        users.put({"email": "a"}, id="users/old", expected_change_vector=expired.change_vector)
+    assert users.get("users/old") is None
+
+
 UPDATES = {
     "update": lambda db, guests: guests.update("guests/a", lambda guest: guest.update(drinks=1)),
     "transaction": lambda db, guests: db.transaction(lambda session: session.get(guests, "guests/a").update(drinks=1)),
