@@ -89,6 +89,8 @@ def write(
 
     Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
     """
+    if checks and len(checks) == len(given) == 1 and isinstance(put := given[0], Command):
+        given, checks = _with_own_check(put, checks)
     # A dict is any other command of a batch, as it is sent. Only its request id can tell what became of it.
     commands: list[Any] = [
         _marked(with_whole_id(command)) if isinstance(command, Command) else command for command in given
@@ -103,6 +105,13 @@ def write(
         if (results := _recovered(router, database, commands, known, lost, send if can_be_read else None)) is not None:
             return results
     raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
+
+
+def _with_own_check(command: Command, checks: dict[str, str]) -> tuple[list[Command], dict[str, str]]:
+    """Let a lone put expect the version that is checked for its document, so that reading that shows its outcome."""
+    if command.body is None or command.expected is not None or not checks.get(command.id):
+        return [command], checks
+    return [msgspec.structs.replace(command, expected=checks[command.id])], {}
 
 
 def await_replicas(router: Router, database: str) -> None:

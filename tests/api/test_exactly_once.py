@@ -4,6 +4,7 @@ import pytest
 
 import pynori
 from pynori import errors
+from pynori.client import writes
 from tests.api.relay import Relay
 from tests.api.test_cluster import cluster, has, made_on, relays  # noqa: F401
 from tests.waiting import wait_until
@@ -87,6 +88,24 @@ def test_a_put_with_a_short_key_is_one_request_that_can_be_repeated(relays: list
             db.backend.router.nodes[0].ticket = ""
         a.lose = "answer"
         assert users.put({}, id=7) == "users/7" and users[7].change_vector.startswith("A:2-")
+
+
+def test_an_upsert_whose_response_is_lost_is_recognised_by_its_document(relays: list[Relay], monkeypatch) -> None:
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        users = db.collection("Users", unique=["email"])
+        id = users.put({"email": "ada@example.com"})
+        send = writes._send
+
+        def send_without_request_id(router, *arguments):
+            monkeypatch.undo()
+            router.nodes[0].ticket = ""
+            a.lose = "answer"
+            return send(router, *arguments)
+
+        monkeypatch.setattr(writes, "_send", send_without_request_id)
+        assert users.upsert({"email": "ada@example.com", "visits": 1}, on="email") == id
+        assert [user["visits"] for user in users] == [1]
 
 
 def test_a_cluster_wide_insert_takes_a_key_that_asks_for_an_identity(relays: list[Relay]) -> None:
