@@ -20,7 +20,7 @@ from pynori_core.base import Closed, CorruptError
 from pynori_core.index import IndexSnapshot, IndexStore
 
 from pynori import limits
-from pynori.errors import IndexDoesNotExist, OperationFailed
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.batch import BatchOutcome
 from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
@@ -222,7 +222,8 @@ class Index:
     def read(self) -> IndexSnapshot:
         """The index as of its last commit, to be closed soon. From any thread.
 
-        Raises: OperationFailed for an index that has failed; IndexDoesNotExist when it was deleted meanwhile.
+        Raises: OperationFailed for an index that has failed; IndexDoesNotExist when it was deleted meanwhile;
+        DatabaseClosed.
         """
         index = self.latest
         index.check_usable()
@@ -237,6 +238,8 @@ class Index:
         except Closed:
             if index.successor is not None:
                 return index.successor.read()
+            if index.is_closed:
+                raise DatabaseClosed(f"the database '{self._database.name}' is closed") from None
             raise IndexDoesNotExist(f"There is no index with '{index.name}' name.") from None
 
     def isolate(self, error: CorruptError) -> NoReturn:

@@ -91,11 +91,17 @@ class Indexes:
         return self._indexes.get(lowered)
 
     def find(self, name: str) -> Index:
-        """As get. Raises: IndexDoesNotExist."""
+        """As get. Raises: IndexDoesNotExist, DatabaseClosed."""
         found = self.get(name)
         if found is None:
+            self._check_open()
             raise IndexDoesNotExist(f"There is no index with '{name}' name.")
         return found
+
+    def _check_open(self) -> None:
+        """Raise DatabaseClosed if the database is closing, so that its indexes are not reported as missing."""
+        if self._closed:
+            raise DatabaseClosed(f"the database '{self._database.name}' is closed")
 
     def all(self) -> list[Index]:
         """All indexes in the order of their names, with those that are being built beside others."""
@@ -119,6 +125,7 @@ class Indexes:
             found = self.covering(need)
             if found is not None:
                 return found
+            self._check_open()
             existing = [each.definition for each in self.automatic()]
             definition = to_build(need, [each for each in existing if isinstance(each, AutoIndexDefinition)])
             definition = definition.named_among(self._record.wanted())
@@ -127,6 +134,7 @@ class Indexes:
             self._check_room([definition.name])
             await self._record.put_automatic(definition)
             await self.reconcile()
+            self._check_open()
             made = self.get(definition.name)
             if made is not None and _same_content(made.definition, definition):
                 return made

@@ -9,7 +9,7 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.commands.table import COMMANDS
-from pynori.errors import InvalidArgument
+from pynori.errors import DatabaseClosed, InvalidArgument
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from tests.indexes.shop import NAME, SUPERSEDED, Shop
 
@@ -227,5 +227,23 @@ def test_what_a_thread_writes_is_indexed_too(run: Run) -> None:
             while index.is_stale():
                 await asyncio.sleep(0.01)
         assert await shop.ids(index, "Name", "bob") == ["users/2"]
+
+    run(steps)
+
+
+def test_the_indexes_of_a_closed_database_are_not_reported_as_missing(run: Run) -> None:
+    """A query that is under way while its database closes must tell its client to try another node."""
+
+    async def steps(shop: Shop) -> None:
+        await shop.put_all("Users", ADA)
+        index = await shop.auto("Users", "Name")
+        indexes = shop.indexes
+        await indexes.close()
+        with pytest.raises(DatabaseClosed):
+            indexes.find(index.name)
+        with pytest.raises(DatabaseClosed):
+            index.read()
+        with pytest.raises(DatabaseClosed):
+            await indexes.for_need(index.definition)
 
     run(steps)
