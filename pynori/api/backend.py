@@ -605,6 +605,9 @@ class Connected(Locked):
         """Delete a document now if it has expired, so that a new one with its id inherits nothing."""
         if not self.has_expired(stored):
             return False
+        self._expires = False  # Expiration may have been disabled since it was last looked up.
+        if not self.expires():
+            return False
         with suppress(ConcurrencyError):  # the regular sweep or another writer came first
             self.backend.write(Transaction([Command(stored.id, None, stored.change_vector)]))
         return True

@@ -124,9 +124,10 @@ class BulkPut:
         database = self._documents.database
         if database.backend.is_local or not others:
             documents = ((key, database.read(id)) for key, id in others)
-            return [key for key, stored in documents if stored is not None and not database.sweep(stored)]
+            return [key for key, stored in documents if stored is not None and not self._documents.sweep(stored)]
         texts = read_answer(database.backend.ask([Load(tuple(id for _, id in others))])[0]).results
-        used = {folded(each.id) for each in map(received, texts) if each is not None and not database.sweep(each)}
+        existing = (stored for stored in map(received, texts) if stored is not None)
+        used = {folded(stored.id) for stored in existing if not self._documents.sweep(stored)}
         return [key for key, id in others if folded(id) in used]
 
     def _free_other_ids(self, keys: list[Key], with_other_ids: list[Key]) -> dict[str, str]:

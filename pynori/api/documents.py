@@ -102,9 +102,12 @@ class Documents(Generic[T]):
         return usual if self.holds(under_usual) else other, ""
 
     def _read_unless_expired(self, id: str) -> Stored | None:
-        """Return the document with an id. One that has expired is deleted, so that a write can check for a free id."""
         stored = self.database.backend.read_latest(id)
-        return None if stored is None or self.database.sweep(stored) else stored
+        return None if stored is None or self.sweep(stored) else stored
+
+    def sweep(self, stored: Stored) -> bool:
+        """Delete a document of this collection if it has expired, so that a write can check that its id is free."""
+        return folded(stored.collection) == folded(self.name) and self.database.sweep(stored)
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored; one that ends with a slash still needs a number."""

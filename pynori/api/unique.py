@@ -41,6 +41,13 @@ class Claim(NamedTuple):
     texts: list[msgspec.Raw]
 
 
+class _Put(NamedTuple):
+    place: str  # the id in lower case, or the position of a command without one
+    command: Command
+    collection: str  # in lower case
+    members: dict[str, Any]
+
+
 class _Found(msgspec.Struct, rename="pascal"):
     results: list[msgspec.Raw]
     is_stale: bool = False
@@ -92,41 +99,63 @@ def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | N
 
 def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[Value, Claim]:
     """Raises: DuplicateValue, when two documents of the transaction have one value."""
-    last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
-    ruled = [
-        (place, command, collection, members_of(command.body))
-        for place, command in last.items()
-        if command.body is not None and (collection := folded(metadata_of(command.body).collection or "")) in rules
-    ]
-    if not ruled or _keep_values(backend, [(each, rules[name], members) for _, each, name, members in ruled]):
+    puts = _ruled_puts(rules, transaction)
+    replaced = _replaced_with_equal_values(backend, rules, puts)
+    # A document that gets a new expiry may expire before it is written, and another one may then take its values.
+    if replaced is not None and all(map(_keeps_expiry, puts, replaced)):
         return {}
     claims: dict[Value, Claim] = {}
-    for place, command, collection, members in ruled:
+    for place, command, collection, members in puts:
         for fields in rules[collection]:
-            if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
+            if (value := _value_of(backend, collection, fields, members, strictly=replaced is None)) is not None:
                 claim = Claim(command.id or place, [members[name] for name in fields])
-                if value in claims:
+                if value in claims and not _keeps_live_values(backend, rules, transaction):
                     backend.require_versions(transaction)
                     raise duplicate(value, claim, claims[value].id)
                 claims[value] = claim
     return claims
 
 
-def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
-    """Whether each write replaces a known version, and leaves its unique fields and its expiry as they are.
+def _ruled_puts(rules: Rules, transaction: Transaction) -> list[_Put]:
+    """Return the last command for each document, if it is a put into a collection with unique fields."""
+    last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
+    return [
+        _Put(place, command, collection, members_of(command.body))
+        for place, command in last.items()
+        if command.body is not None and (collection := folded(metadata_of(command.body).collection or "")) in rules
+    ]
 
-    A document that gets a new expiry may have expired already, and another one may have taken its values.
+
+def _replaced_with_equal_values(backend: Backend, rules: Rules, puts: list[_Put]) -> list[bytes] | None:
+    """Return the JSON of the versions that the puts expect, or None unless all exist with the same unique values."""
+    if not puts:
+        return []
+    if not all(put.command.expected for put in puts):
+        return None
+    texts = read_answer(backend.ask([Load(tuple(put.command.id for put in puts))])[0]).results
+    versions = {(folded(stored.id), stored.change_vector): stored.json for stored in map(received, texts) if stored}
+    replaced = []
+    for put in puts:
+        if (text := versions.get((folded(put.command.id), put.command.expected or ""))) is None:
+            return None
+        before = members_of(text)
+        if any(before.get(name) != put.members.get(name) for fields in rules[put.collection] for name in fields):
+            return None
+        replaced.append(text)
+    return replaced
+
+
+def _keeps_live_values(backend: Backend, rules: Rules, transaction: Transaction) -> bool:
+    """Return whether the documents already have their values, and have not expired.
+
+    Nobody can have taken such a value, so a duplicate of it is older than the declaration, and is tolerated.
     """
-    if not all(command.expected for command, _, _ in writes):
-        return False
-    texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
-    versions = {(folded(each.id), each.change_vector): members_of(each.json) for each in map(received, texts) if each}
-    return all(
-        (before := versions.get((folded(command.id), command.expected or ""))) is not None
-        and all(before.get(name) == members.get(name) for fields in rules for name in fields)
-        and _expiry_of(before) in (None, _expiry_of(members))
-        for command, rules, members in writes
-    )
+    replaced = _replaced_with_equal_values(backend, rules, _ruled_puts(rules, transaction))
+    return replaced is not None and not any(_has_expired(text, backend.operations) for text in replaced)
+
+
+def _keeps_expiry(put: _Put, replaced: bytes) -> bool:
+    return b'"@expires"' not in replaced or _expiry_of(members_of(replaced)) in (None, _expiry_of(put.members))
 
 
 def _expiry_of(members: dict[str, Any]) -> Any:
@@ -200,11 +229,13 @@ def check(
                 and folded(id) not in rewritten
                 and not _has_expired(text, backend.operations)
             ):
+                if _keeps_live_values(backend, rules, transaction):
+                    return
                 backend.require_versions(transaction)
                 raise duplicate(value, claims[value], id)
 
 
-def _has_expired(text: msgspec.Raw, operations: Operations) -> bool:
+def _has_expired(text: msgspec.Raw | bytes, operations: Operations) -> bool:
     known = operations.configuration("Expiration") if is_due(bytes(text)) else None
     return known is not None and not known.get("Disabled")
 

@@ -161,6 +161,41 @@ def test_a_renewal_does_not_keep_a_value_that_was_taken_after_the_expiry(db: pyn
     assert users.get("users/old") is None
 
 
+def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_renewed(db: pynori.Database) -> None:
+    ids = [db.collection("Users").put({"email": "a"}, ttl=3_600) for _ in range(2)]
+    users = db.collection("Users", unique=["email"])
+
+    def renew(user):
+        user.metadata["@expires"] = "2099-01-01T00:00:00.0000000Z"
+
+    users.update(ids[0], renew)
+    assert users[ids[0]].metadata["@expires"].startswith("2099")
+    with db.batch() as batch:
+        for id in ids:
+            users.put({"email": "a"}, id=id, ttl=60, expected_change_vector=users.get_versioned(id)[1], batch=batch)
+    assert not users[ids[0]].metadata["@expires"].startswith("2099")
+    with pytest.raises(errors.DuplicateValue):
+        users.put({"email": "a"})
+
+
+@pytest.mark.parametrize("write", WRITES_WITH_PREFIX.values(), ids=WRITES_WITH_PREFIX)
+def test_a_short_key_never_deletes_a_document_of_another_collection(db: pynori.Database, write) -> None:
+    stop_sweeping(db)
+    db.collection("Invoices").put({"total": 1}, id="7", ttl=-60)
+    write(db.collection("Items"), 7)
+    assert db.backend.read_latest("7").collection == "Invoices"
+
+
+def test_a_write_deletes_no_due_document_after_expiration_is_disabled(db: pynori.Database) -> None:
+    stop_sweeping(db)
+    items = db.collection("Items")
+    items.put({"by": "nobody"}, id="7", ttl=-60)
+    db.backend.operations.configure("Expiration", {"Disabled": True})
+    with pytest.raises(errors.AlreadyExists):
+        items.insert({"by": "call"}, id=7)
+    assert items[7]["by"] == "nobody"
+
+
 UPDATES = {
     "update": lambda db, guests: guests.update("guests/a", lambda guest: guest.update(drinks=1)),
     "transaction": lambda db, guests: db.transaction(lambda session: session.get(guests, "guests/a").update(drinks=1)),
