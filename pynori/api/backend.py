@@ -33,6 +33,7 @@ from pynori.errors import (
     InvalidArgument,
     LimitExceeded,
     OperationFailed,
+    TimeoutExpired,
     engine_errors,
     from_engine,
     with_our_errors,
@@ -314,6 +315,14 @@ class Backend(ABC):
 
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks)
+
+    def delete_expired(self, stored: Stored) -> None:
+        """Delete this version of a document ahead of a write, unless the regular sweep or another writer came first.
+
+        A timeout says that the deletion is stored but not yet replicated. The write will wait for the replicas itself.
+        """
+        with suppress(ConcurrencyError, TimeoutExpired):
+            self.write(Transaction([Command(stored.id, None, stored.change_vector)]))
 
     def require_versions(self, transaction: Transaction) -> None:
         """Raise ConcurrencyError if a transaction was made from a version of a document that is outdated.
@@ -605,11 +614,9 @@ class Connected(Locked):
         """Delete a document now if it has expired, so that a new one with its id inherits nothing."""
         if not self.has_expired(stored):
             return False
-        self._expires = False  # Expiration may have been disabled since it was last looked up.
-        if not self.expires():
+        if not self._look_up_expiration():  # It may have been disabled since the last look.
             return False
-        with suppress(ConcurrencyError):  # the regular sweep or another writer came first
-            self.backend.write(Transaction([Command(stored.id, None, stored.change_vector)]))
+        self.backend.delete_expired(stored)
         return True
 
     def _check(self, transaction: Transaction) -> None:
@@ -655,13 +662,16 @@ class Connected(Locked):
 
     def expires(self) -> bool:
         """Whether documents are deleted when they are due."""
-        if not self._expires:
-            try:
-                known = self.backend.operations.configuration("Expiration")
-            except InvalidArgument:  # the holder of the folder has version 0.1.0, which expires nothing
-                return False
-            self._expires = known is not None and not known.get("Disabled")
-        return self._expires
+        return self._expires or self._look_up_expiration()
+
+    def _look_up_expiration(self) -> bool:
+        try:
+            known = self.backend.operations.configuration("Expiration")
+        except InvalidArgument:  # the holder of the folder has version 0.1.0, which expires nothing
+            return False
+        is_enabled = known is not None and not known.get("Disabled")
+        self._expires = is_enabled
+        return is_enabled
 
     def enable_expiration(self) -> None:
         if not self.expires():

@@ -17,10 +17,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from pynori.api.backend import Backend, Command, Load, Operations, Query, Rules, Transaction
-from pynori.api.document import METADATA, is_due, members_of
+from pynori.api.document import is_due, members_of
 from pynori.api.names import folded, quoted
 from pynori.api.queries import waiting
-from pynori.api.records import metadata_of
+from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import read_answer, received
 from pynori.api.values import moment_of, to_json
 from pynori.documents.wire import UNIQUE_PREFIX, unique_mark
@@ -39,13 +39,6 @@ class Value(NamedTuple):
 class Claim(NamedTuple):
     id: str
     texts: list[msgspec.Raw]
-
-
-class _Put(NamedTuple):
-    place: str  # the id in lower case, or the position of a command without one
-    command: Command
-    collection: str  # in lower case
-    members: dict[str, Any]
 
 
 class _Found(msgspec.Struct, rename="pascal"):
@@ -99,68 +92,37 @@ def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | N
 
 def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[Value, Claim]:
     """Raises: DuplicateValue, when two documents of the transaction have one value."""
-    puts = _ruled_puts(rules, transaction)
-    replaced = _replaced_with_equal_values(backend, rules, puts)
-    # A document that gets a new expiry may expire before it is written, and another one may then take its values.
-    if replaced is not None and all(map(_keeps_expiry, puts, replaced)):
+    last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
+    ruled = [
+        (place, command, collection, members_of(command.body))
+        for place, command in last.items()
+        if command.body is not None and (collection := folded(metadata_of(command.body).collection or "")) in rules
+    ]
+    if not ruled or _keep_values(backend, [(each, rules[name], members) for _, each, name, members in ruled]):
         return {}
     claims: dict[Value, Claim] = {}
-    for place, command, collection, members in puts:
+    for place, command, collection, members in ruled:
         for fields in rules[collection]:
-            if (value := _value_of(backend, collection, fields, members, strictly=replaced is None)) is not None:
+            if (value := _value_of(backend, collection, fields, members, strictly=True)) is not None:
                 claim = Claim(command.id or place, [members[name] for name in fields])
-                if value in claims and not _keeps_live_values(backend, rules, transaction):
+                if value in claims:
                     backend.require_versions(transaction)
                     raise duplicate(value, claim, claims[value].id)
                 claims[value] = claim
     return claims
 
 
-def _ruled_puts(rules: Rules, transaction: Transaction) -> list[_Put]:
-    """Return the last command for each document, if it is a put into a collection with unique fields."""
-    last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
-    return [
-        _Put(place, command, collection, members_of(command.body))
-        for place, command in last.items()
-        if command.body is not None and (collection := folded(metadata_of(command.body).collection or "")) in rules
-    ]
-
-
-def _replaced_with_equal_values(backend: Backend, rules: Rules, puts: list[_Put]) -> list[bytes] | None:
-    """Return the JSON of the versions that the puts expect, or None unless all exist with the same unique values."""
-    if not puts:
-        return []
-    if not all(put.command.expected for put in puts):
-        return None
-    texts = read_answer(backend.ask([Load(tuple(put.command.id for put in puts))])[0]).results
-    versions = {(folded(stored.id), stored.change_vector): stored.json for stored in map(received, texts) if stored}
-    replaced = []
-    for put in puts:
-        if (text := versions.get((folded(put.command.id), put.command.expected or ""))) is None:
-            return None
-        before = members_of(text)
-        if any(before.get(name) != put.members.get(name) for fields in rules[put.collection] for name in fields):
-            return None
-        replaced.append(text)
-    return replaced
-
-
-def _keeps_live_values(backend: Backend, rules: Rules, transaction: Transaction) -> bool:
-    """Return whether the documents already have their values, and have not expired.
-
-    Nobody can have taken such a value, so a duplicate of it is older than the declaration, and is tolerated.
-    """
-    replaced = _replaced_with_equal_values(backend, rules, _ruled_puts(rules, transaction))
-    return replaced is not None and not any(_has_expired(text, backend.operations) for text in replaced)
-
-
-def _keeps_expiry(put: _Put, replaced: bytes) -> bool:
-    return b'"@expires"' not in replaced or _expiry_of(members_of(replaced)) in (None, _expiry_of(put.members))
-
-
-def _expiry_of(members: dict[str, Any]) -> Any:
-    metadata = bytes(members.get(METADATA, b"{}"))
-    return members_of(metadata).get("@expires") if b'"@expires"' in metadata else None
+def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
+    """Whether each write replaces a known version, and leaves its unique fields as they are."""
+    if not all(command.expected for command, _, _ in writes):
+        return False
+    texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
+    versions = {(folded(each.id), each.change_vector): members_of(each.json) for each in map(received, texts) if each}
+    return all(
+        (before := versions.get((folded(command.id), command.expected or ""))) is not None
+        and all(before.get(name) == members.get(name) for fields in rules for name in fields)
+        for command, rules, members in writes
+    )
 
 
 def _value_of(
@@ -223,19 +185,26 @@ def check(
         for text in found.results:
             id = metadata_of(text).id or ""
             value = _value_of(backend, collection, fields, members_of(text), strictly=False)
-            if (
-                value is not None
-                and value in claims
-                and folded(id) not in rewritten
-                and not _has_expired(text, backend.operations)
-            ):
-                if _keeps_live_values(backend, rules, transaction):
-                    return
+            if value is None or value not in claims or folded(id) in rewritten:
+                continue
+            if not (_has_expired(text, backend.operations) and _release(backend, ReceivedDocument.of(text), value)):
                 backend.require_versions(transaction)
                 raise duplicate(value, claims[value], id)
 
 
-def _has_expired(text: msgspec.Raw | bytes, operations: Operations) -> bool:
+def _release(backend: Backend, expired: ReceivedDocument, value: Value) -> bool:
+    """Delete the expired owner of a value, and return whether the value is free now.
+
+    A renewal keeps its values without a check, so it must fail from now on. It may also have come first.
+    """
+    backend.delete_expired(expired)
+    latest = backend.read_latest(expired.id)
+    if latest is None:
+        return True
+    return _value_of(backend, value.collection, value.fields, members_of(latest.json), strictly=False) != value
+
+
+def _has_expired(text: msgspec.Raw, operations: Operations) -> bool:
     known = operations.configuration("Expiration") if is_due(bytes(text)) else None
     return known is not None and not known.get("Disabled")
 

@@ -2,6 +2,7 @@
 
 import contextvars
 import itertools
+from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
@@ -159,6 +160,30 @@ def test_a_renewal_does_not_keep_a_value_that_was_taken_after_the_expiry(db: pyn
     with pytest.raises(errors.Conflict):
         users.put({"email": "a"}, id="users/old", expected_change_vector=expired.change_vector)
     assert users.get("users/old") is None
+
+
+def test_a_renewal_and_a_taker_of_an_expired_value_do_not_both_succeed(db: pynori.Database) -> None:
+    stop_sweeping(db)
+    users = db.collection("Users", unique=["email"])
+
+    def race(key):
+        email = f"{key}@example.com"
+        id = users.put({"email": email}, ttl=-60)
+        version = db.backend.read_latest(id).change_vector
+
+        def renew():
+            with suppress(errors.Conflict):
+                users.put({"email": email}, id=id, ttl=3_600, expected_change_vector=version)
+
+        def take():
+            with suppress(errors.DuplicateValue):
+                users.put({"email": email})
+
+        has_run = run_with_rival(db, renew, take, key)
+        assert [user["email"] for user in users].count(email) == 1
+        return has_run
+
+    check_each_step(race)
 
 
 def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_renewed(db: pynori.Database) -> None:
