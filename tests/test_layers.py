@@ -65,7 +65,7 @@ def read_layers(first_heading: str) -> Layers:
 
 
 def engine_sources() -> Iterator[tuple[str, Path]]:
-    """Yield each .pyx and .pxd with the name of its module, except the top-level .pxd files that only re-export."""
+    """Yield each .pyx and .pxd with the name of its module, except top-level .pxd files without a .pyx."""
     for path in sorted(ENGINE.rglob("*.p[yx][xd]")):
         if path.parent != ENGINE:
             yield path.parent.name, path

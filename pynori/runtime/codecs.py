@@ -19,14 +19,14 @@ class MissingCodec(ImportError):
     """The installed build of `lz4` does not export what the engine calls."""
 
 
-def find_addresses(path: str) -> tuple[int, ...]:
-    """The addresses of EXPORTS in the shared object at `path`.
+def find_addresses(path: str, names: tuple[str, ...] = EXPORTS) -> tuple[int, ...]:
+    """The addresses of functions in the shared object at `path`.
 
     Raises: MissingCodec, with the file and the missing name.
     """
     library = ctypes.CDLL(path)
     addresses = []
-    for name in EXPORTS:
+    for name in names:
         try:
             function = getattr(library, name)
         except AttributeError:

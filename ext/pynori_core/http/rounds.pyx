@@ -33,31 +33,27 @@ cdef int round_run(Shared shared) except -1:
             if not (wire_is_idle(wire) and wire_take(wire, data, True)):
                 wire.parse(data)
         except Exception as error:
-            round_fail(wire, error)
+            wire_fail(wire, error)
         if len(shared.responded) == ROUND_RESPONSES_MAX or now_us() - began_us > ROUND_DELAY_US_MAX:
             round_send(shared)
             began_us = now_us()
     round_send(shared)
     shared.left_us = now_us()
+    shared.saturated_until_us = max(shared.saturated_until_us, shared.left_us + SATURATED_US)
     return 0
 
 
 cdef int round_send(Shared shared) except -1:
     cdef Wire wire
     cdef bytes message
+    if shared.compressors is not None:
+        pool_wake(&shared.compressors.pool)
     for wire in shared.responded:
         message, wire.unsent = wire.unsent, None
         try:
             if wire.transport is not None and not wire.closing:
                 wire.transport.write(message)
         except Exception as error:
-            round_fail(wire, error)
+            wire_fail(wire, error)
     del shared.responded[:]
-    return 0
-
-
-cdef int round_fail(Wire wire, error) except -1:
-    """As the loop does when `data_received` raises."""
-    wire.shared.loop.call_exception_handler({"message": "a connection has failed", "exception": error})
-    wire.abort()
     return 0

@@ -9,6 +9,8 @@ When requests arrive faster than they are served, those of one poll wait for a *
 
 from asyncio import CancelledError
 
+from pynori_core.thread_pool cimport pool_wake
+
 cdef extern from *:
     """
     #include <sys/resource.h>
@@ -24,6 +26,7 @@ cdef enum:
     HELD_READS_MAX = 4                 # each reads the request from its start again
     JOINED_BYTES_MAX = 65536           # a larger body is handed over beside its head instead of copied behind it
     BUSY_GAP_US_MAX = 12               # from one request's end to the next one's arrival; no client responds sooner
+    SATURATED_US = 2000                # after a round, the loop counts as saturated for this long
     DISK_WAIT_US_MIN = 60              # a handler that took less has not waited for the disk
 
 # Fields that must not come twice: two readers of such a request could understand it differently.
@@ -64,6 +67,8 @@ cdef class Shared:
     cdef list waiting                  # the connections of the next round
     cdef list responded                # those with `unsent` bytes
     cdef double left_us                # when the last request or round ended
+    cdef public double saturated_until_us
+    cdef public Compressors compressors    # None: all bodies are compressed on the loop
 
     def __init__(self, type request_type not None, streamed, tuple bounds_ms not None, compressed_size_bytes_min,
                  loop=None):
@@ -206,10 +211,12 @@ cdef class Wire:
         if type(response) is not Response:
             self.follow(request, response)
             return
-        self.current = None
-        wire_respond(self, request, response)
-        if self.queue or self.last_request or self.in_body or self.reading_paused:
-            self.advance()
+        if not wire_compress_in_thread(self, request, response):
+            wire_complete(self, request, response)
+
+    def compress_in_thread(self, RequestBase request not None, Response response not None):
+        """Return whether a thread has taken the response of the current request. It is then sent later."""
+        return wire_compress_in_thread(self, request, response)
 
     def respond(self, RequestBase request not None, Response response not None):
         """Write one whole response."""
@@ -297,7 +304,10 @@ cdef int wire_start(Wire wire, RequestBase request) except -1:
     except Exception as error:
         reply = wire.failure(request, error)
     if type(reply) is Response:
-        duration_us = wire_respond(wire, request, <Response>reply)
+        if wire_compress_in_thread(wire, request, <Response>reply):
+            duration_us = now_us() - request.began_us
+        else:
+            duration_us = wire_respond(wire, request, <Response>reply)
         if duration_us >= DISK_WAIT_US_MIN and disk_waits() != wire.shared.disk_waits:
             wire.shared.disk_waits = disk_waits()
             wire.listener.note_disk_wait(request, duration_us / 1000)
@@ -307,6 +317,64 @@ cdef int wire_start(Wire wire, RequestBase request) except -1:
         wire.deferred.future.add_done_callback(wire.on_deferred)
     else:
         wire.follow(request, reply)
+    return 0
+
+
+cdef bint wire_compress_in_thread(Wire wire, RequestBase request, Response response) except -1:
+    """Give a large body to a thread if the loop is saturated. The request stays current until its response is sent."""
+    cdef Shared shared = wire.shared
+    cdef Compression compression
+    if len(response.body) < shared.compressed_size_bytes_min or not response.is_encodable:
+        return False
+    if shared.compressors is None or shared.draining or request.stream is not None:
+        return False
+    if not (wire.is_in_round or now_us() < shared.saturated_until_us):
+        return False
+    coding = wire.coding_for(request, response.body)
+    compression = compressors_take(shared.compressors, response.body, coding) if coding else None
+    if compression is None:
+        return False
+    compression.wire = wire
+    compression.request = request
+    compression.response = response
+    wire.current = request
+    if not wire.is_in_round:           # A round wakes the threads once for several bodies.
+        pool_wake(&shared.compressors.pool)
+    return True
+
+
+cdef int wire_send_compressed(Compression compression) except -1:
+    cdef Wire wire = compression.wire
+    cdef Response response = compression.response
+    try:
+        if compression.encoding.target_size:
+            response = Response(
+                response.status,
+                compression.target[:compression.encoding.target_size],
+                response.fields + wire.coding_fields(compression.coding),
+                response.content_type,
+                response.close,
+            )
+            response.is_encodable = False
+        wire_complete(wire, compression.request, response)
+    except Exception as error:
+        wire_fail(wire, error)
+    return 0
+
+
+cdef int wire_complete(Wire wire, RequestBase request, Response response) except -1:
+    """Respond to the current request, and go on with what has arrived meanwhile."""
+    wire.current = None
+    wire_respond(wire, request, response)
+    if wire.queue or wire.last_request or wire.in_body or wire.reading_paused:
+        wire.advance()
+    return 0
+
+
+cdef int wire_fail(Wire wire, error) except -1:
+    """End a connection as the loop does when `data_received` raises."""
+    wire.listener.loop.call_exception_handler({"message": "a connection has failed", "exception": error})
+    wire.abort()
     return 0
 
 

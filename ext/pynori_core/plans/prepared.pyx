@@ -29,6 +29,7 @@ from pynori_core.documents cimport (
 )
 from pynori_core.index cimport IndexSnapshot, IndexStore, View, lowered, snapshot_open
 from pynori_core.storage cimport Env, env_begin_read, env_confirm_or_raise, env_end_read, env_last_txn
+from pynori_core.thread_pool cimport PoolTask
 
 cdef enum:
     SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a query keeps for reuse
@@ -209,8 +210,7 @@ cdef struct Work:                      # all that step 2 of a run needs
     size_t highlighted_count
     int code                           # OK, or why the step has failed
     # Used only when a worker does the step.
-    Work* next                         # in the workers' queue
-    void* run                          # an owned reference to the Run
+    PoolTask task                      # in the workers' queue
     uint64_t time_ns                   # how long it may take
     double taken_ms                    # the CPU time that it has taken
 

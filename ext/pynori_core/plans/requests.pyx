@@ -232,8 +232,8 @@ cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Worker
         return False
     if entry.query.form in (AS_ROWS, AS_MATCHES) or entry.query.needed_match:  # Python takes most of their time
         return False
-    cdef bint is_loop_busy = workers.pending or monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
-    if not (entry.is_slow or is_loop_busy):
+    cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
+    if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
         return False
     return requests.may_use_workers(entry) and workers_can_take(workers)
 

@@ -31,6 +31,7 @@ from pynori.http.connection.subscription_workers import worker_protocol
 from pynori.http.core import watched
 from pynori.http.core.access import ANYBODY, Permission
 from pynori.http.core.audit import address_of
+from pynori.http.core.compression import create_compressors
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
 from pynori.http.core.router import Router
@@ -125,6 +126,9 @@ class Listener:
             self.handshakes = Handshakes(self.server.tls.begin_session, self._last_answer(BadRequest(NOT_TLS)))
             self.server.metrics.add_source(self._handshake_families)
         self.address, self._sockets = await sockets.listen(address, accept, self.handshakes)
+        if self.limits.has_rounds and (compressors := create_compressors()) is not None:
+            self.loop.add_reader(compressors.descriptor, compressors.finish)
+            self.shared.compressors = compressors
 
     @property
     def secured(self) -> bool:
@@ -179,6 +183,10 @@ class Listener:
             self.door.close()
         for transport in self._given_away:
             transport.abort()
+        if (compressors := self.shared.compressors) is not None:
+            self.shared.compressors = None
+            self.loop.remove_reader(compressors.descriptor)
+            compressors.close()
         self._ticker.cancel()
 
     def opened(self, connection: Connection) -> None:

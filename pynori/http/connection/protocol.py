@@ -368,6 +368,9 @@ class Connection(Wire, asyncio.Protocol):
             self.current = None
             self.upgrade(request, answer)
             return
+        elif self.compress_in_thread(request, answer):
+            self.task = None
+            return
         else:
             self.respond(request, answer)
         self.task = None
@@ -385,9 +388,15 @@ class Connection(Wire, asyncio.Protocol):
 
     def compressed(self, request: Request, body: bytes) -> tuple[bytes, bytes]:
         """A body of at least COMPRESSED_SIZE_BYTES_MIN as it is sent, and the header lines that say how."""
-        if len(body) <= COMPRESSED_SIZE_BYTES_MAX and (coding := answer_coding(request)):
+        if coding := self.coding_for(request, body):
             return compress(body, coding), coding_fields(coding)
         return body, b""
+
+    def coding_for(self, request: Request, body: bytes) -> bytes:
+        """Return the coding in which such a body is sent, or b"" for none."""
+        return answer_coding(request) if len(body) <= COMPRESSED_SIZE_BYTES_MAX else b""
+
+    coding_fields = staticmethod(coding_fields)
 
     async def send_stream(self, request: Request, response: StreamResponse) -> None:
         """Write an answer that is made while it is sent."""

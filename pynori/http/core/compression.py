@@ -1,23 +1,32 @@
 """Compressed answers: the coding that a request's Accept-Encoding asks for, applied to a body or to a stream.
 
 Compression runs on the event loop, so it uses the fastest level and takes a bounded piece at a time. gzip is made by
-ISA-L where that is installed, which takes a tenth of zlib's time for the same size.
+ISA-L where that is installed, which takes a tenth of zlib's time for the same size. A saturated loop leaves whole
+bodies to native threads, which call the same libraries.
 """
 
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import AsyncIterator
 from functools import cache, lru_cache
 from types import ModuleType
 
+from pynori_core.http import Compressors
+
 from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
 from pynori.http.core.request import Request
 from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX, KIB
+from pynori.runtime.codecs import MissingCodec, find_addresses
+from pynori.runtime.resources import processors
 from pynori.runtime.zstd import zstd
 
 LEVEL = 1
 FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman codes takes as long as all the rest
+THREADS_MAX = 4  # One event loop cannot keep more of them busy.
+ZSTD_EXPORTS = ("ZSTD_createCCtx", "ZSTD_freeCCtx", "ZSTD_compressCCtx")
+ISAL_EXPORTS = ("isal_deflate_stateless_init", "isal_deflate_stateless")
 OFFER = re.compile(rb"([a-z*]+)(?:\s*;\s*q=([01](?:\.[0-9]*)?))?")
 
 
@@ -67,6 +76,24 @@ def compress(body: bytes, coding: bytes) -> bytes:
     library = _zlib()
     level = getattr(library, "ISAL_BEST_SPEED", LEVEL) if len(body) <= FIXED_CODES_SIZE_BYTES_MAX else LEVEL
     return bytes(library.compress(body, level, GZIP_WINDOW_BITS))
+
+
+def create_compressors() -> Compressors | None:
+    """Return threads that compress bodies, or None with a single processor. Raises: OSError."""
+    thread_count = min(processors() - 1, THREADS_MAX)
+    if thread_count == 0:
+        return None
+    zstd_module = sys.modules.get("backports.zstd._zstd") or sys.modules.get("_zstd")
+    return Compressors(thread_count, _exported(zstd_module, ZSTD_EXPORTS), _exported(_zlib(), ISAL_EXPORTS))
+
+
+def _exported(module: ModuleType | None, names: tuple[str, ...]) -> tuple[int, ...]:
+    """Return the addresses of functions in an extension module, or nothing if it does not export them."""
+    path = getattr(module, "__file__", None)
+    try:
+        return find_addresses(path, names) if path else ()
+    except (MissingCodec, OSError):
+        return ()
 
 
 async def compress_chunks(chunks: AsyncIterator[bytes], coding: bytes) -> AsyncIterator[bytes]:
