@@ -59,6 +59,10 @@ class VectorField(msgspec.Struct):
         """The stored vectors of an entry that has the field."""
         return pieces((snapshot.meta(self.record_key(entry)) or b"")[RECORD_HEAD.size :], self.space.vector_size)
 
+    def likeness_for(self, similarity_min: float) -> float:
+        """Return the least likeness that the engine accepts for a minimum similarity."""
+        return (similarity_min if self.type == BINARY else 2 * similarity_min - 1) - _ROUNDING
+
     def search(
         self, snapshot: IndexSnapshot, vector: bytes, count: int, similarity_min: float, within: Matches | None,
         exact: bool,
@@ -72,7 +76,7 @@ class VectorField(msgspec.Struct):
         if not exact and entries > limits.VECTOR_EXACT_ENTRIES_MAX:
             compared = max(limits.VECTOR_EXACT_ENTRIES_MAX, entries // limits.VECTOR_COMPARED_ONE_IN)
             sketches = sketches * compared // self.entries
-        least = (similarity_min if self.type == BINARY else 2 * similarity_min - 1) - _ROUNDING
+        least = self.likeness_for(similarity_min)
         centres = snapshot.meta(self.centres_key) or b""
         found = nearest(snapshot, self.number, self.space, centres, vector, count, least, within, sketches)
         return {entry: score for term, score in found for entry in snapshot.equal(self.number, term, within=within)}

@@ -112,6 +112,53 @@ class Writer:
         key = dice.choice(list(VALUES)) + dice.choice(["", " desc", " as string", " as double desc"])
         return f"where {beside}{ranked} {dice.choice(['', 'order by score()', f'order by score(), {key}'])}"
 
+    def fuzzy(self):
+        dice = self.dice
+        word = dice.choice([*WORDS, "gren", "Blak", "rde", "b", "grëy", "red blue", "7", "", "x" * 40, None])
+        similarity = dice.choice([0, 0.2, 0.25, 0.4, 0.5, 0.6, 0.75, 0.8, 1])
+        return f"fuzzy({dice.choice(['text', 'title'])} = {self.given(word)}, {self.given(similarity)})"
+
+    def proximity(self):
+        dice = self.dice
+        text = " ".join(dice.choices([*WORDS, *WORDS, '"red', "Grey-blue", "gre?n", "7"], k=dice.randrange(1, 4)))
+        slop = dice.choice([None, 0, 1, 2, 3, 4, 5, 20, 8_192, 10**6])
+        return f"proximity(search({dice.choice(['text', 'title'])}, {self.given(text)}), {self.given(slop)})"
+
+    def lucene_clauses(self, depth):
+        dice = self.dice
+        clauses = []
+        for _ in range(dice.randrange(1, 4)):
+            clause = dice.choice([*WORDS * 5, '"red blue"', '"the grey red"', "Red-red", "gr*", '"red blue"~2', "7"])
+            if depth and dice.random() < 0.25:
+                clause = f"({self.lucene_clauses(depth - 1)})"
+            operator = dice.choice(["", "", "", "+", "-", *(["AND ", "OR ", "AND NOT "] if clauses else [])])
+            field = dice.choice(["", "", "", "title:", "text:"])
+            clauses.append(operator + field + clause + dice.choice(["", "", "", "^2", "^0.3"]))
+        return " ".join(clauses)
+
+    def lucene(self):
+        return f"lucene({self.dice.choice(['text', 'title'])}, {self.given(self.lucene_clauses(2))})"
+
+    def full_text_query(self):
+        """Has fuzzy words, proximity or Lucene's syntax, beside other conditions."""
+        dice = self.dice
+        kinds = [self.fuzzy, self.proximity, self.lucene]
+        condition = dice.choice(kinds)()
+        if dice.random() < 0.2:
+            condition = f"boost({condition}, {dice.choice([0.7, 3])})"
+        for _ in range(dice.choice([0, 0, 1, 1, 2])):
+            other = dice.choice([*kinds, self.search, self.leaf, self.leaf, self.boosted])()
+            left, right = dice.sample([condition, other], 2)
+            condition = f"{left} {dice.choice(['and', 'or', 'and not'])} {right}"
+            if dice.random() < 0.5:
+                condition = f"({condition})"
+        return f"where {condition} {dice.choice(['', '', 'order by score(), name', self.order()])}"
+
+    def random_query(self):
+        where = self.dice.choice(["", f"where {self.leaf()}", f"where {self.search()}"])
+        seed = self.dice.choice(["", "a", "é", str(self.dice.random())])
+        return f"{where} order by random({self.given(seed)}) {self.dice.choice(['', 'desc'])}"
+
     def circle(self):
         radius, (y, x) = self.dice.choice([0, 0.0001, 3, 10, 2_000, 19_000, 30_000]), place(self.dice)
         units = self.dice.choice(["", ", 'Miles'"])
@@ -181,6 +228,8 @@ def test_random_plans_give_what_the_general_path_gives(seed, entries):
             write(store, dice, numbers)
             assert compare(store, dice, 250, Writer.any_query) > 80
             assert compare(store, dice, 150, Writer.ranked_query) > 40
+            assert compare(store, dice, 150, Writer.full_text_query) > 40
+            assert compare(store, dice, 30, Writer.random_query) > 15
 
 
 def test_compound_orders_follow_commits():

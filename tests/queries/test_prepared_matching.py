@@ -14,6 +14,8 @@ from urllib.parse import urlencode
 import pytest
 from pynori_core.plans import Fallback
 
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.vectors import Vectors
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
 from tests.queries.test_prepared import TIMES, run_prepared, settled, share_all
@@ -74,6 +76,51 @@ def test_vectors_chance_time_and_suggestions_give_the_general_results(desk: Run,
             await settled(desk)
             general = await desk.ask(text, flags=GENERAL, p=parameters)
             assert general["Results"] and run_prepared(desk, text, **parameters) | UNTAGGED == general | UNTAGGED
+
+    desk(body)
+
+
+def test_a_native_plan_finds_the_vectors_that_python_finds(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    dice = random.Random(12)
+    vectors = [[dice.randrange(-3, 4) for _ in range(16)] for _ in range(150)] + [[0] * 16]
+    fields = ["Vector", "embedding.f32_i8(Vector)", "embedding.f32_i1(Vector)"]
+    others = ["", "", "Age = 1 and ", "Age > 0 and not Age = 2 and ", "Age = 9 and ", "id() = 'users/3' and "]
+    orders = ["", "", "order by score(), Age desc", "order by Age", "order by random('a')", "filter Age < 3"]
+
+    async def put_users(desk: Desk, numbers: list[int]) -> None:
+        commands = []
+        for number in numbers:
+            vector = dice.choice([dice.choice(vectors)] * 8 + [dice.sample(vectors, 2), None])
+            user = {"Age": dice.randrange(4), "Vector": vector, "@metadata": {"@collection": "Users"}}
+            commands.append({"Type": "PUT", "Id": f"users/{number}", "Document": user})
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+
+    def write_query() -> str:
+        question = dice.choice(["$vector", "$vector", "embedding.forDoc($id)"])
+        search = f"vector.search({dice.choice(fields)}, {question}, $similarity, $count)"
+        where = dice.choice(others) + dice.choice([search, f"exact({search})"])
+        return f"from Users where {where} {dice.choice(orders)} limit {dice.choice([0, 3])}, 20"
+
+    async def body(desk: Desk) -> None:
+        texts = [write_query() for _ in range(25)]
+        for numbers in (list(range(300)), dice.sample(range(320), 60)):
+            await put_users(desk, numbers)
+            for text in texts:
+                parameters = {
+                    "vector": dice.choice(vectors),
+                    "id": f"users/{dice.randrange(300)}",
+                    "similarity": dice.choice([None, 0, 0.6, 1]),
+                    "count": dice.choice([None, 1, 5, 200]),
+                }
+                await desk.ask(text, flags=GENERAL, p=parameters)
+                await settled(desk)
+                with monkeypatch.context() as patches:
+                    patches.setattr(IndexedQuery, "_found_natively", lambda self, page: None)
+                    expected = await desk.ask(text, flags=GENERAL, p=parameters)
+                with monkeypatch.context() as patches:
+                    if "$id" not in text:  # a document may have no vector, or several
+                        patches.setattr(Vectors, "match", None)
+                    assert run_prepared(desk, text, **parameters) | UNTAGGED == expected | UNTAGGED, (text, parameters)
 
     desk(body)
 

@@ -7,6 +7,7 @@ from pynori_core.documents import DocumentSnapshot, DocumentStore, SnapshotScan,
 from pynori_core.encoding import Document
 from pynori_core.expressions import Program
 from pynori_core.index import IndexSnapshot, IndexStore, Matches, Ordered, Scalar, SortKey
+from pynori_core.scoring import VectorSpace
 
 # ---- plan
 
@@ -21,9 +22,17 @@ Distance = tuple[Point, Slot, float, bool]  # origin, a rounding step that is nu
 #   ("pattern", field, slot, what gives the bytes of an Automaton of patterns.pyx for a regular expression)
 #   ("boost", condition, slot of the factor, all its matches score alike)
 #   ("range", field, slot of low, slot of high, low is included, high is included)
-#   ("search", field, one of the engine's analyzers, slot, every word is needed, "search" or "equal" or "prefix")
+#   ("search", field, one of the engine's analyzers, slot, every word is needed, kind of text)
+#       The text is that of a "search", of an "equal"ity or of a "prefix", or all its words are one "phrase".
+#   ("proximity", a search for a "phrase", slot of the slop)
+#   ("fuzzy", a search for an "equal" word, slot of the similarity)
+#   ("translated", slot, what gives the condition for its value)
+#   ("optional", condition, a condition of words and phrases that only adds to the score)
+#   ("neighbours", a condition without scores or None, what gives a Question); only as the whole condition
 #   ("circle", field of cells, Point, slot of the radius, slot of its units)
 Condition = tuple[object, ...]
+# The arguments of `pynori_core.scoring.nearest` but the snapshot and `within`. It is made of a snapshot and parameters.
+Question = tuple[int, VectorSpace, bytes, bytes, int, float, int]
 
 class NotNative(Exception):
     """The query needs the general path, which answers it or says what is wrong with it."""
@@ -40,8 +49,9 @@ class Plan:
         keys: list[SortKey] | None = None,
         distance: Distance | None = None,
         by_score: bool = False,
+        seed: Slot = None,
     ) -> None:
-        """by_score: the best scores come first, and one key may decide among equal ones.
+        """by_score: the best scores come first, and one key may decide among equal ones. seed: of a random order.
 
         written_as: gives all values that a string or a boolean stands for. values_first: the condition is so many
         equalities, then searches, then negations; -1: it is not, and what scores alike is declined.

@@ -15,6 +15,7 @@ from pynori_core.index cimport (
     Interval, TermTest, bound_beginning, bound_equal, bound_range, bound_terms, kind_find, lowered, reach_count,
     test_begin,
 )
+from pynori_core.scoring cimport Question, Ranked, question_init
 
 cdef enum:
     TESTED_VALUES_MAX = 4              # more values become one list of terms
@@ -94,6 +95,18 @@ cdef Node* node_bind(Binder binder, tuple condition) except NULL:
         return search_bind(binder, condition)
     if kind == "boost":
         return boost_bind(binder, condition)
+    if kind == "fuzzy":
+        return fuzzy_bind(binder, condition)
+    if kind == "proximity":
+        return proximity_bind(binder, condition)
+    if kind == "translated":
+        return node_bind(binder, <tuple?>condition[2](value_in(condition[1], binder.parameters)))
+    if kind == "optional":
+        node = node_bind(binder, condition[1])
+        node_bind(binder, condition[2])    # it notes its tokens for the score, and is never matched
+        return node
+    if kind == "neighbours":
+        return neighbours_bind(binder, condition)
     if kind == "ids":
         return keys_bind(binder, NODE_IDS, keys_in(condition[1], binder.parameters))
     if kind == "id prefix":
@@ -226,6 +239,26 @@ cdef void spans_drop(Binder binder, TermTest* test) noexcept:
                     << (2 * test.field))
     if not atomic_load64(spans) >> (2 * test.field) & 2:
         test.reach = REACH_OWN
+
+
+# ---- vectors
+
+cdef Node* neighbours_bind(Binder binder, tuple condition) except NULL:
+    cdef Node* node = node_make(binder, NODE_NEIGHBOURS)
+    cdef NeighbourSearch* search = <NeighbourSearch*>bound_take(binder, sizeof(NeighbourSearch))
+    cdef Question* question = &search.question
+    field, space, centres, vector, count, likeness_min, sketches_max = condition[2](binder.snapshot, binder.parameters)
+    binder.snapshot.field_flags(field)
+    question_init(question, field, space, centres, vector, count, likeness_min, sketches_max)
+    question.centres = text_copy(binder, centres).data
+    question.vector = text_copy(binder, vector).data
+    search.terms = <Ranked*>bound_take(binder, (question.count + 1) * sizeof(Ranked))
+    search.neighbours = &binder.finding.neighbours
+    binder.finding.has_neighbours = True
+    node.search = search
+    if condition[1] is not None:
+        node.first = node_bind(binder, condition[1])
+    return node
 
 
 # ---- locations

@@ -31,6 +31,10 @@ cdef int node_match(IndexTrees* trees, const Node* node, const EntrySet* within,
         code = presence_match(trees, node.field, within, out)
     elif node.kind == NODE_PHRASE:
         code = phrase_match(trees, node, within, out)
+    elif node.kind == NODE_FUZZY:
+        code = fuzzy_match(trees, <Fuzzy*>node.search, within, out)
+    elif node.kind == NODE_NEIGHBOURS:
+        code = nearest_match(trees, node, within, out)
     elif node.kind == NODE_CIRCLE:
         code = circle_match(trees, node, within, out)
     elif node.kind == NODE_PATTERN:
@@ -44,6 +48,30 @@ cdef int node_match(IndexTrees* trees, const Node* node, const EntrySet* within,
     if code == OK and node.bonus != NULL:
         set_add_all(node.bonus, out)
         code = set_finish(trees, node.bonus)
+    if code == OK and node.nearer != NULL:
+        code = bonus_match(trees, node.nearer, out)
+    return code
+
+
+cdef int bonus_match(IndexTrees* trees, const Node* node, const EntrySet* within) noexcept nogil:
+    """Match a node only to fill its bonus."""
+    cdef EntrySet found
+    cdef int code
+    set_init(&found, trees)
+    code = node_match(trees, node, within, &found)
+    set_clear(&found)
+    return code
+
+
+cdef int nearest_match(IndexTrees* trees, const Node* node, const EntrySet* within, EntrySet* out) noexcept nogil:
+    cdef NeighbourSearch* search = <NeighbourSearch*>node.search
+    cdef EntrySet candidates
+    cdef int code
+    if node.first == NULL and within == NULL:
+        return neighbours_match(trees, search, NULL, out)
+    set_init(&candidates, trees)
+    code = all_match(trees, node.first, False, within, &candidates) or neighbours_match(trees, search, &candidates, out)
+    set_clear(&candidates)
     return code
 
 
@@ -96,8 +124,10 @@ cdef int not_match(IndexTrees* trees, const Node* child, const EntrySet* within,
 
 cdef int phrase_match(IndexTrees* trees, const Node* node, const EntrySet* within, EntrySet* out) noexcept nogil:
     cdef bint is_listed = within != NULL and within.words == NULL
-    return rank_phrase(trees, node.field, node.tokens, node.token_count, 0, within.list.ids if is_listed else NULL,
-                       within.count if is_listed else 0, &out.list) or within_finish(trees, within, out)
+    cdef const uint64_t* ids = within.list.ids if is_listed else NULL
+    cdef size_t count = within.count if is_listed else 0
+    cdef int code = rank_phrase(trees, node.field, node.tokens, node.token_count, node.slop, ids, count, &out.list)
+    return code or within_finish(trees, within, out)
 
 
 cdef int ids_add_named(IndexTrees* trees, const Node* node, IdList* out) noexcept nogil:
@@ -143,7 +173,7 @@ cdef int node_arrange(IndexTrees* trees, Node* node, bint is_compared) noexcept 
         child = child.next
     if sorts and not node.keeps_order:
         children_sort(node)
-    if node.kind == NODE_PHRASE or node.kind == NODE_CIRCLE:
+    if node.kind == NODE_PHRASE or node.kind == NODE_FUZZY or node.kind == NODE_CIRCLE:
         node.estimate = entries // 64
     elif node.kind == NODE_IDS:
         node.estimate = node.key_count

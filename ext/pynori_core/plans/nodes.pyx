@@ -8,7 +8,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport free
 
-from pynori_core.base cimport Arena, arena_init, arena_release
+from pynori_core.base cimport Arena, Output, arena_init, arena_release, output_init, output_release
 from pynori_core.documents cimport Text
 from pynori_core.index cimport (
     REACH_OWN, IdList, IndexTrees, QueryToken, Search, SortKey, TermTest, ids_init, ids_release, tests_by_column,
@@ -18,7 +18,7 @@ cdef enum:
     NODES_BYTES_MAX = 4194304          # of one run: about 900 conditions
     SCORED_FIELDS_MAX = 8
     SCORED_TOKENS_MAX = 64             # of one field
-    BONUSES_MAX = 8
+    BONUSES_MAX = 16
 
 cdef enum NodeKind:
     NODE_ALL                           # without children: every entry
@@ -28,6 +28,8 @@ cdef enum NodeKind:
     NODE_TERMS                         # for a range, a prefix or a list
     NODE_EXISTS
     NODE_PHRASE
+    NODE_FUZZY
+    NODE_NEIGHBOURS                    # the nearest vectors among the matches of its one child, or among all
     NODE_CIRCLE
     NODE_PATTERN
     NODE_IDS                           # the entries of some documents
@@ -50,6 +52,9 @@ cdef struct Node:
     uint32_t field                     # of a phrase, a pattern, or the cells of a circle
     QueryToken* tokens                 # of a phrase
     size_t token_count
+    uint32_t slop                      # of a phrase
+    Node* nearer                       # the same phrase with less slop, which only adds to the score; or NULL
+    void* search                       # a Fuzzy (fuzzy.pyx) or a NeighbourSearch (neighbours.pyx)
     Point middle                       # of a circle
     double radius_km
     const void* automaton              # of a pattern (patterns.pyx)
@@ -60,11 +65,13 @@ cdef struct ScoredField:
     uint32_t field
     QueryToken* tokens                 # SCORED_TOKENS_MAX, each once
     size_t count
+    bint is_fuzzy                      # the tokens are the terms near a fuzzy word, and no others may join them
 
 cdef enum OrderKind:
     BY_KEYS                            # without keys: by id
     BY_SCORE                           # and then by at most one key
     BY_DISTANCE
+    BY_CHANCE
 
 cdef struct RunUse:
     Finding* finding
@@ -84,16 +91,21 @@ cdef struct Finding:
     bint every_word                    # of that search
     ScoredField scored[8]              # SCORED_FIELDS_MAX
     size_t scored_count
-    EntrySet bonuses[8]                # BONUSES_MAX
-    double bonus_factors[8]
+    EntrySet bonuses[16]               # BONUSES_MAX
+    double bonus_factors[16]
+    bint bonus_weighs_rarity[16]       # its factor is multiplied by more, the fewer entries it has
     size_t bonus_count
-    int values_first                   # with bonuses: so many first children of the root are matched before them
+    bint weighs_rarity                 # some bonus does
+    bint has_neighbours                # the root is a NODE_NEIGHBOURS
+    Output neighbours                  # of Neighbour: what that node has found
+    int values_first                   # so many first children of the root are matched before bonuses that weigh rarity
     OrderKind order
     SortKey keys[16]                   # SORT_KEYS_MAX
     size_t key_count
     Point origin                       # of distances
     double unit                        # distances are kilometres times this
     bint is_farthest_first
+    uint64_t seed                      # of a random order
     uint64_t skip
     uint64_t limit
     # What `page_prepare` leaves.
@@ -117,6 +129,9 @@ cdef void finding_init(Finding* finding, uint64_t skip, uint64_t limit) noexcept
     finding.skip, finding.limit = skip, limit
     finding.is_prepared = finding.has_run = False
     finding.is_given = False
+    finding.weighs_rarity = False
+    finding.has_neighbours = False
+    output_init(&finding.neighbours, 0)
     finding.run.owner = NULL
 
 
@@ -128,6 +143,7 @@ cdef void finding_release(Finding* finding) noexcept:
         set_clear(&finding.run.changed)
     for index in range(finding.bonus_count):
         set_clear(&finding.bonuses[index])
+    output_release(&finding.neighbours)
     arena_release(&finding.arena)
     ids_release(&finding.page)
     free(finding.scores)

@@ -1,4 +1,4 @@
-"""From a bound plan to its page: match, count, and order by keys, scores or distances.
+"""From a bound plan to its page: match, count, and order by keys, scores, distances or chance.
 
 Columns narrow the matches down to about the page's size, key by key, before any record is read.
 """
@@ -16,6 +16,7 @@ from pynori_core.index cimport (
     order_entries, order_ranks, out_of_memory, prefix_score, prefix_term, rank_scores, sorts_by_column, term_prefix64,
     tie_prefix, trees_in_time, trees_step, walk_seek, walk_seek_last,
 )
+from pynori_core.scoring cimport random_fill
 from pynori_core.spatial cimport distance_km
 from pynori_core.trees cimport Cursor, cursor_next, cursor_previous
 
@@ -75,7 +76,7 @@ cdef int tree_arrange(Finding* finding) noexcept nogil:
     cdef int _
     cdef int code = node_arrange(finding.trees, finding.root, finding.key_count != 0)
     child = finding.root.first
-    for _ in range(finding.values_first if finding.bonus_count and code == OK else 0):
+    for _ in range(finding.values_first if finding.weighs_rarity and code == OK else 0):
         if child.estimate > RARE_ENTRIES and child.estimate >= finding.trees.state.entries // 2:
             return E_BUSY              # the general path matches it after the search, whose prefixes then score less
         child = child.next
@@ -89,7 +90,7 @@ cdef int tree_match(Finding* finding, const EntrySet* within, EntrySet* out) noe
 
 
 cdef int page_take(Finding* finding, EntrySet* found) noexcept nogil:
-    cdef bint is_scored = finding.scored_count != 0
+    cdef bint is_scored = finding.scored_count != 0 or finding.has_neighbours
     cdef size_t index
     cdef int code
     for index in range(finding.bonus_count):
@@ -98,6 +99,8 @@ cdef int page_take(Finding* finding, EntrySet* found) noexcept nogil:
         return set_to_list(finding.trees, found) or page_by_scores(finding, &found.list, is_scored)
     if finding.order == BY_DISTANCE:
         code = set_to_list(finding.trees, found) or page_by_distances(finding, &found.list)
+    elif finding.order == BY_CHANCE:
+        code = set_to_list(finding.trees, found) or page_by_chance(finding, &found.list)
     elif finding.key_count:
         code = page_by_keys(finding, found)
     else:
@@ -311,9 +314,12 @@ cdef int scores_make(const Finding* finding, const IdList* ids, double** made) n
             scores[ids.count + place] = 0
     for index in range(finding.bonus_count):
         bonus = &finding.bonuses[index]
-        score = finding.bonus_factors[index] * prefix_score(finding.trees, bonus.count)
+        score = finding.bonus_factors[index]
+        if finding.bonus_weighs_rarity[index]:
+            score *= prefix_score(finding.trees, bonus.count)
         for place in range(ids.count):
             scores[place] += score if set_has(bonus, ids.ids[place]) else 0
+    neighbours_score(&finding.neighbours, ids, scores)
     return code
 
 
@@ -379,6 +385,19 @@ cdef int ties_order(const Finding* finding, IdList* ids, double* scores) noexcep
         ids.ids[index], scores[index] = keys[placed[index].index], kept[placed[index].index]
     ids.count = count
     free(keys)
+    return code
+
+
+cdef int page_by_chance(Finding* finding, const IdList* ids) noexcept nogil:
+    cdef double* numbers = <double*>malloc(ids.count * sizeof(double))
+    cdef double* page_numbers = NULL
+    cdef int code
+    if numbers == NULL:
+        return out_of_memory(finding.trees)
+    random_fill(numbers, ids.count, finding.seed)
+    code = page_by_numbers(finding, ids, numbers, False, &page_numbers)
+    free(page_numbers)
+    free(numbers)
     return code
 
 

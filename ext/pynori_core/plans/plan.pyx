@@ -11,6 +11,8 @@ from pynori_core.index cimport (
     sort_keys_read,
 )
 
+from pynori_core.base import xxh3_64_of
+
 
 @cython.final
 cdef class Plan:
@@ -20,11 +22,12 @@ cdef class Plan:
     cdef list keys
     cdef OrderKind order
     cdef tuple distance
+    cdef object seed                   # the slot of the seed of a random order, or None
     cdef object written_as
     cdef tuple facet_fields            # for a query with plain facets
 
     def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None,
-                  bint by_score=False):
+                  bint by_score=False, seed=None):
         if keys is not None and len(keys) > SORT_KEYS_MAX:
             raise NotNative(f"at most {SORT_KEYS_MAX} keys")
         if by_score and keys is not None and len(keys) > 1:
@@ -32,6 +35,9 @@ cdef class Plan:
         self.condition, self.written_as, self.values_first = condition, written_as, values_first
         self.keys, self.distance = list(keys or ()), distance
         self.order = BY_DISTANCE if distance is not None else BY_SCORE if by_score else BY_KEYS
+        self.seed = seed
+        if seed is not None:
+            self.order = BY_CHANCE
 
     def with_facets(self, tuple fields not None):
         cdef Plan plan = Plan(self.condition, self.written_as)
@@ -118,6 +124,11 @@ cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict pa
         point_bind(binder, point, &finding.origin)
         if step is not None and given_in(step, parameters) is not None:
             number_in(step, parameters, 0, 0)
+    if plan.seed is not None:
+        seed = value_in(plan.seed, parameters)
+        if type(seed) is not str:
+            raise NotNative("no string")
+        finding.seed = xxh3_64_of((<str>seed).encode())
     if plan.condition is None:
         return 0
     if plan.order == BY_SCORE and not plan.keys and not is_unscored and plan.condition[0] == "search":

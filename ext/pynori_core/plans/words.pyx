@@ -1,14 +1,22 @@
-"""Binds the conditions that count for the score: searches and boosts. It raises as binding.pyx does."""
+"""Binds the conditions that count for the score: searches, fuzzy words and boosts.
+
+It raises as binding.pyx does.
+"""
 
 from libc.stddef cimport size_t
-from libc.stdint cimport uint32_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp
 
 from pynori_core.base cimport OK
 from pynori_core.documents cimport Text, text_of
 from pynori_core.index cimport (
-    FIELD_TYPED, REACH_OWN, REACH_WRITTEN, Piece, QueryToken, Search, interval_equal, interval_prefix, search_read,
+    FIELD_TYPED, REACH_OWN, REACH_WRITTEN, TERM_ROOM, Piece, QueryToken, Search, interval_equal, interval_prefix,
+    search_read, term_text,
 )
+from pynori_core.text cimport MEASURE_LEVENSHTEIN, likeness_begin
+
+cdef enum:
+    SLOP_MAX = 8192                    # the steps of nearness up to this one fit into BONUSES_MAX
 
 cdef double BOOST_MAX = 1e6            # and its inverse: a weight beyond them might get lost in a sum
 
@@ -18,6 +26,8 @@ cdef Node* boost_bind(Binder binder, tuple condition) except NULL:
     cdef Node* node
     cdef Node* inner
     binder.factor *= number_in(condition[2], binder.parameters, 1 / BOOST_MAX, BOOST_MAX)
+    if binder.factor != 0 and not 1 / BOOST_MAX <= binder.factor <= BOOST_MAX:
+        raise NotNative("extreme boosts within each other")
     node = inner = node_bind(binder, condition[1])
     if condition[3]:
         node = node_make(binder, NODE_ALL)
@@ -28,13 +38,21 @@ cdef Node* boost_bind(Binder binder, tuple condition) except NULL:
 
 
 cdef int bonus_note(Binder binder, Node* node) except -1:
-    """Let all matches of a node score alike."""
-    cdef Finding* finding = binder.finding
+    """Let all matches of a node score alike, and the higher the fewer they are."""
     if binder.factor == 0:
         return 0
-    if finding.bonus_count == BONUSES_MAX or finding.values_first < 0:
+    if binder.finding.values_first < 0:
         raise NotNative("a score that depends on the order of conditions")
-    node.bonus, finding.bonus_factors[finding.bonus_count] = &finding.bonuses[finding.bonus_count], binder.factor
+    return bonus_add(binder.finding, node, binder.factor, True)
+
+
+cdef int bonus_add(Finding* finding, Node* node, double factor, bint weighs_rarity) except -1:
+    if finding.bonus_count == BONUSES_MAX:
+        raise NotNative("many conditions whose matches score alike")
+    node.bonus = &finding.bonuses[finding.bonus_count]
+    finding.bonus_factors[finding.bonus_count] = factor
+    finding.bonus_weighs_rarity[finding.bonus_count] = weighs_rarity
+    finding.weighs_rarity |= weighs_rarity
     set_init(node.bonus, finding.trees)
     finding.bonus_count += 1
     return 0
@@ -50,6 +68,8 @@ cdef str searched_text(Binder binder, tuple condition):
         return text
     if condition[5] == "equal" and '"' not in text and not may_spell_other_kind(text):
         return f'"{text}"'
+    if condition[5] == "phrase" and "*" not in text:
+        return '"' + text.replace('"', " ") + '"'
     if condition[5] == "prefix" and text.isalnum():
         return text + "*"
     raise NotNative("no plain words")
@@ -78,6 +98,69 @@ cdef Node* search_bind(Binder binder, tuple condition) except NULL:
     return node
 
 
+cdef Node* proximity_bind(Binder binder, tuple condition) except NULL:
+    """Bind a phrase with slop. Its steps of nearness are those of `FullText._weigh_nearness` in Python."""
+    cdef uint64_t slop = count_in(condition[2], binder.parameters, 0)
+    cdef Node* node = node_plain(search_bind(binder, condition[1]))
+    cdef Node* step = node
+    cdef double wider_score = 0
+    cdef double score
+    if slop > SLOP_MAX:
+        raise NotNative("a wide slop")
+    if node.kind != NODE_PHRASE or slop == 0:
+        return node
+    node.slop = <uint32_t>slop
+    if binder.factor == 0:
+        return node
+    while True:
+        score = 1.0 / (1 + step.slop)
+        bonus_add(binder.finding, step, binder.factor * (score - wider_score), False)
+        if step.slop == 0:
+            return node
+        wider_score = score
+        step.nearer = node_make(binder, NODE_PHRASE)
+        step.nearer.field = node.field
+        step.nearer.tokens = node.tokens
+        step.nearer.token_count = node.token_count
+        step.nearer.slop = power_below(step.slop)
+        step = step.nearer
+
+
+cdef uint32_t power_below(uint32_t number) noexcept:
+    """Return the highest power of two that is below a positive number, or 0 if there is none."""
+    cdef uint32_t power = 1
+    while power < number:
+        power *= 2
+    return power // 2
+
+
+cdef Node* fuzzy_bind(Binder binder, tuple condition) except NULL:
+    cdef uint8_t word[TERM_ROOM]
+    cdef tuple words = condition[1]
+    cdef const Search* search = search_of(binder, words)
+    cdef Node* node = node_make(binder, NODE_FUZZY)
+    cdef Fuzzy* fuzzy = <Fuzzy*>bound_take(binder, sizeof(Fuzzy))
+    cdef size_t size
+    if search.token_count != 1:
+        raise NotNative("not one word")
+    size = term_text(search.distinct[0].term, search.distinct[0].size, word)
+    if not likeness_begin(&fuzzy.word, word, size, MEASURE_LEVENSHTEIN) or fuzzy.word.word.count > FUZZY_LETTERS_MAX:
+        raise NotNative("a long word")
+    fuzzy.similarity = number_in(condition[2], binder.parameters, 0, 1)
+    fuzzy.factor = binder.factor
+    fuzzy.is_expanded = False
+    if binder.factor == 0:
+        fuzzy.near = <ScoredField*>bound_take(binder, sizeof(ScoredField))
+    elif scored_find(binder.finding, words[1]) == NULL:
+        fuzzy.near = scored_add(binder.finding)
+    else:
+        raise NotNative("other words in the field of a fuzzy word")
+    fuzzy.near[0] = ScoredField(words[1], NULL, 0, True)
+    fuzzy.near.tokens = <QueryToken*>bound_take(binder, FUZZY_TERMS_MAX * sizeof(QueryToken))
+    node.search = fuzzy
+    return node
+
+
 cdef Node* piece_bind(Binder binder, uint32_t field, const Search* search, const Piece* piece) except NULL:
     cdef const QueryToken* token
     cdef Node* node
@@ -101,19 +184,34 @@ cdef Node* piece_bind(Binder binder, uint32_t field, const Search* search, const
     return node
 
 
+cdef ScoredField* scored_find(Finding* finding, uint32_t field) noexcept:
+    """Return the scored tokens of a field, or NULL if it has none."""
+    cdef size_t index
+    for index in range(finding.scored_count):
+        if finding.scored[index].field == field:
+            return &finding.scored[index]
+    return NULL
+
+
+cdef ScoredField* scored_add(Finding* finding) except NULL:
+    """Return the place for one more scored field, which the caller fills in."""
+    if finding.scored_count == SCORED_FIELDS_MAX:
+        raise NotNative("many searched fields")
+    finding.scored_count += 1
+    return &finding.scored[finding.scored_count - 1]
+
+
 cdef int token_note(Binder binder, uint32_t field, const QueryToken* token) except -1:
     """Let a token count for the score."""
-    cdef Finding* finding = binder.finding
-    cdef ScoredField* scored = finding.scored
+    cdef ScoredField* scored = scored_find(binder.finding, field)
     cdef size_t index = 0
     cdef int _
-    while scored < finding.scored + finding.scored_count and scored.field != field:
-        scored += 1
-    if scored == finding.scored + finding.scored_count:
-        if finding.scored_count == SCORED_FIELDS_MAX:
-            raise NotNative("many searched fields")
-        scored[0] = ScoredField(field, <QueryToken*>bound_take(binder, SCORED_TOKENS_MAX * sizeof(QueryToken)), 0)
-        finding.scored_count += 1
+    if scored == NULL:
+        scored = scored_add(binder.finding)
+        scored[0] = ScoredField(field, NULL, 0, False)
+        scored.tokens = <QueryToken*>bound_take(binder, SCORED_TOKENS_MAX * sizeof(QueryToken))
+    if scored.is_fuzzy:
+        raise NotNative("other words in the field of a fuzzy word")
     while index < scored.count and not (
             scored.tokens[index].size == token.size and memcmp(scored.tokens[index].term, token.term, token.size) == 0):
         index += 1

@@ -1,11 +1,6 @@
 """Keeps the lowest of many numbers: a heap of fixed size whose root is the item that leaves next."""
 
 from libc.stddef cimport size_t
-from libc.stdint cimport uint64_t
-
-cdef struct Ranked:
-    double key
-    uint64_t tag                       # whose key it is; the last to decide between equal keys
 
 cdef struct Best:
     Ranked* items

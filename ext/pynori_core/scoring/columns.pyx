@@ -4,6 +4,7 @@ from cpython.buffer cimport PyBuffer_IsContiguous
 from cpython.bytearray cimport PyByteArray_AS_STRING
 from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from libc.math cimport floor, isfinite
+from libc.stdint cimport uint64_t
 from libc.string cimport strcmp
 
 from pynori_core.base cimport let_others_run
@@ -58,8 +59,12 @@ def scale_column(memoryview column not None, double factor, double missing, doub
 
 
 def fill_randomly(memoryview column not None, uint64_t seed):
-    cdef size_t index, count = len(column)
-    cdef double* values = doubles_of(column, count, True)
+    cdef size_t count = len(column)
+    random_fill(doubles_of(column, count, True), count, seed)
+
+
+cdef void random_fill(double* values, size_t count, uint64_t seed) noexcept nogil:
+    cdef size_t index
     cdef uint64_t mixed
     for index in range(count):         # SplitMix64
         seed += 0x9E3779B97F4A7C15ULL

@@ -6,12 +6,13 @@ sketch of a vector that was replaced or deleted costs a look and no more.
 """
 
 from libc.stdio cimport snprintf
+from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp
 
 from pynori_core.base cimport E_NOT_FOUND, OK, load64
 from pynori_core.index cimport (
     EntryView, FieldView, IdBits, IndexSnapshot, IndexTrees, IndexWriter, View, bits_add, bits_has, bits_init,
-    bits_release, entry_find, entry_read, trees_corrupt, trees_in_time, trees_step,
+    bits_release, entry_find, entry_read, out_of_memory, trees_corrupt, trees_in_time, trees_step,
 )
 from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_seek, cursor_value, tree_get
 
@@ -20,6 +21,7 @@ cdef extern from * nogil:
 
 cdef enum:
     KEY_ROOM = 48
+    ID_DIGITS = 16
     RECORD_HEAD_SIZE = 12              # u64 term, u32 serial
     RECORD_COST = 48                   # sketches that are read in the time of one record
     TAKEN_PER_RESULT = 64              # places; about ln(entries) terms enter the heap for each that stays
@@ -30,7 +32,7 @@ cdef struct Search:
     const Layout* layout
     uint32_t field
     const uint8_t* vector
-    const int16_t* question
+    int16_t* question
     double question_loss               # the most that its rounding changes an estimate
     double likeness_min                # rises once the heap is full
     const uint64_t* within             # NULL: all entries
@@ -41,41 +43,84 @@ cdef struct Search:
     uint64_t* taken                    # terms that have entered the heap, by their hash; 0: none
     size_t taken_count
     size_t taken_capacity
+    char record_key[KEY_ROOM]          # the prefix of the field's records, and room for the id of an entry
+    size_t record_prefix_size
 
 
 def nearest(IndexSnapshot snapshot not None, uint32_t field, VectorSpace space not None, bytes centres not None,
             bytes vector not None, uint32_t count, double likeness_min, Matches within, uint64_t sketches_max):
-    cdef size_t index, list_count = len(centres) // space.sketch_size
-    cdef bytearray question = bytearray(space.layout.codes_size * sizeof(int16_t))
-    cdef bytearray items = bytearray((count + list_count) * sizeof(Ranked))
-    cdef bytearray taken = bytearray(<size_t>count * TAKEN_PER_RESULT * sizeof(uint64_t))
-    cdef Best lists = Best(<Ranked*>PyByteArray_AS_STRING(items) + count, 0, list_count, NULL, 0)
-    cdef const uint8_t* middles = centres
-    cdef Search search
+    cdef bytearray items = bytearray(count * sizeof(Ranked))
+    cdef Ranked* found = <Ranked*>PyByteArray_AS_STRING(items)
+    cdef const uint64_t* ids = within.ids if within is not None else NULL
+    cdef size_t id_count = 0 if within is None else within.count
+    cdef size_t found_count = 0
+    cdef size_t index
+    cdef Question question
     cdef View view
     cdef int code
     snapshot.field_flags(field)
-    if count == 0 or (within is not None and within.count == 0):
+    if count == 0 or (within is not None and id_count == 0):
         return []
-    memset(&search, 0, sizeof(Search))
-    search.trees, search.layout, search.field, search.likeness_min = &view.trees, &space.layout, field, likeness_min
-    search.vector = vector_of(search.layout, vector)
-    search.question = <int16_t*>PyByteArray_AS_STRING(question)
-    question_write(search.layout, space.layout.bits, search.vector, <int16_t*>search.question)
-    search.question_loss = sqrt(1 if space.layout.bits == 1 else space.layout.dimensions) / <double>QUESTION_CODE_MAX
-    search.best = Best(<Ranked*>PyByteArray_AS_STRING(items), 0, count, NULL, 0)
-    search.taken, search.taken_capacity = <uint64_t*>PyByteArray_AS_STRING(taken), <size_t>count * TAKEN_PER_RESULT
-    if within is not None:
-        search.within, search.within_count = within.ids, within.count
+    question_init(&question, field, space, centres, vector, count, likeness_min, sketches_max)
     snapshot.enter(&view)
     with nogil:
-        if search.within != NULL and search.within_count * RECORD_COST < view.trees.fields.records[field].entries:
-            code = search_records(&search)
-        else:
-            code = search_lists(&search, middles, &lists, sketches_max)
-        best_sort(&search.best)
+        code = nearest_find(&view.trees, &question, ids, id_count, found, &found_count)
     snapshot.leave(&view, code)
-    return [(search.best.items[index].tag, -search.best.items[index].key) for index in range(search.best.count)]
+    return [(found[index].tag, -found[index].key) for index in range(found_count)]
+
+
+cdef int question_init(Question* question, uint32_t field, object space, bytes centres, bytes vector, uint32_t count,
+                       double likeness_min, uint64_t sketches_max) except -1:
+    if not isinstance(space, VectorSpace):
+        raise TypeError("expected a VectorSpace")
+    question.field = field
+    question.layout = (<VectorSpace>space).layout
+    question.centres = centres
+    question.list_count = len(centres) // question.layout.sketch_size
+    question.vector = vector_of(&question.layout, vector)
+    question.count = count
+    question.likeness_min = likeness_min
+    question.sketches_max = sketches_max
+    return 0
+
+
+cdef int nearest_find(IndexTrees* trees, const Question* question, const uint64_t* within, size_t within_count,
+                      Ranked* found, size_t* found_count) noexcept nogil:
+    cdef const Layout* layout = &question.layout
+    cdef Best lists = Best(NULL, 0, question.list_count, NULL, 0)
+    cdef Search search
+    cdef int code
+    found_count[0] = 0
+    if question.count == 0:
+        return OK
+    memset(&search, 0, sizeof(Search))
+    search.trees = trees
+    search.layout = layout
+    search.field = question.field
+    search.vector = question.vector
+    search.likeness_min = question.likeness_min
+    search.question_loss = sqrt(1 if layout.bits == 1 else layout.dimensions) / <double>QUESTION_CODE_MAX
+    search.within = within
+    search.within_count = within_count
+    search.best = Best(found, 0, question.count, NULL, 0)
+    search.record_prefix_size = snprintf(search.record_key, KEY_ROOM, b"mvectors/%u/record/", question.field)
+    search.taken_capacity = question.count * TAKEN_PER_RESULT
+    search.taken = <uint64_t*>calloc(search.taken_capacity, sizeof(uint64_t))
+    search.question = <int16_t*>calloc(layout.codes_size, sizeof(int16_t))
+    lists.items = <Ranked*>calloc(question.list_count + 1, sizeof(Ranked))
+    if search.taken == NULL or search.question == NULL or lists.items == NULL:
+        code = out_of_memory(trees)
+    elif within != NULL and within_count * RECORD_COST < trees.fields.records[question.field].entries:
+        code = search_records(&search)
+    else:
+        question_write(layout, layout.bits, search.vector, search.question)
+        code = search_lists(&search, question.centres, &lists, question.sketches_max)
+    free(search.taken)
+    free(search.question)
+    free(lists.items)
+    best_sort(&search.best)
+    found_count[0] = search.best.count
+    return code
 
 
 def count_with_field(IndexWriter writer not None, uint32_t field):
@@ -171,14 +216,23 @@ cdef inline bint search_admits(const Search* search, uint64_t entry) noexcept no
     return at < search.within_count and search.within[at] == entry
 
 
+cdef inline size_t record_key_write(Search* search, uint64_t entry) noexcept nogil:
+    """Complete `record_key` with the id of an entry in hexadecimal, and return the size of the key."""
+    cdef const char* digits = b"0123456789abcdef"
+    cdef size_t size = search.record_prefix_size + ID_DIGITS
+    cdef size_t index
+    for index in range(ID_DIGITS):
+        search.record_key[size - 1 - index] = digits[(entry >> (4 * index)) & 15]
+    return size
+
+
 cdef int search_record(Search* search, uint64_t entry) noexcept nogil:
     """Compare all vectors of an entry; the one that is most alike counts."""
-    cdef char key[KEY_ROOM]
-    cdef size_t size = snprintf(key, KEY_ROOM, b"mvectors/%u/record/%016llx", search.field, <unsigned long long>entry)
+    cdef size_t size = record_key_write(search, entry)
     cdef size_t offset = RECORD_HEAD_SIZE
     cdef Value record
     cdef Ranked item
-    cdef int code = trees_step(search.trees) or tree_get(&search.trees.meta, key, size, &record)
+    cdef int code = trees_step(search.trees) or tree_get(&search.trees.meta, search.record_key, size, &record)
     if code != OK:
         return OK if code == E_NOT_FOUND else code
     if record.size <= offset or (record.size - offset) % search.layout.vector_size:

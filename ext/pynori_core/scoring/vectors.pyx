@@ -71,13 +71,6 @@ cdef packed struct Sketch:             # its codes follow
     float scale                        # of the codes
     float loss
 
-cdef struct Layout:
-    int bits                           # of one stored number: 32, 8 or 1
-    size_t dimensions                  # for bits a multiple of 8
-    size_t vector_size
-    size_t codes_size
-    size_t sketch_size
-
 
 @cython.final
 cdef class VectorSpace:

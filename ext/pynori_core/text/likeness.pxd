@@ -30,3 +30,7 @@ cdef struct Likeness:
 cdef bint likeness_begin(Likeness* likeness, const uint8_t* word, size_t size, int measure) noexcept nogil
 # Negative for the word itself, for one that is not compared, and for one that is less alike than `least`.
 cdef double likeness_of(const Likeness* likeness, const uint8_t* text, size_t size, double least) noexcept nogil
+# The edits that turn the word into a text, whose letters are counted too. Negative if there are more than `edits_max`,
+# and for a text that is empty or too long.
+cdef int likeness_edits(const Likeness* likeness, const uint8_t* text, size_t size, int edits_max,
+                        int* letter_count) noexcept nogil

@@ -28,6 +28,10 @@ cdef double likeness_of(const Likeness* likeness, const uint8_t* text, size_t si
     cdef const Letters* word = &likeness.word
     cdef Letters other
     cdef double found, longer, edited
+    if likeness.measure == MEASURE_LEVENSHTEIN:
+        longer = max(<size_t>word.count, size)
+        if 1 - edits_min(likeness, text, size) / longer < least:
+            return -1
     if not letters_read(text, size, &other):
         return -1
     longer = max(word.count, other.count)
@@ -42,6 +46,41 @@ cdef double likeness_of(const Likeness* likeness, const uint8_t* text, size_t si
     if found < least or not share_a_run(word, &other):
         return -1
     return -1 if word.count == other.count and memcmp(word.codes, other.codes, other.count * 4) == 0 else found
+
+
+cdef int likeness_edits(const Likeness* likeness, const uint8_t* text, size_t size, int edits_max,
+                        int* letter_count) noexcept nogil:
+    cdef Letters other
+    cdef int edit_count
+    if edits_min(likeness, text, size) > edits_max or not letters_read(text, size, &other):
+        return -1
+    letter_count[0] = other.count
+    edit_count = edits_of(likeness, &other)
+    return edit_count if edit_count <= edits_max else -1
+
+
+cdef inline int edits_min(const Likeness* likeness, const uint8_t* text, size_t size) noexcept nogil:
+    """Return a cheap lower bound of the edits: every letter of the longer word needs one, unless both words have it.
+
+    The bound is 0 for a text that is not ASCII, and for long words.
+    """
+    cdef uint64_t shared_places = 0    # of the word
+    cdef int shared_count = 0          # letters of the text
+    cdef uint8_t all_bits = 0
+    cdef uint64_t places
+    cdef size_t index
+    if likeness.word.count > PLACES_MAX or size > LIKE_LETTERS_MAX:
+        return 0
+    for index in range(size):
+        all_bits |= text[index]
+        places = likeness.places[text[index] & (ASCII_END - 1)]
+        # The letter takes the lowest of its places that is still free.
+        places &= ~shared_places
+        shared_places |= places & (~places + 1)
+        shared_count += places != 0
+    if all_bits >= ASCII_END:
+        return 0
+    return max(likeness.word.count, <int>size) - shared_count
 
 
 cdef inline bint letters_read(const uint8_t* text, size_t size, Letters* letters) noexcept nogil:

@@ -69,6 +69,10 @@ class OpenIndex:
         """Whether its settings ask for a score in every result."""
         return self._index.settings.always_scores and not self.is_reduced
 
+    def vector_defaults(self) -> tuple[float, int]:
+        """Return the similarity and the candidates that its settings give a search for vectors at present."""
+        return self._index.settings.vector_defaults
+
     def stores(self, field: str) -> bool:
         """Whether it is a static index that stores a field."""
         index, declared = self._index, self._index.declared_fields

@@ -1,12 +1,13 @@
 """Compiles the conditions and the order of a query to a native plan (`pynori_core.plans`), with slots for its values.
 
 A plan takes any tree of `and`, `or`, `not` and `boost` over values, ranges, lists, prefixes, suffixes, ids, `exists`,
-`regex`, `search` and circles. For any other query, matcher.py answers the conditions and order.py the order. Both give
-the same.
+`regex`, `search`, `fuzzy`, `proximity`, `lucene` and circles. It also takes one search for vectors among the matches of
+such a tree. For any other query, matcher.py answers the conditions and order.py the order. Both give the same.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final
 
@@ -18,6 +19,7 @@ from pynori.queries.match.digits import written_number
 from pynori.queries.match.fulltext import needs_every_word, plain_words
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import keys_of
+from pynori.queries.match.vectors import SEARCH, PlannedSearch, searches_vectors
 from pynori.queries.match.written import long_number, written_as
 from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.requirements import spatial_name
@@ -38,6 +40,7 @@ from pynori.rql.ast import (
     Query,
     as_path,
     children,
+    included,
     is_call,
     is_id,
 )
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
     from pynori_core.plans import Condition, Distance, Point, Slot
 
+    from pynori.queries.match.lucene_plans import TextField
     from pynori.queries.match.view import IndexView
     from pynori.spatial.options import SpatialOptions
     from pynori.text.analyzers import Analyzer
@@ -54,6 +58,9 @@ if TYPE_CHECKING:
 # What compiling and running a plan raise beyond the plain case. The general path words the errors among them. Any other
 # exception is a bug, which must fail the query instead of only making it slower.
 DECLINED: Final = (NotNative, PynoriError)
+# The parameter with the seed for a `random()` that names none. No query can spell this name.
+SEED_PARAMETER: Final = "seed of random()"
+_WORD_CONDITIONS: Final = ("search", "fuzzy", "proximity", "lucene")
 
 
 def require(condition: object) -> None:
@@ -73,13 +80,23 @@ def slot_of(value: Expression | None) -> Slot:
 class Compiler:
     """Of one query, for the fields that an index has in one snapshot. Everything raises one of DECLINED."""
 
-    def __init__(self, query: Query, names: IndexNames, view: IndexView) -> None:
+    def __init__(
+        self,
+        query: Query,
+        names: IndexNames,
+        view: IndexView,
+        vector_defaults: Callable[[], tuple[float, int]] | None = None,
+    ) -> None:
+        """`vector_defaults` returns those of the index at present. Without it, those of the view hold for good."""
+        view_defaults = view.vector_defaults
+        self._vector_defaults = vector_defaults or (lambda: view_defaults)
+        self._is_highlighted = bool(included(query, "highlight"))
         self._names = names
         self.analyzer, self._spatial, self._is_reduced = view.analyzer, view.spatial, view.reduced
         self._orders = order_of(query)
         where, self._values_first = (None, 0) if query.where is None else self._in_scoring_order(query.where)
         self._where = where  # in the order of scores
-        self._condition = None if where is None else self._of(where, False)
+        self._condition = None if where is None else self._of_where(where)
 
     @property
     def names(self) -> IndexNames:
@@ -94,6 +111,9 @@ class Compiler:
             return Plan(self._condition, _written_as, self._values_first, keys, by_score=True)
         if len(orders) == 1 and is_call(call := orders[0].expression, "spatial.distance"):
             return Plan(self._condition, _written_as, self._values_first, distance=self._distance(call, orders[0]))
+        if len(orders) == 1 and is_call(call := orders[0].expression, "random"):
+            seed = slot_of(call.arguments[0]) if call.arguments else SEED_PARAMETER
+            return Plan(self._condition, _written_as, self._values_first, seed=seed)
         keys = keys_of(orders, self._names, snapshot)
         require(keys is not None)
         return Plan(self._condition, _written_as, self._values_first, keys)
@@ -123,6 +143,22 @@ class Compiler:
     def unordered(self, condition: Expression) -> Plan:
         """The plan of another condition."""
         return Plan(self._of(condition, False), _written_as)
+
+    def _of_where(self, where: Expression) -> Condition:
+        """Return the whole condition. A search for vectors looks among the matches of the other parts of its `and`."""
+        if not searches_vectors(where):
+            return self._of(where, False)
+        parts = where.operands if isinstance(where, And) else (where,)
+        others = tuple(part for part in parts if not searches_vectors(part))
+        require(len(others) == len(parts) - 1 and not self._is_reduced)
+        require(not any(self._is_scored(part, False) for part in others))
+        search = next(filter(searches_vectors, parts))
+        if is_call(search, "exact"):
+            search = search.arguments[0]
+        if not is_call(search, SEARCH):
+            raise NotNative
+        candidates = self._of(And(others), False) if others else None
+        return "neighbours", candidates, PlannedSearch(search, self._names, self._vector_defaults)
 
     def _of(self, node: Expression, exact: bool) -> Condition:
         if isinstance(node, And | Or):
@@ -172,6 +208,15 @@ class Compiler:
         if call.name == "search":
             field = self._field(call.arguments[0], exact, search=True)
             return self._words("search", field, slot_of(call.arguments[1]), needs_every_word(call))
+        if call.name == "fuzzy":
+            return self._fuzzy(call, exact)
+        if call.name == "proximity":
+            return self._proximity(call, exact)
+        if call.name == "lucene":
+            from pynori.queries.match.lucene_plans import LuceneTranslator
+
+            translator = LuceneTranslator(call.arguments[0], partial(self._lucene_field, exact=exact))
+            return "translated", slot_of(call.arguments[1]), translator
         if call.name == "boost":
             inner, factor = call.arguments
             is_scored = self._is_scored(inner, exact)
@@ -184,6 +229,26 @@ class Compiler:
             return "circle", cells, point, slot_of(radius), slot_of(units[0]) if units else (options.units.value,)
         raise NotNative
 
+    def _fuzzy(self, call: Call, exact: bool) -> Condition:
+        comparison, similarity = call.arguments
+        if not isinstance(comparison, Comparison) or comparison.operator != "=":
+            raise NotNative
+        word = self._words("equal", self._field(comparison.left, exact), slot_of(comparison.right), False)
+        return "fuzzy", word, slot_of(similarity)
+
+    def _proximity(self, call: Call, exact: bool) -> Condition:
+        search, slop = call.arguments
+        if not is_call(search, "search") or self._is_highlighted:  # `searched` would cut its text into other words
+            raise NotNative
+        field = self._field(search.arguments[0], exact, search=True)
+        phrase = self._words("phrase", field, slot_of(search.arguments[1]), needs_every_word(search))
+        return "proximity", phrase, slot_of(slop)
+
+    def _lucene_field(self, path: Expression, exact: bool) -> TextField:
+        field = self._field(path, exact)
+        require(not self._names.has(f"search({field.name})"))  # Lucene's syntax would look at both fields
+        return field.number, self._native_analyzer(field)
+
     def _of_ids(self, kind: str, slots: Slot | tuple[Slot, ...]) -> Condition:
         require(not self._is_reduced)
         return kind, slots
@@ -193,9 +258,15 @@ class Compiler:
         return self._words(kind, field, value, False) if field.text else (kind, self._plain(path, exact), value)
 
     def _words(self, kind: str, field: IndexField, value: Slot, every: bool) -> Condition:
+        return "search", field.number, self._native_analyzer(field), value, every, kind
+
+    def _native_analyzer(self, field: IndexField) -> int:
+        """Return the engine's analyzer of a full-text field that no map boosts."""
         require(field.text and not self._names.has(field.name + BOOST) and not self._is_reduced)
-        require((analyzer := self.analyzer(field.name).native) is not None)
-        return "search", field.number, analyzer, value, every, kind
+        analyzer = self.analyzer(field.name).native
+        if analyzer is None:
+            raise NotNative
+        return analyzer
 
     def _field(self, path: Expression, exact: bool, search: bool = False) -> IndexField:
         field = None if is_id(path) else self._names.find_of(path, exact=exact, search=search)
@@ -265,7 +336,7 @@ class Compiler:
             return not is_id(node.left) and self._field(node.left, exact).text
         if is_call(node, "startsWith"):
             return not is_id(node.arguments[0]) and self._field(node.arguments[0], exact).text
-        return is_call(node, "search")
+        return isinstance(node, Call) and node.name in _WORD_CONDITIONS
 
     def _is_term(self, node: Expression, exact: bool) -> bool:
         """Whether it is one condition that counts for the score."""

@@ -6,10 +6,12 @@ A search keeps the best few of what it is given, so matcher.py runs it after the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.index import Matches
+from pynori_core.plans import NotNative
 from pynori_core.scoring import order_by_columns, scale_column
 
 from pynori import limits
@@ -19,17 +21,20 @@ from pynori.queries.match.entries import NOTHING, Column, add_scores
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
 from pynori.queries.values import Values
-from pynori.rql.ast import And, Call, Expression, Literal, Not, Or
+from pynori.rql.ast import And, Call, Expression, Literal, Not, Or, Parameter, is_call
 from pynori.vectors.embedder import Embedder, embedder_for
 from pynori.vectors.stored import VectorField, vector_fields
 from pynori.vectors.values import TEXT, Vector, items_of, read_vector
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
+    from pynori_core.plans import Question
 
 SEARCH: Final = "vector.search"
 RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
 _TIE_WEIGHT: Final = 1e-12  # of the words' score, which orders the entries behind the last rank
+_PLANNED_CANDIDATES_MAX: Final = 1_024  # a native plan does not count its memory
+_UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # literals and parameters never read the present time
 
 
 class Vectors:
@@ -41,15 +46,14 @@ class Vectors:
     ) -> None:  # fmt: skip
         self._snapshot = snapshot
         self._names = names
-        self._values = values
         self._words = words
-        self._embedder = embedder
-        self._defaults = defaults
+        self._arguments = Arguments(snapshot, values, embedder, defaults)
 
     def match(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         """The entries of `within` (None: of all) that are nearest to each of the call's vectors."""
-        target, question, similarity, candidates = (*call.arguments, Literal(None), Literal(None))[:4]
-        similarity_min, count = self._similarity(similarity), self._count(candidates)
+        target, question, similarity, candidates = _all_arguments(call)
+        similarity_min = self._arguments.similarity(similarity)
+        count = self._arguments.count(candidates)
         found = self._names.find_vectors(target)
         if found is None:
             return NOTHING
@@ -59,25 +63,92 @@ class Vectors:
                 raise InvalidQuery(f"the field '{found.name}' has no vectors. Create it with CreateVector in the map.")
             return NOTHING
         scores: dict[int, float] = {}
-        for vector in self._questions(question, found.name, field):
+        for vector in self._arguments.questions(question, found.name, field):
             for entry, score in field.search(self._snapshot, vector, count, similarity_min, within, exact).items():
                 scores[entry] = max(score, scores.get(entry, score))
         self._words.add_likeness(scores)
         return Matches.of(scores)
 
-    def _similarity(self, given: Expression) -> float:
+
+class PlannedSearch:
+    """A callable that returns what a native plan needs for one `vector.search()`. Any thread may call it.
+
+    It takes a search for one vector that needs no embedding model, in a field that is small enough to be read whole.
+    For any other, the constructor or the call raises NotNative.
+    """
+
+    def __init__(self, call: Call, names: IndexNames, defaults: Callable[[], tuple[float, int]]) -> None:
+        target, self._question, self._similarity, self._candidates = _all_arguments(call)
+        self._is_of_document = is_call(self._question, "embedding.forDoc")
+        self._given = self._question.arguments[0] if isinstance(self._question, Call) else self._question
+        arguments = (self._given, self._similarity, self._candidates)
+        are_plain = all(isinstance(argument, Literal | Parameter) for argument in arguments)
+        if not are_plain or is_call(self._question, "embedding.text"):
+            raise NotNative
+        field = names.find_vectors(target)
+        if field is None:
+            raise NotNative
+        self._name = field.name
+        self._defaults = defaults
+        # A commit of the index, with its field and its centres. One tuple, so that threads replace all at once.
+        self._stored: tuple[int, VectorField, bytes] | None = None
+
+    def __call__(self, snapshot: IndexSnapshot, parameters: dict[str, Any]) -> Question:
+        field, centres = self._read_field(snapshot)
+        values = Values(parameters, _UNUSED_TIME)
+        if self._is_of_document and not isinstance(values.of(self._given), str):
+            raise NotNative
+        if not self._is_of_document and field.source == TEXT:
+            raise NotNative
+        arguments = Arguments(snapshot, values, None, self._defaults())
+        likeness_min = field.likeness_for(arguments.similarity(self._similarity))
+        count = arguments.count(self._candidates)
+        vectors = arguments.questions(self._question, self._name, field)
+        if len(vectors) != 1 or count > _PLANNED_CANDIDATES_MAX:
+            raise NotNative
+        return field.number, field.space, centres, vectors[0], count, likeness_min, sum(field.lists)
+
+    def _read_field(self, snapshot: IndexSnapshot) -> tuple[VectorField, bytes]:
+        """Return the field and the centres of its lists. They are read once for each commit."""
+        stored = self._stored
+        if stored is None or stored[0] != snapshot.txn_id:
+            field = vector_fields(snapshot).get(self._name)
+            if field is None or field.entries > limits.VECTOR_EXACT_ENTRIES_MAX:
+                raise NotNative
+            stored = (snapshot.txn_id, field, snapshot.meta(field.centres_key) or b"")
+            self._stored = stored
+        return stored[1], stored[2]
+
+
+def _all_arguments(call: Call) -> tuple[Expression, ...]:
+    """Return the field, the question, the similarity and the number of candidates. The last two may be null."""
+    return (*call.arguments, Literal(None), Literal(None))[:4]
+
+
+class Arguments:
+    """Reads the arguments of searches for vectors. Its methods raise InvalidQuery and LimitExceeded."""
+
+    def __init__(
+        self, snapshot: IndexSnapshot, values: Values, embedder: Embedder | None, defaults: tuple[float, int]
+    ) -> None:
+        self._snapshot = snapshot
+        self._values = values
+        self._embedder = embedder
+        self._defaults = defaults
+
+    def similarity(self, given: Expression) -> float:
         if self._values.of(given) is None:
             return self._defaults[0]
         return self._values.number(given, f"the minimum similarity of {SEARCH}()")
 
-    def _count(self, given: Expression) -> int:
+    def count(self, given: Expression) -> int:
         count = self._values.count(given, f"the number of candidates of {SEARCH}()")
         count = min(self._defaults[1] if count is None else max(1, count), self._snapshot.entry_count)
         if count > limits.VECTOR_CANDIDATES_MAX:
             raise LimitExceeded(f"{SEARCH}() asks for more than VECTOR_CANDIDATES_MAX ({limits.VECTOR_CANDIDATES_MAX})")
         return count
 
-    def _questions(self, question: Expression, name: str, field: VectorField) -> list[bytes]:
+    def questions(self, question: Expression, name: str, field: VectorField) -> list[bytes]:
         """The vectors that are searched for, as the field stores them."""
         function = question.name if isinstance(question, Call) else None
         items = list(items_of(self._values.of(question.arguments[0] if isinstance(question, Call) else question)))

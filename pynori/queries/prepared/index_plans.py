@@ -57,7 +57,8 @@ class IndexPlans:
         compiled = self._compiled
         field_count = len(snapshot.fields())  # fields are only added, so their number identifies the set
         if compiled is None or compiled[0] != field_count:
-            compiled = (field_count, Compiler(self._query, self.names_for(snapshot), self.index.view(snapshot)))
+            view = self.index.view(snapshot)
+            compiled = (field_count, Compiler(self._query, self.names_for(snapshot), view, self.index.vector_defaults))
             self._compiled = compiled
         return compiled[1]
 
