@@ -103,13 +103,25 @@ def test_large_results_are_still_streamed_or_complete(desk: Run) -> None:
     async def body(desk: Desk) -> None:
         appends = [{"Timestamp": f"2024-01-01T00:00:00.{n:03}", "Values": [n], "Tag": "t" * 200} for n in range(900)]
         for id in ("a", "b"):
-            await desk.put(id, "Users", Text="x" * 200_000)
+            await desk.put(id, "Users", Text="x" * 600_000)
             await desk.api.json("POST", f"/databases/db/timeseries?docId={id}", {"Name": "T", "Appends": appends}, 204)
         for _ in range(3):
             response = await desk.api.call("POST", "/databases/db/streams/queries", {"Query": "from Users"})
             assert response.fields["transfer-encoding"] == "chunked" and len(json.loads(response.body)["Results"]) == 2
             results = await desk.results("from Users select timeseries(from T)")
             assert [len(result["Results"]) for result in results] == [900, 900]
+
+    desk(body)
+
+
+@pytest.mark.parametrize("path", ["streams/queries", "streams/queries?format=jsonl"])
+def test_a_stream_of_almost_a_megabyte_is_prepared(desk: Run, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
+    async def body(desk: Desk) -> None:
+        for id in ("a", "b", "c"):
+            await desk.put(id, "Users", Text="é" * 150_000)
+        expected = await fetch(desk, path, "from Users")
+        monkeypatch.setattr("pynori.http.handlers.queries.plan_request", None)
+        assert await fetch(desk, path, "from Users") == expected
 
     desk(body)
 

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import random
+from typing import Any
+
+import pytest
 
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
+from tests.queries.test_prepared import ample_time as ample_time
+from tests.queries.test_prepared_streams import fetch
 from tests.waiting import until
 
 
@@ -18,6 +24,95 @@ def test_an_entry_names_its_document_or_its_group(desk: Run) -> None:
         groups = await desk.results("from U group by City order by City select count(), City", **asked)
         assert len({int(each.pop("hash(key())")) for each in groups}) == 2
         assert groups[0] == {"City": "bern", "Count": 2, "key()": {"City": "Bern", "Count": 2}}
+
+    desk(body)
+
+
+async def fill_index(desk: Desk) -> list[dict[str, Any]]:
+    """Create an index with several entries for each document, and return these entries in the order of `N`."""
+    dice = random.Random(3)
+    entries: list[dict[str, Any]] = []
+    for number in range(12):
+        id = f"Ü/{number}"
+        values = dice.choices(["É😀", "", 2**53, -0.5, True, None], k=dice.randint(1, 3))
+        lines = [{"N": len(entries) + position, "V": value} for position, value in enumerate(values)]
+        await desk.put(id, "U", Lines=lines, Group=number % 3)
+        for line in lines:
+            term = line["V"].lower() if isinstance(line["V"], str) else line["V"]
+            entries.append({"N": line["N"], "V": term, "id()": id.lower()})
+    await desk.define("I", "from u in docs.U from line in u.Lines select new { line.N, line.V }")
+    await desk.ask("from index I", WaitForNonStaleResults=True)
+    return entries
+
+
+def test_prepared_entries_are_those_of_the_general_path(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = [
+        "from index I",
+        "from index I where N >= $least order by N desc limit 2, 5",
+        "from index I where N > 999",
+        "from index I limit 0",
+        "from index I where intersect(N > $least, N < 9)",
+        "from U where Group >= $least order by Group",
+        "from U group by Group",
+    ]
+
+    async def body(desk: Desk) -> None:
+        await fill_index(desk)
+        for text in texts:
+            expected = await fetch(desk, "queries?debug=entries&queryHash=1", text, least=1)
+            with monkeypatch.context() as patches:
+                if "intersect" not in text:
+                    patches.setattr("pynori.http.handlers.queries.plan_request", None)
+                await fetch(desk, "queries?queryHash=2&debug=entries", text, least=2)
+                assert await fetch(desk, "queries?debug=entries", text, least=1) == expected, text
+
+    desk(body)
+
+
+def test_entries_outlive_their_documents_until_the_index_catches_up(desk: Run) -> None:
+    async def body(desk: Desk) -> None:
+        entries = await fill_index(desk)
+        await desk.api.call("POST", "/databases/db/admin/indexes/stop", None)
+        await desk.delete("Ü/1")
+        for least in range(4):
+            results = await desk.results(f"from index I where N >= {least} order by N", flags="debug=entries")
+            assert results == entries[least:]
+            assert "Lines" in (await desk.results(f"from index I where N >= {least} order by N"))[0]
+
+    desk(body)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ("debug=entries", "from U"),
+        ("debug=entries", "from index I select N"),
+        ("debug=entries", "from index I filter Group = 1"),
+        ("debug=entries&metadataOnly=true", "from index I"),
+        ("debug=explain&debug=entries", "from index I"),
+    ],
+)
+def test_unusual_requests_for_entries_stay_the_same_when_repeated(desk: Run, options: str, text: str) -> None:
+    async def body(desk: Desk) -> None:
+        await fill_index(desk)
+        responses = [await fetch(desk, f"queries?{options}", text) for _ in range(3)]
+        assert responses == responses[:1] * 3
+
+    desk(body)
+
+
+def test_a_query_for_metadata_has_that_of_the_whole_documents(desk: Run) -> None:
+    async def body(desk: Desk) -> None:
+        metadata = {"@collection": "U", "Ünusual": {"@metadata": [1e300, 2**70, None]}}
+        for number in range(3):
+            await desk.put(f"Ü/{number}", N=number, Inner={"@metadata": {}}, **{"@metadata": metadata})
+        await desk.ask("from U order by N", WaitForNonStaleResults=True)
+        await desk.api.call("POST", "/databases/db/admin/indexes/stop", None)
+        await desk.delete("Ü/1")
+        documents = (await desk.ask("from U"))["Results"]
+        expected = [{"@metadata": document["@metadata"]} for document in documents]
+        for text in ("from U", "from U order by N") * 3:
+            assert (await desk.ask(text, flags="metadataOnly=true"))["Results"] == expected
 
     desk(body)
 

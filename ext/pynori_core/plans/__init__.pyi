@@ -161,12 +161,10 @@ def result_etag(seed: int, txn_id: int, text: str, start: int, page_size: int, p
 class PreparedQuery:
     """One shape of a query on one index: where its results come from, and how they are written."""
 
-    def __init__(
-        self, documents: DocumentStore, skip: Slot, take: Slot, score: bytes, size_bytes_max: int, read_bytes_max: int
-    ) -> None:
+    def __init__(self, documents: DocumentStore, skip: Slot, take: Slot, score: bytes, size_bytes_max: int) -> None:
         """`score` is the JSON of the score of results that nothing ranks, or empty if they have none.
 
-        A run is declined if its response, or the documents that it reads, exceed their size.
+        A run is declined if its response, or the documents that it reads, exceed `size_bytes_max`.
         """
     def resolve_by(self, values_for: Callable[[dict[str, Any]], Any], is_volatile: bool) -> None:
         """Let a function make the `Values` of a request from its parameters, for the other functions here.
@@ -217,6 +215,8 @@ class PreparedQuery:
         """
     def suggest_by(self, suggest: Callable[[IndexSnapshot, Any], list[bytes]]) -> None:
         """Let a function make all results from the index and the values. Nothing is matched."""
+    def list_entries_by(self, list_entries: Callable[[IndexSnapshot, list[int]], bytes]) -> None:
+        """Let a function make the results from the entries of a short page. No document is read."""
     def finish_by(
         self, finish: Callable[[bytes, DocumentSnapshot, Any, float], tuple[bytes, int]], always: bool
     ) -> None:

@@ -35,6 +35,7 @@ cdef enum:
     SPARE_SNAPSHOTS_MAX = 8            # index snapshots that a query keeps for reuse
     PLAIN_FACETS_MAX = 32              # with more facets, Python computes them
     THREAD_SCAN_NS_MAX = 1000000000    # a read without an index cannot be cancelled, so it ends after this time
+    LISTED_ENTRIES_MAX = 128           # no deadline ends the listing of their terms
     FILTER_STEPS_MAX = 50000           # for one document, about 2 ms; the general path allows more
 
 cdef bytes NO_INCLUDES = b'],"Includes":{}'
@@ -102,8 +103,7 @@ cdef class PreparedQuery:
     """
     cdef DocumentStore documents
     cdef object skip, take             # slots
-    cdef size_t size_bytes_max         # of a response
-    cdef size_t read_bytes_max         # of the documents that are read for one response
+    cdef size_t size_bytes_max         # of a response, and of the documents that are read for it
     cdef object values_for             # returns the Values for some parameters
     cdef bint is_volatile              # the slots take their parameters from those Values, which compute some
     # How results are written.
@@ -115,7 +115,7 @@ cdef class PreparedQuery:
     cdef tuple facet_names
     cdef object highlights_for         # returns the highlighted fields for some parameters; None without any
     # Python callables for the results that the engine cannot write itself, or None.
-    cdef object project, aggregate, suggest, finish
+    cdef object project, aggregate, suggest, finish, list_entries
     # Where results come from.
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection
@@ -132,14 +132,12 @@ cdef class PreparedQuery:
     cdef object filter_for             # returns the DocumentFilter for some parameters; None without a filter
     cdef object filter_limit           # a slot
 
-    def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max,
-                  size_t read_bytes_max):
+    def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max):
         self.documents = documents
         self.skip = skip
         self.take = take
         self.score = score
         self.size_bytes_max = size_bytes_max
-        self.read_bytes_max = read_bytes_max
         self.access = OF_COLLECTION
         self.collection = b""
         self.plan_txn_id = UINT64_MAX
@@ -196,6 +194,10 @@ cdef class PreparedQuery:
     def suggest_by(self, suggest not None):
         self.suggest = suggest
         self.form = AS_MATCHES
+
+    def list_entries_by(self, list_entries not None):
+        self.list_entries = list_entries
+        self.form = AS_ENTRIES
 
     def finish_by(self, finish not None, bint always):
         self.finish = finish
@@ -367,7 +369,6 @@ cdef int run_begin(Run run, Form form) except -1:
     answer.is_distinct = query.is_distinct
     answer.score = Text(query.score, len(query.score))
     answer.size_bytes_max = query.size_bytes_max
-    answer.read_bytes_max = query.read_bytes_max
     if form == AS_ROWS:
         run.began_ns = monotonic_ns()
     else:
@@ -572,6 +573,11 @@ cdef PreparedResult run_end(Run run):
         if results is None:
             run_decline(run, E_INVALID)
         results_replace(answer, results + NO_INCLUDES)
+    elif answer.form == AS_ENTRIES:
+        if finding.page.count > LISTED_ENTRIES_MAX:
+            raise NotNative("many entries")
+        entries = [finding.page.ids[index] for index in range(finding.page.count)]
+        results_replace(answer, call.query.list_entries(run.index, entries) + NO_INCLUDES)
     elif answer.form == AS_ROWS:
         rows = b"[" + output.data[answer.start:output.size] + b"]"
         matched_ms = (monotonic_ns() - run.began_ns) / 1e6

@@ -230,8 +230,8 @@ cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Worker
     """Return whether a handover pays. It does for a brief shape, while other requests are waiting for the loop."""
     if workers is None or entry.query is None or not requests.brief_ms < entry.mean_ms <= requests.brief_ms_max:
         return False
-    if entry.query.form in (AS_ROWS, AS_MATCHES) or entry.query.needed_match:  # Python takes most of their time
-        return False
+    if entry.query.form in (AS_ROWS, AS_ENTRIES, AS_MATCHES) or entry.query.needed_match:
+        return False                   # Python takes most of their time
     cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
     if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
         return False
@@ -284,7 +284,7 @@ cdef int run_resolve(Run run) except -1:
 cdef void record_time(PreparedRequests requests, CacheEntry entry, double taken_ms) noexcept:
     """Add the CPU time of a run to the mean of its shape, and decide whether the shape is slow."""
     cdef double bound_ms = requests.slow_ms / 2 if entry.is_slow else requests.slow_ms
-    if entry.query is not None and entry.query.form == AS_ROWS:
+    if entry.query is not None and entry.query.form in (AS_ROWS, AS_ENTRIES):
         taken_ms /= PYTHON_TIME_DIVISOR
     elif entry.query is not None and entry.query.needed_match:
         taken_ms /= MATCHING_TIME_DIVISOR

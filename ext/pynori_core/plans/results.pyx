@@ -22,6 +22,7 @@ cdef enum Form:
     AS_RESULTS
     AS_LINES                           # for a script: one for each entry, empty where its document is gone
     AS_ROWS                            # for Python: `[id, what is stored, score, distance]`
+    AS_ENTRIES                         # for Python, which lists the terms of the page's entries
     AS_FACETS
     AS_MATCHES                         # for Python, which makes facets of them, or suggestions without them
 
@@ -37,8 +38,7 @@ cdef struct Answering:
     bint is_reduced
     bint is_distinct
     bint is_once                       # a document counts once, by its first entry
-    size_t size_bytes_max              # of the output
-    size_t read_bytes_max
+    size_t size_bytes_max              # of the output, and of what is read for it
     Output* output
     size_t start                       # of the first result in it
     Output whole                       # a document, before its fields are cut out
@@ -64,7 +64,7 @@ cdef int document_find(Answering* answer, Text id, Item* item) noexcept nogil:
 
 cdef inline int answer_grow(Answering* answer, size_t read_bytes) noexcept nogil:
     answer.read_bytes += read_bytes
-    return E_BUSY if answer.read_bytes > answer.read_bytes_max or answer.output.size > answer.size_bytes_max else OK
+    return E_BUSY if answer.read_bytes > answer.size_bytes_max or answer.output.size > answer.size_bytes_max else OK
 
 
 cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:

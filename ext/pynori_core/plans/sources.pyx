@@ -42,6 +42,8 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
     cdef int code = OK
     if answer.form == AS_FACETS:
         return facets_write(answer, source.facet_names, source.facet_fields)
+    if answer.form == AS_ENTRIES:
+        return page_find(&answer.finding) if source.access == OF_INDEX else E_BUSY
     if source.access == OF_INDEX and answer.is_filtered:
         return filtered_page_find(answer) or entries_write(answer)
     if source.access == OF_INDEX:

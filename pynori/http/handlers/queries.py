@@ -64,6 +64,7 @@ CSV: Final = b"text/csv; charset=utf-8"
 log = logging.getLogger("pynori.http")
 
 FORMAT_OPTION = re.compile(r"(?:^|&)format=[^&]*")
+ENTRIES_OPTION = re.compile(r"(?:^|&)debug=entries(?=&|$)")
 TRACEPARENT = re.compile(rb"[0-9a-f]{2}-([0-9a-f]{32})-[0-9a-f]{16}-")
 
 Respond = Callable[[Request, PreparedResult], Response]  # makes a route's response of a prepared query's result
@@ -72,10 +73,21 @@ Respond = Callable[[Request, PreparedResult], Response]  # makes a route's respo
 def post(request: Request) -> Reply:
     """Run the query in the request body."""
     metadata_only = is_metadata_only(request.query_text)
-    if metadata_only is None:  # the URL has an option that prepared queries do not know
-        return run_on_general_path(request, query_in_body(request))
+    if metadata_only is None:
+        return post_with_other_options(request)
     wants_names = "addtimeseriesnames=true" in request.query_text.lower().split("&")
     return run_query(request, request.body, metadata_only, wants_names)
+
+
+def post_with_other_options(request: Request) -> Reply:
+    """Run the query in the body of a request whose URL has unusual options. Prepared queries know `debug=entries`."""
+    if is_metadata_only(ENTRIES_OPTION.sub("", request.query_text)) is not False:
+        return run_on_general_path(request, query_in_body(request))
+    opened = request.open_database()
+    cached_etag = request.fields.get(b"if-none-match")
+    return try_prepared(
+        request, request.body, opened.database, opened.prepared_entries, prepared_response, False, cached_etag
+    )
 
 
 def get(request: Request) -> Reply:

@@ -114,6 +114,14 @@ class Row:
         raw = self.fields.get(METADATA)
         return None if raw is None else bytes(raw)
 
+    def with_only_metadata(self) -> bytes | None:
+        """Return the JSON of the row without any property but its metadata, or None if its document is gone."""
+        if self._stored is NOT_READ and self._json is None:  # the engine writes that without the other properties
+            written = self._snapshot.json(self.id, True)
+            assert not isinstance(written, int), "only a limit of the size makes it a number"
+            return written
+        return None if self.json is None else b'{"@metadata":%b}' % bytes(self.fields.get(METADATA, b"{}"))
+
     def metadata(self) -> dict[str, Any]:
         """The document's metadata as values; {} for a group."""
         raw = self.fields.get(METADATA)

@@ -13,6 +13,7 @@ matching     finds the page in Python where no native plan can
 highlights   tells the engine which words to mark in which fields
 results      facets, suggestions and simple scripts, which Python computes for the engine
 rows         all other results that the engine cannot write, such as those with `load`
+entries      the terms of index entries, for `debug=entries`
 series       time series in `select`, for `rows`
 deadline     limits the time of all this Python on the event loop
 streams      turns the response of a query into that of a short stream

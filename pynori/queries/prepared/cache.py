@@ -112,7 +112,7 @@ class Shape(CacheEntry):
 class PreparedQueries(PreparedRequests):
     """The prepared queries of one database. Only its event loop may call this object.
 
-    `streams` and `time_series_names` are as in `QueryRequest`, and hold for all requests that this object gets.
+    `streams`, `time_series_names` and `debug` are as in `QueryRequest`, and hold for all requests to this object.
     """
 
     decoding_errors = DECODING_ERRORS
@@ -127,6 +127,7 @@ class PreparedQueries(PreparedRequests):
         *,
         streams: bool = False,
         time_series_names: bool = False,
+        debug: str = "",
     ) -> None:
         decode = msgspec.json.Decoder(QueryBody).decode
         now_ms = None if type(clock) is SystemClock else clock.monotonic_ms
@@ -144,6 +145,7 @@ class PreparedQueries(PreparedRequests):
         self._clock = clock
         self.streams = streams
         self._time_series_names = time_series_names
+        self._debug = debug
 
     def add_shape(self, key: Hashable) -> None:
         """Note a new shape, which is planned if it comes again. A full cache drops its oldest shape."""
@@ -187,6 +189,7 @@ class PreparedQueries(PreparedRequests):
                     metadata_only=metadata_only,
                     streams=self.streams,
                     time_series_names=self._time_series_names,
+                    debug=self._debug,
                 )
                 shape.plan = PreparedPlan(request, self._clock, self._find_cluster_value)
             if self._clock.monotonic_ms() >= shape.valid_until_ms or shape.index_changes != self._indexes.changes:

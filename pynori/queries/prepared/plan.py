@@ -12,15 +12,17 @@ from __future__ import annotations
 
 import contextlib
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.plans import NotNative, PreparedQuery
 
-from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_PREPARED_SIZE_BYTES_MAX
+from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import require, slot_of
 from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
 from pynori.queries.prepared.computed import ComputedParameters
+from pynori.queries.prepared.entries import list_entries
 from pynori.queries.prepared.index_plans import IndexPlans
 from pynori.queries.prepared.matching import PythonMatching
 from pynori.queries.request import ProjectionBehavior, QueryRequest
@@ -127,11 +129,9 @@ class PreparedPlan:
     def _build_query(self, database: Database, index: OpenIndex | None, score: float | None) -> PreparedQuery:
         query = self._query
         score_json = b"" if score is None else encode(score)
-        size_bytes_max = QUERY_PIECES_SIZE_BYTES if self.request.streams else QUERY_PREPARED_SIZE_BYTES_MAX
-        read_bytes_max = size_bytes_max if query.select is None else QUERY_PREPARED_SIZE_BYTES_MAX
         skip = slot_of(query.skip)
         take = slot_of(query.take)
-        prepared = PreparedQuery(database.store, skip, take, score_json, size_bytes_max, read_bytes_max)
+        prepared = PreparedQuery(database.store, skip, take, score_json, QUERY_PREPARED_SIZE_BYTES_MAX)
         prepared.resolve_by(self._values_for, self.is_volatile)
         if self._filter_for is not None:
             prepared.filter_by(self._filter_for, slot_of(query.filter_limit))
@@ -143,7 +143,8 @@ class PreparedPlan:
         self._configure_results(prepared, database, plans)
         if index.store is None:
             raise NotNative
-        drops_duplicates = query.select is None and not self.request.skip_duplicate_checking and not index.is_reduced
+        is_of_documents = query.select is None and not index.is_reduced and self.request.debug != "entries"
+        drops_duplicates = is_of_documents and not self.request.skip_duplicate_checking
         prepared.read_index(index.store, index.is_reduced, drops_duplicates, plans)
         if not (self._has_facets or included(query, "highlight")):  # these need more of a plan than its page
             prepared.match_by(PythonMatching(self._plan, plans, database))
@@ -167,6 +168,9 @@ class PreparedPlan:
 
     def _configure_results(self, prepared: PreparedQuery, database: Database, plans: IndexPlans | None) -> None:
         """Choose who writes the results: the engine if it can, and otherwise Python."""
+        if self.request.debug == "entries":
+            self._configure_entries(prepared, plans)
+            return
         if self._has_facets and plans is not None:
             self._configure_facets(prepared, plans)
             return
@@ -179,6 +183,14 @@ class PreparedPlan:
             # The engine may still meet a document that it cannot project or highlight. Python then takes over.
             with contextlib.suppress(NotNative):
                 prepared.finish_by(self._row_results(database, plans), always=False)
+
+    def _configure_entries(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
+        query = self._query
+        if plans is None:
+            raise NotNative
+        require(query.select is None and not self.request.metadata_only)
+        require(not (query.filter or query.includes or query.loads or query.declarations))
+        prepared.list_entries_by(partial(list_entries, are_groups=plans.index.is_reduced))
 
     def _configure_facets(self, prepared: PreparedQuery, plans: IndexPlans) -> None:
         from pynori.queries.prepared.results import FacetResults, SuggestionResults

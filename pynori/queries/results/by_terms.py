@@ -100,19 +100,23 @@ class RawEntries:
         self._index = index
 
     def render(self, rows: Sequence[Row]) -> list[bytes | None]:
-        ids = Ordered.of([row.entry for row in rows])
-        columns = [(field.name, self._index.values(ids, field.number)) for field in self._index.fields()]
-        owners = self._index.documents(ids)
-        made: list[bytes | None] = []
-        for number, row in enumerate(rows):
-            entry: dict[str, Any] = {
-                name: found[number][0] if len(found[number]) == 1 else found[number]
-                for name, found in columns
-                if found[number]
-            }
-            if row.is_group:  # its id begins with the number of the group
-                entry |= {"hash(key())": str(int(owners[number][:16], 16)), "key()": msgspec.Raw(row.json or b"{}")}
-            else:
-                entry["id()"] = lower(row.id)
-            made.append(encode(entry))
-        return made
+        groups = [row.json if row.is_group else None for row in rows]
+        return [*entries_json(self._index, [row.entry for row in rows], groups)]
+
+
+def entries_json(index: IndexSnapshot, entries: list[int], groups: Sequence[bytes | None]) -> list[bytes]:
+    """Return the JSON of each entry with its terms. `groups` has the JSON of its group, or None for a document."""
+    ids = Ordered.of(entries)
+    columns = [(field.name, index.values(ids, field.number)) for field in index.fields()]
+    results = []
+    for number, owner in enumerate(index.documents(ids)):
+        entry: dict[str, Any] = {
+            name: terms[0] if len(terms) == 1 else terms for name, column in columns if (terms := column[number])
+        }
+        group = groups[number]
+        if group is None:
+            entry["id()"] = lower(owner)
+        else:  # its id begins with the number of the group
+            entry |= {"hash(key())": str(int(owner[:16], 16)), "key()": msgspec.Raw(group or b"{}")}
+        results.append(encode(entry))
+    return results

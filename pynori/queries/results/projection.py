@@ -210,9 +210,7 @@ class MetadataOnly:
     """Nothing of documents but their metadata."""
 
     def render(self, rows: Sequence[Row]) -> list[bytes | None]:
-        return [
-            None if row.json is None else b'{"@metadata":%b}' % bytes(row.fields.get(METADATA, b"{}")) for row in rows
-        ]
+        return [row.with_only_metadata() for row in rows]
 
 
 class LoadedWhole:

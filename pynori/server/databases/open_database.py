@@ -83,6 +83,7 @@ class OpenDatabase:
         self.prepared_queries = PreparedQueries(database, self.indexes, clock)
         self.prepared_queries_with_names = PreparedQueries(database, self.indexes, clock, time_series_names=True)
         self.prepared_streams = PreparedQueries(database, self.indexes, clock, streams=True)
+        self.prepared_entries = PreparedQueries(database, self.indexes, clock, debug="entries")
         self.transactions = parts.add(ClusterTransactions(database, record, state))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
         parts.add(ReplicationHealth(database, self.replication, clock))

@@ -122,7 +122,12 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
         operations.add_metric([instance.name], instance.operations.running())
         repeated.add_metric([instance.name], instance.database.patches.repeated)
         long.add_metric([instance.name], instance.database.patches.long)
-        caches = (instance.prepared_queries, instance.prepared_queries_with_names, instance.prepared_streams)
+        caches = (
+            instance.prepared_queries,
+            instance.prepared_queries_with_names,
+            instance.prepared_streams,
+            instance.prepared_entries,
+        )
         fallbacks.add_metric([instance.name], sum(cache.fallback_count for cache in caches))
     yield operations
     yield repeated
