@@ -72,7 +72,7 @@ if TYPE_CHECKING:
     from pynori_core.tools import CollectionSpace
 
     from pynori.documents.flagged_revisions import FlaggedEtags
-    from pynori.documents.hilo import HiloRange, HiloRanges
+    from pynori.documents.hilo import HiloRange, HiloRanges, Reservation
     from pynori.documents.prepare import Preparer
     from pynori.documents.requests import Command, Results
 
@@ -764,7 +764,14 @@ class Database:
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
     ) -> HiloRange:
         """A range of numbers, from which a client makes ids on its own."""
-        return await self._hilo.next(tag, last_batch_size, last_range_at, separator, last_max)
+        reservation = self.reserve_hilo(tag, last_batch_size, last_range_at, separator, last_max)
+        return reservation.range_up_to(await reservation.high)
+
+    def reserve_hilo(
+        self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
+    ) -> Reservation:
+        """Begin `next_hilo`, for a caller that waits without a task."""
+        return self._hilo.reserve(tag, last_batch_size, last_range_at, separator, last_max)
 
     def return_hilo(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""

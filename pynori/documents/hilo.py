@@ -38,7 +38,7 @@ NUMBER_MAX = 2**53  # beyond it JavaScript clients count wrong
 CHANGES_PER_COMMIT_MAX = 256  # they are computed in one go, on the event loop
 
 
-class HiloRange(msgspec.Struct, frozen=True):
+class HiloRange(msgspec.Struct, frozen=True, rename="pascal"):
     """The numbers from `low` to `high`, both included, which now belong to one client."""
 
     prefix: str
@@ -47,6 +47,20 @@ class HiloRange(msgspec.Struct, frozen=True):
     last_size: int
     server_tag: str
     last_range_at: str
+
+
+class Reservation(msgspec.Struct, frozen=True):
+    """A range that waits for its commit."""
+
+    high: asyncio.Future[int]  # the last number of the range, once that is durable
+    prefix: str
+    size: int
+    server_tag: str
+    asked_at: datetime
+
+    def range_up_to(self, high: int) -> HiloRange:
+        """Return the range, given the result of the future."""
+        return HiloRange(self.prefix, high - self.size + 1, high, self.size, self.server_tag, wire_time(self.asked_at))
 
 
 class HiloDatabase(NumberedDocuments, Protocol):
@@ -79,10 +93,10 @@ class HiloRanges:
         self._queues: dict[str, deque[_Change]] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
-    async def next(
+    def reserve(
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
-    ) -> HiloRange:
-        """Take the next range. last_max: the client knows that numbers up to it are taken."""
+    ) -> Reservation:
+        """Ask for the next range. last_max: the client knows that numbers up to it are taken."""
         now = self._clock.now()
         size = range_size(last_batch_size, last_range_at, now)
         node_tag = self._database.id_tag
@@ -93,8 +107,7 @@ class HiloRanges:
                 raise InvalidArgument(f"the numbers of {ID_PREFIX}{tag} are exhausted")
             return first + size - 1
 
-        high = await self._change(tag, advance)
-        return HiloRange(tag + separator, high - size + 1, high, size, node_tag, wire_time(now))
+        return Reservation(self._change(tag, advance), tag + separator, size, node_tag, now)
 
     def give_back(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Take back the unused numbers from `last` + 1 to `end`, unless a later range has been given out."""
@@ -215,8 +228,10 @@ def range_size(last_size: int, last_range_at: str | None, now: datetime) -> int:
 
 def _seconds_since(moment: str | None, now: datetime) -> float | None:
     """Seconds since a time. Clients write times in several ways; None for what cannot be read."""
+    if not moment:
+        return None
     try:
-        parsed_time = datetime.fromisoformat(moment or "")
+        parsed_time = datetime.fromisoformat(moment)
     except ValueError:
         return None
     return (now - (parsed_time if parsed_time.tzinfo else parsed_time.replace(tzinfo=UTC))).total_seconds()

@@ -7,6 +7,7 @@ the order of their text: one look tells that no id begins with `users/12`, and s
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Protocol
 
 from pynori.errors import DocumentConflict
@@ -14,6 +15,7 @@ from pynori.errors import DocumentConflict
 ID_PREFIX = "Raven/Hilo/"  # before a tag: the document with the highest number that was given away
 POSITION_PREFIX = "hilo/"  # before a tag: the position with the same
 NEAR_TRIES = 1_000  # so often the very next number is tried; behind a longer row of documents the steps double
+LOADED_AT_ONCE_MAX = 128  # one load of so many ids is quicker than a search by prefixes
 NO_DOCUMENTS = b'{"Results":[]}'
 
 
@@ -23,6 +25,7 @@ class NumberedDocuments(Protocol):
     @property
     def conflict_count(self) -> int: ...
     def head(self, id: str) -> Any: ...
+    def load(self, ids: Sequence[str], *, metadata_only: bool) -> Any: ...
     def list_by_prefix(self, prefix: str, *, page_size: int, metadata_only: bool) -> bytes: ...
 
 
@@ -47,6 +50,10 @@ def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int,
 
 def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, high: int) -> int | None:
     """The highest number from `low` to `high` that a document has; None: they are all free."""
+    if 1 < high - low + 1 <= LOADED_AT_ONCE_MAX:
+        ids = [f"{prefix}{number}{suffix}" for number in range(low, high + 1)]
+        if are_free(database, ids):
+            return None
     in_blocks = not database.conflict_count  # a listing passes over ids in conflict
     while high >= low:
         size = 1  # of the numbers that end at `high` and begin alike
@@ -58,6 +65,16 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
             return high
         high -= size
     return None
+
+
+def are_free(database: NumberedDocuments, ids: Sequence[str]) -> bool:
+    """Return whether none of the ids has a document, or versions of one in conflict."""
+    if exists(database, ids[0]):  # within a row of documents, this saves loading them
+        return False
+    try:
+        return not database.load(ids, metadata_only=True).found
+    except DocumentConflict:
+        return False
 
 
 def has_prefix(database: NumberedDocuments, prefix: str) -> bool:

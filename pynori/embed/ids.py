@@ -7,12 +7,13 @@ a deletion or a crash. A close gives back the rest of each range.
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
 
-from pynori_core.documents import Batch, DocumentReader, DocumentStore
+from pynori_core.documents import Batch, DocumentReader, DocumentStore, LoadedDocuments
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, free_from
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, are_free, free_from
 from pynori.embed.store import NODE_TAG
 from pynori.errors import with_our_errors
 
@@ -42,7 +43,7 @@ class NewIds:
             given, reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
             first = given + 1
             ids = _ids_from(prefix, first, count)
-            if count == 1 or not self._are_free(ids):
+            if count == 1 or not are_free(self, ids):
                 first = free_from(self, prefix, f"-{NODE_TAG}", first, count)
                 ids = ids if first == given + 1 else _ids_from(prefix, first, count)
             given = first + count - 1
@@ -54,11 +55,9 @@ class NewIds:
                 del self._ranges[next(iter(self._ranges))]
         return ids
 
-    def _are_free(self, ids: list[str]) -> bool:
-        """In one read, which is quicker than a search when the shorter numbers are in use."""
-        if self.conflict_count or self.head(ids[0]) is not None:
-            return False
-        return self._reader.load(ids, []).body.find(b'"@metadata"') < 0
+    @with_our_errors
+    def load(self, ids: Sequence[str], *, metadata_only: bool) -> LoadedDocuments:
+        return self._reader.load(list(ids), [], metadata_only)
 
     def _stored_number(self, tag: str) -> int:
         of_server = self._reader.get(ID_PREFIX + tag)

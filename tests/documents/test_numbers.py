@@ -8,7 +8,7 @@ from pynori.documents.numbers import NEAR_TRIES, free_from, last_taken
 
 
 def test_among_other_ids() -> None:
-    """300 ranges among ids with longer numbers, leading zeros and other suffixes."""
+    """600 short and long ranges among ids with longer numbers, leading zeros and other suffixes."""
     rand = random.Random(5)
 
     async def main() -> None:
@@ -19,9 +19,9 @@ def test_among_other_ids() -> None:
         for id in ids:
             batch.put(id, b"{}")
         await database.submit(batch)
-        for _ in range(300):
+        for _ in range(600):
             low = rand.randrange(1, 3_000)
-            high = low + rand.randrange(0, 2_000)
+            high = low + rand.randrange(0, rand.choice([40, 2_000]))
             suffix = rand.choice(["", "-A"])
             expected = max((number for number in range(low, high + 1) if f"a/{number}{suffix}" in ids), default=None)
             assert last_taken(database, "A/", suffix, low, high) == expected, (low, high, suffix)

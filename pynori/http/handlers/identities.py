@@ -225,28 +225,19 @@ def list_all(request: Request) -> Response:
     return json_response(request.server.state.identities.last(request.database_name))
 
 
-async def next_range(request: Request) -> Response:
+def next_range(request: Request) -> Deferred:
     """Reserve a range of numbers for new ids (HiLo)."""
     if request.fields.get(b"sec-fetch-site", b"none") not in OWN_SITES:  # a GET that writes, which any page can send
         request.refuse("a page of another origin may not change anything on this server")
     database = request.open_database().database
-    granted = await database.next_hilo(
+    reservation = database.reserve_hilo(
         request.required("tag"),
         request.number("lastbatchsize", 0),
         request.text("lastrangeat") or None,
         request.text("identitypartsseparator") or database.options.identity_parts_separator,
         request.number("lastmax", 0),
     )
-    return json_response(
-        {
-            "Prefix": granted.prefix,
-            "Low": granted.low,
-            "High": granted.high,
-            "LastSize": granted.last_size,
-            "ServerTag": granted.server_tag,
-            "LastRangeAt": granted.last_range_at,
-        }
-    )
+    return Deferred(reservation.high, lambda high: json_response(reservation.range_up_to(high)))
 
 
 def return_range(request: Request) -> Deferred:
