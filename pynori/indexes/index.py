@@ -20,6 +20,7 @@ from pynori_core.base import Closed, CorruptError
 from pynori_core.index import IndexSnapshot, IndexStore
 
 from pynori import limits
+from pynori.documents.statistics import directory_size_bytes
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.batch import BatchOutcome
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.runtime.clock import Clock
     from pynori.vectors.embedder import Embedder
+
+DISK_SIZE_VALID_MS = 1_000  # a checkpoint changes the size of the files without a batch
 
 
 class BatchReport(msgspec.Struct, frozen=True):
@@ -119,6 +122,8 @@ class Index:
         self._moved = asyncio.Event()
         # The cache of `is_stale`: the database's last etag, the progress, and the etag reached given these two.
         self._covered: tuple[int, IndexProgress, float] | None = None
+        # The cache of `disk_size_bytes`: the progress and the time of the measurement, and its result.
+        self._measured: tuple[IndexProgress, float, int] | None = None
         self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # the snapshots that `read` has handed out
         self.progress = IndexProgress()
         # How many changes of compare-exchange values it has seen. -1 means that those made while it was closed are
@@ -191,6 +196,23 @@ class Index:
     @property
     def may_run(self) -> bool:
         return self.is_enabled and not self.is_paused
+
+    def disk_size_bytes(self) -> int:
+        """Return the size of its files. They are measured again after each batch, and after DISK_SIZE_VALID_MS."""
+        if self.path is None:
+            return 0
+        progress = self.progress
+        now_ms = self._clock.monotonic_ms()
+        if self._measured is not None:
+            measured_progress, measured_ms, size_bytes = self._measured
+            if measured_progress is progress and now_ms < measured_ms + DISK_SIZE_VALID_MS:
+                return size_bytes
+        try:
+            size_bytes = directory_size_bytes(self.path)
+        except FileNotFoundError:
+            return 0
+        self._measured = progress, now_ms, size_bytes
+        return size_bytes
 
     def options_of(self, field: str) -> FieldOptions:
         """Return the options of a field. In an automatic index, they follow from the field's name."""

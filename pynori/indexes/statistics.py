@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from pynori.documents.statistics import directory_size_bytes
 from pynori.errors import PynoriError
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.settings import passed_over
@@ -70,7 +69,7 @@ def full(index: Index, database: Database) -> dict[str, Any]:
         "IsTestIndex": False,
         "IgnoredSettings": [] if output is None else passed_over(output.configuration),
         "SearchEngineType": "Corax",
-        "Memory": {"DiskSize": {"HumaneSize": "", "SizeInBytes": _size_bytes(index)}},
+        "Memory": {"DiskSize": {"HumaneSize": "", "SizeInBytes": index.disk_size_bytes()}},
     }
 
 
@@ -122,12 +121,3 @@ def _collections(index: Index, database: Database) -> dict[str, Any]:
             "TombstoneLag": max(0, wanted - tombstone_etag),
         }
     return shown
-
-
-def _size_bytes(index: Index) -> int:
-    if index.path is None:
-        return 0
-    try:
-        return directory_size_bytes(index.path)
-    except FileNotFoundError:
-        return 0

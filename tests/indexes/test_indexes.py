@@ -247,3 +247,22 @@ def test_the_indexes_of_a_closed_database_are_not_reported_as_missing(run: Run) 
             await indexes.for_need(index.definition)
 
     run(steps)
+
+
+def test_the_size_on_disk_is_measured_after_a_batch_or_a_while(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes = iter([10, 20, 30])
+    monkeypatch.setattr("pynori.indexes.index.directory_size_bytes", lambda _: next(sizes))
+    monkeypatch.setattr("pynori.indexes.index.DISK_SIZE_VALID_MS", 3_600_000)
+
+    async def steps(shop: Shop) -> None:
+        await shop.put_all("Users", ADA)
+        index = await shop.auto("Users", "Name")
+        await shop.settle(index)
+        assert [index.disk_size_bytes(), index.disk_size_bytes()] == [10, 10]
+        await shop.put("users/4", "Users", Name="Eve")
+        await shop.settle(index)
+        assert index.disk_size_bytes() == 20
+        monkeypatch.setattr("pynori.indexes.index.DISK_SIZE_VALID_MS", 0)
+        assert index.disk_size_bytes() == 30
+
+    run(steps)
