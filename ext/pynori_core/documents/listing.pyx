@@ -17,6 +17,8 @@ from pynori_core.trees cimport (
 cdef enum:
     STEPS_AHEAD = 6                # how many steps ahead a walk by prefix prefetches rows
     OTHER_ROWS_MAX = 32            # rows of other kinds in a row, after which the bitmaps lead to the next document
+    EMPTY_GROUP_MISSES = 64        # a group of rows without a document takes about as long as so many missed ids
+    START_MISSES_MAX = 4096        # of starting a walk; its steps then pass over the rest
 
 # ---- patterns
 
@@ -103,13 +105,20 @@ cdef int walk_recent(Walk* walk, Snapshot* snapshot, uint64_t start, uint64_t co
     if rows_counted_all(&state) == state.documents:
         return walk_set(walk, SET_ALL, state.last_etag, True)
     walk.skip = 0
-    code = scan_back_to_document(&walk.scan, &snapshot.tables.items, state.last_etag, start)
+    walk.misses_left = START_MISSES_MAX
+    code = scan_back_to_document(walk, state.last_etag, start)
+    walk.misses_left = <uint64_t>-1
     walk.empty = code == E_NOT_FOUND
-    return OK if walk.empty else code
+    return OK if walk.empty or code == E_TOO_LARGE else code
 
 
-cdef int scan_back_to_document(RowScan* scan, Table* items, uint64_t etag, uint64_t skip) noexcept nogil:
-    """Start a backward scan of all rows at the newest document up to an etag, after `skip` others. No row is read."""
+cdef int scan_back_to_document(Walk* walk, uint64_t etag, uint64_t skip) noexcept nogil:
+    """Start a backward scan of all rows at the newest document up to an etag, after `skip` others. No row is read.
+
+    E_TOO_LARGE means that the walk has no misses left. It can go on from the row that this has reached.
+    """
+    cdef Table* items = &walk.snapshot.tables.items
+    cdef bint has_documents
     cdef uint8_t documents[SET_BITMAP_SIZE]
     cdef uint64_t first
     cdef int position, code
@@ -118,15 +127,23 @@ cdef int scan_back_to_document(RowScan* scan, Table* items, uint64_t etag, uint6
         if code != OK:
             return code
         first = etag - etag % SET_GROUP_ROWS
+        has_documents = False
         for position in range(<int>(etag - first), -1, -1):
             if not (documents[position >> 3] >> (position & 7)) & 1:
                 continue
             if skip == 0:
-                return scan_start(scan, items, SET_ALL, first + position, True)
+                return scan_start(&walk.scan, items, SET_ALL, first + position, True)
             skip -= 1
+            has_documents = True
         if first == 0:
             return E_NOT_FOUND
         etag = first - 1
+        if has_documents:
+            continue
+        if walk.misses_left < EMPTY_GROUP_MISSES:
+            walk.skip += skip
+            return scan_start(&walk.scan, items, SET_ALL, etag, True) or E_TOO_LARGE
+        walk.misses_left -= EMPTY_GROUP_MISSES
 
 
 cdef int group_documents(Table* items, uint64_t group, uint8_t* documents) noexcept nogil:
@@ -241,7 +258,7 @@ cdef int step_set(Walk* walk) noexcept nogil:
             return OK
         passed += 1
         if passed == OTHER_ROWS_MAX and walk.scan.backwards and walk.scan.set_id == SET_ALL:
-            code = scan_back_to_document(&walk.scan, walk.scan.table, walk.scan.row_id, 0)
+            code = scan_back_to_document(walk, walk.scan.row_id, 0)
             if code != OK:
                 return code
 

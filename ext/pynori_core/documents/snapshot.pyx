@@ -471,6 +471,18 @@ cdef object scan_take(SnapshotScan scan, ItemForm form):
         atomic_store64(&scan.busy, 0)
 
 
+cdef int walk_next_releasing(Walk* walk) noexcept:
+    """Advance a walk in etag order. It releases the GIL only if it has to pass over many rows of other kinds."""
+    cdef int code
+    walk.misses_left = 0
+    code = walk_next(walk)
+    walk.misses_left = <uint64_t>-1
+    if code == E_TOO_LARGE:
+        with nogil:
+            code = walk_next(walk)
+    return code
+
+
 cdef object scan_step(SnapshotScan scan, ItemForm form):
     """The next document or item, None at the end."""
     cdef int code
@@ -479,8 +491,10 @@ cdef object scan_step(SnapshotScan scan, ItemForm form):
         if scan.walk.skip or scan.walk.matches.size or scan.walk.exclude.size:     # the next one may be far away
             with nogil:
                 code = walk_next(&scan.walk)
-        else:
+        elif scan.walk.is_prefix:
             code = walk_next(&scan.walk)
+        else:
+            code = walk_next_releasing(&scan.walk)
         if code == E_NOT_FOUND:
             return None
         if code != OK:
