@@ -86,9 +86,12 @@ class _Revision(msgspec.Struct):
     metadata: _Metadata = msgspec.field(default_factory=_Metadata, name="@metadata")
 
 
+_decode_revision = msgspec.json.Decoder(_Revision).decode
+
+
 def listed_attachments(json: bytes, change_vector: str) -> list[Attachment]:
     """The attachments in the metadata of a revision, which has no rows for them."""
-    listed = msgspec.json.decode(json, type=_Revision).metadata.attachments
+    listed = _decode_revision(json).metadata.attachments
     return [Attachment(each.name, each.content_type, Content(each.hash, each.size), change_vector) for each in listed]
 
 
@@ -96,8 +99,11 @@ def find_in_revision(snapshot: DocumentSnapshot, id: str, name: str, change_vect
     revision = snapshot.revision(change_vector, metadata_only=True)
     if revision is None or revision.deleted or lower(revision.id) != lower(id):
         return None
-    listed = listed_attachments(revision.json, revision.change_vector)
-    return next((each for each in listed if lower(each.name) == lower(name)), None)
+    lower_name = lower(name)
+    for attachment in listed_attachments(revision.json, revision.change_vector):
+        if lower(attachment.name) == lower_name:
+            return attachment
+    return None
 
 
 # ---------------------------------------------------------------- commands

@@ -128,3 +128,58 @@ def test_a_pattern_that_passes_over_many_ids_finds_the_rest(run, open_api) -> No
                 assert ("transfer-encoding" in answer.fields) == is_streamed
 
     run(main())
+
+
+def test_the_newest_documents_are_found_beyond_many_tombstones(run, open_api) -> None:
+    """The event loop gives up on a long run of tombstones, at the start of a page or within it."""
+
+    async def store(database, ids: list[str]) -> None:
+        batch = database.batch()
+        for id in ids:
+            batch.put(id, b"{}", None)
+        await database.submit(batch)
+
+    async def check_pages(api, newest_first: list[str]) -> None:
+        database = api.server.databases.find("db").database
+        for start, size in ((0, 1), (0, 9), (1, 2), (2, 2), (3, 1), (9, 1)):
+            expected = newest_first[start : start + size]
+            response = await api.call("GET", f"{DB}/docs?start={start}&pageSize={size}")
+            stream = await api.call("GET", f"{DB}/streams/docs?start={start}&pageSize={size}")
+            for body in (response.body, stream.body, database.list_recent(start=start, page_size=size)):
+                assert [document["@metadata"]["@id"] for document in json.loads(body)["Results"]] == expected
+        assert (await api.call("GET", f"{DB}/docs")).fields["transfer-encoding"] == "chunked"
+
+    async def main() -> None:
+        async with open_api() as api:
+            database = api.server.databases.find("db").database
+            await store(database, ["a", "b", "c"])
+            for part in range(2):
+                ids = [f"{part}/{number}" for number in range(52_000)]
+                await store(database, ids)
+                deletions = database.batch()
+                for id in ids:
+                    deletions.delete(id, None)
+                await database.submit(deletions)
+            await check_pages(api, ["c", "b", "a"])
+            await store(database, ["d", "e"])
+            await check_pages(api, ["e", "d", "c", "b", "a"])
+            assert "transfer-encoding" not in (await api.call("GET", f"{DB}/docs?pageSize=2")).fields
+
+    run(main())
+
+
+def test_short_and_long_pages_of_terms_agree(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            terms = [f"é{number:03}" for number in range(300)]
+            await api.json("PUT", f"{DB}/docs?id=a", {"Terms": terms, "@metadata": {"@collection": "U"}}, 201)
+            definition = {"Name": "I", "Maps": ["from u in docs.U select new { u.Terms }"]}
+            await api.json("PUT", f"{DB}/admin/indexes", {"Indexes": [definition]}, 201)
+            await api.json("POST", f"{DB}/queries", {"Query": "from index I", "WaitForNonStaleResults": True})
+            for size in (0, 1, 256, 257, 999):
+                page = await api.json(
+                    "GET", f"{DB}/indexes/terms?name=I&field=Terms&fromValue=%C3%A9009&pageSize={size}"
+                )
+                assert page["Terms"] == terms[10 : 10 + size]
+
+    run(main())

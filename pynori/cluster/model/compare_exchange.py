@@ -14,7 +14,7 @@ applied it, in the order of the indexes. The documents get the change vector "RA
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -77,12 +77,19 @@ class _Cell(msgspec.Struct, array_like=True, frozen=True):
 
 
 _decode_cell = msgspec.json.Decoder(_Cell).decode
+_decode_cells = msgspec.json.Decoder(list[_Cell]).decode
 read_transaction = msgspec.json.Decoder(Transaction).decode
 
 
 def read_stored(data: bytes) -> StoredValue:
     cell = _decode_cell(data)
     return StoredValue(cell.index, cell.key, bytes(cell.value), cell.expires)
+
+
+def read_all_stored(rows: Sequence[bytes]) -> list[StoredValue]:
+    """Return what `read_stored` makes of each row, in one call of the decoder."""
+    cells = _decode_cells(b"[%b]" % b",".join(rows))
+    return [StoredValue(cell.index, cell.key, bytes(cell.value), cell.expires) for cell in cells]
 
 
 def stored_bytes(value: StoredValue) -> bytes:

@@ -117,6 +117,8 @@ def silent(topology: Mapping[str, Any]) -> list[str]:
 
 def task_runner(topology: Mapping[str, Any], member: str, number: int) -> str:
     """Return the Member that runs a task of `member`: itself, unless it is silent. `number` spreads such tasks."""
+    if member not in topology.get("Silent", ()):
+        return member
     away = silent(topology)
     others = sorted(set(topology["Members"]) - set(away))
     return others[number % len(others)] if member in away and others else member

@@ -17,6 +17,7 @@ from pynori.cluster.model.compare_exchange import (
     check_key,
     expiring,
     group_of,
+    read_all_stored,
     read_stored,
     value_place,
 )
@@ -89,7 +90,7 @@ class CompareExchange:
         record = self._replica.record(db)
         start = value_place(record, after) + "\0" if after else ""
         found = self._replica.store.scan(VALUES, value_place(record, prefix), skip, count, start)
-        return [read_stored(data) for _, data in found]
+        return read_all_stored([data for _, data in found])
 
     def count(self, db: str) -> int:
         """How many values a database has."""

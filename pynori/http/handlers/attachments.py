@@ -132,30 +132,46 @@ def post(request: Request) -> Reply:
     return download(request, partial(find_in_revision, change_vector=source.change_vector))
 
 
-async def get_many(request: Request) -> Answer:
+def get_many(request: Request) -> Reply:
     """Return a JSON object that lists those of the named attachments that exist, followed by their contents."""
     database = request.open_database().database
-    with closing(database.snapshot()) as snapshot:
-        found = [
-            (each.document_id, attachment)
-            for each in named_attachments(request)
-            if (attachment := find_attachment(snapshot, each.document_id, each.name)) is not None
-        ]
-        listing = encode_json({"AttachmentsMetadata": [described(*each) for each in found]})
-        contents = [attachment.content for _, attachment in found]
-        size_bytes = sum(content.size_bytes for content in contents)
-        is_small = len(contents) <= LOOP_EXTENSIONS_MAX and size_bytes <= LOOP_BODY_SIZE_BYTES_MAX
-        if is_small and not database.cold_reads.are_likely:
-            return joined_response(snapshot, listing, contents)
-    return await stream(database.contents, listing, [(content, 0, content.size_bytes) for content in contents])
+    named = named_attachments(request)
+    if len(named) <= LOOP_EXTENSIONS_MAX and not database.cold_reads.are_likely:
+        response = joined_response(database, named)
+        if response is not None:
+            return response
+    return stream_many(database, named)
 
 
 @with_our_errors
-def joined_response(snapshot: DocumentSnapshot, listing: bytes, contents: Sequence[Content]) -> Response:
-    """Return a listing and some small contents as one body, which costs far less than a stream."""
-    response = Response(200, b"".join([listing, *(read_content(snapshot, content) for content in contents)]))
+def joined_response(database: Database, named: Sequence[NamedAttachment]) -> Response | None:
+    """Return the listing and the contents as one body, which costs far less than a stream. None: they are large."""
+    with closing(DocumentSnapshot(database.store)) as snapshot:
+        listing, contents = find_many(snapshot, named)
+        if sum([content.size_bytes for content in contents]) > LOOP_BODY_SIZE_BYTES_MAX:
+            return None
+        response = Response(200, b"".join([listing, *[read_content(snapshot, content) for content in contents]]))
     response.is_encodable = False
     return response
+
+
+async def stream_many(database: Database, named: Sequence[NamedAttachment]) -> StreamResponse:
+    """Find the contents and hold them in one step of the event loop, so that none is swept in between."""
+    with closing(database.snapshot()) as snapshot:
+        listing, contents = find_many(snapshot, named)
+    return await stream(database.contents, listing, [(content, 0, content.size_bytes) for content in contents])
+
+
+def find_many(snapshot: DocumentSnapshot, named: Sequence[NamedAttachment]) -> tuple[bytes, list[Content]]:
+    """Return the JSON that lists those of the named attachments that exist, and their contents."""
+    details = []
+    contents = []
+    for wanted in named:
+        attachment = find_attachment(snapshot, wanted.document_id, wanted.name)
+        if attachment is not None:
+            details.append(described(wanted.document_id, attachment))
+            contents.append(attachment.content)
+    return encode_json({"AttachmentsMetadata": details}), contents
 
 
 def delete_many(request: Request) -> Reply:

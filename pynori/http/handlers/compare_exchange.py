@@ -19,6 +19,14 @@ COMPARE_EXCHANGE_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
 LISTED_VALUES_STEP = 512  # read and written at once
 
 
+class ShownValue(msgspec.Struct, rename="pascal", gc=False):
+    """One value of a list, as clients read it."""
+
+    key: str
+    index: int
+    value: msgspec.Raw | None
+
+
 def get(request: Request) -> Reply:
     """Return compare-exchange values by key, or those whose keys begin with `startsWith`.
 
@@ -54,7 +62,8 @@ def listed(read: Callable[[int, int, str], list[StoredValue]], skip: int, size: 
     while size > 0:
         found = read(skip, min(size, LISTED_VALUES_STEP), after)
         if found:
-            yield separator + encode_json([shape(stored.key, stored) for stored in found])[1:-1]
+            shown = [ShownValue(stored.key, stored.index, msgspec.Raw(stored.value)) for stored in found]
+            yield separator + encode_json(shown)[1:-1]
             separator = b","
         if len(found) < LISTED_VALUES_STEP:
             break
@@ -94,11 +103,11 @@ def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str,
     return find
 
 
-def shape(key: str, stored: StoredValue | None) -> dict[str, Any]:
+def shape(key: str, stored: StoredValue | None) -> ShownValue:
     """One value of a list; what is not there has no value and index -1."""
     if stored is None:
-        return {"Key": key, "Index": -1, "Value": None}
-    return {"Key": stored.key, "Index": stored.index, "Value": msgspec.Raw(stored.value)}
+        return ShownValue(key, -1, None)
+    return ShownValue(stored.key, stored.index, msgspec.Raw(stored.value))
 
 
 def outcome_shape(outcome: ExchangeOutcome) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from pynori_core.index import IndexSnapshot
 
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
-from pynori.http.core.response import TEXT, Response, json_response
+from pynori.http.core.response import TEXT, Reply, Response, json_response
 from pynori.indexes.creation_task import creation_task
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import LISTS_KEY, term_text
@@ -22,6 +22,7 @@ from pynori.text.filters import lower
 
 Term = bool | int | float | str | None
 WORDS: dict[str, Term] = {"null": None, "true": True, "false": False}
+LOOP_TERMS_MAX = 256  # the event loop lists a page of so many terms itself
 IS_ARRAY = "_IsArray"  # behind the name of a field: RavenDB's field that tells whether it holds arrays
 
 
@@ -103,12 +104,17 @@ def rolling(request: Request) -> Response:
     return json_response({"RollingIndexes": {key: each for key, each in found.items() if name in ("", key.lower())}})
 
 
-async def terms(request: Request) -> Response:
+def terms(request: Request) -> Reply:
     """Return the terms of a field in order, as strings. The next page begins after the last term of this one."""
-    index = request.open_database().indexes.find(request.required("name"))
+    opened = request.open_database()
+    index = opened.indexes.find(request.required("name"))
     field_name = request.required("field")
     limit = min(request.number("pagesize", INDEX_TERMS_ANSWER_MAX, 0, 2**31 - 1), INDEX_TERMS_ANSWER_MAX)
-    return await asyncio.to_thread(terms_answer, index, field_name, request.text("fromvalue"), limit)
+    after = request.text("fromvalue")
+    is_long = limit > LOOP_TERMS_MAX or field_name == DOCUMENT_ID_FIELD  # each page of ids reads all later ids
+    if is_long or opened.database.cold_reads.are_likely:
+        return asyncio.to_thread(terms_answer, index, field_name, after, limit)
+    return terms_answer(index, field_name, after, limit)
 
 
 def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Response:
