@@ -316,13 +316,13 @@ class Backend(ABC):
     def transaction(self, checks: dict[str, str] | None = None) -> Transaction:
         return Transaction(checks=checks)
 
-    def delete_expired(self, stored: Stored) -> None:
-        """Delete this version of a document ahead of a write, unless the regular sweep or another writer came first.
+    def delete_expired(self, versions: Sequence[Stored]) -> None:
+        """Delete these versions ahead of a write, or none if the regular sweep or another writer came first to one.
 
         A timeout says that the deletion is stored but not yet replicated. The write will wait for the replicas itself.
         """
         with suppress(ConcurrencyError, TimeoutExpired):
-            self.write(Transaction([Command(stored.id, None, stored.change_vector)]))
+            self.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
 
     def require_versions(self, transaction: Transaction) -> None:
         """Raise ConcurrencyError if a transaction was made from a version of a document that is outdated.
@@ -616,7 +616,7 @@ class Connected(Locked):
             return False
         if not self._look_up_expiration():  # It may have been disabled since the last look.
             return False
-        self.backend.delete_expired(stored)
+        self.backend.delete_expired([stored])
         return True
 
     def _check(self, transaction: Transaction) -> None:

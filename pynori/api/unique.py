@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from pynori import limits
 from pynori.api.backend import Backend, Command, Load, Operations, Query, Rules, Transaction
 from pynori.api.document import is_due, members_of
 from pynori.api.names import folded, quoted
@@ -39,6 +40,13 @@ class Value(NamedTuple):
 class Claim(NamedTuple):
     id: str
     texts: list[msgspec.Raw]
+
+
+class _Owner(NamedTuple):
+    """A stored document that has a value which a transaction claims."""
+
+    document: ReceivedDocument
+    value: Value
 
 
 class _Found(msgspec.Struct, rename="pascal"):
@@ -173,6 +181,7 @@ def check(
 ) -> None:  # fmt: skip
     """Raises: DuplicateValue; RequestTimeout, when the index lags; IndexDoesNotExist, when it is deleted."""
     rewritten = {folded(each.id) for each in transaction.commands}
+    owners = []
     for collection, fields in dict.fromkeys(each[:2] for each in claims):
         texts = [claim.texts for value, claim in claims.items() if value[:2] == (collection, fields)]
         condition = " and ".join(f"v{at} in ($v{at})" for at in range(len(fields)))
@@ -183,29 +192,44 @@ def check(
         if found.is_stale:
             raise RequestTimeout(f"the index of the unique field {', '.join(fields)} is still stale. Retry the write.")
         for text in found.results:
-            id = metadata_of(text).id or ""
             value = _value_of(backend, collection, fields, members_of(text), strictly=False)
-            if value is None or value not in claims or folded(id) in rewritten:
-                continue
-            if not (_has_expired(text, backend.operations) and _release(backend, ReceivedDocument.of(text), value)):
-                backend.require_versions(transaction)
-                raise duplicate(value, claims[value], id)
+            if value is not None and value in claims and folded(metadata_of(text).id or "") not in rewritten:
+                owners.append(_Owner(ReceivedDocument.of(text), value))
+    if owners and (owner := _release_expired(backend, owners)) is not None:
+        backend.require_versions(transaction)
+        raise duplicate(owner.value, claims[owner.value], owner.document.id)
 
 
-def _release(backend: Backend, expired: ReceivedDocument, value: Value) -> bool:
-    """Delete the expired owner of a value, and return whether the value is free now.
+def _release_expired(backend: Backend, owners: list[_Owner]) -> _Owner | None:
+    """Delete the owners if all have expired. Return one that keeps its value, or None if all values are free now.
 
-    A renewal keeps its values without a check, so it must fail from now on. It may also have come first.
+    A renewal keeps its values without a check, and the deletion makes it fail. It may also have come first.
     """
-    backend.delete_expired(expired)
-    latest = backend.read_latest(expired.id)
-    if latest is None:
-        return True
-    return _value_of(backend, value.collection, value.fields, members_of(latest.json), strictly=False) != value
+    for attempt in range(limits.UPDATE_TRIES_MAX):
+        if live := [owner for owner in owners if not is_due(owner.document.json)]:
+            return live[0]
+        if attempt == 0 and not _is_expiration_enabled(backend.operations):
+            break
+        documents = {folded(owner.document.id): owner.document for owner in owners}
+        backend.delete_expired(list(documents.values()))
+        texts = read_answer(backend.ask_latest(Load(tuple(document.id for document in documents.values())))).results
+        latest = {folded(document.id): document for document in map(received, texts) if document is not None}
+        owners = [
+            _Owner(document, owner.value)
+            for owner in owners
+            if (document := latest.get(folded(owner.document.id))) is not None and _has(backend, document, owner.value)
+        ]
+        if not owners:
+            return None
+    return owners[0]
 
 
-def _has_expired(text: msgspec.Raw, operations: Operations) -> bool:
-    known = operations.configuration("Expiration") if is_due(bytes(text)) else None
+def _has(backend: Backend, document: ReceivedDocument, value: Value) -> bool:
+    return _value_of(backend, value.collection, value.fields, members_of(document.json), strictly=False) == value
+
+
+def _is_expiration_enabled(operations: Operations) -> bool:
+    known = operations.configuration("Expiration")
     return known is not None and not known.get("Disabled")
 
 

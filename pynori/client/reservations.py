@@ -69,6 +69,7 @@ def write_unique(
                 backend.require_versions(transaction)
                 raise unique.duplicate(values[key], claims[values[key]], others[key].id)
         unique.check(lambda query: exchange.ask(query.body, node), backend, rules, transaction, claims, timeout_ms)
+        index = exchange.extend_if_late(earlier, index)
         results = write()
         written = {
             folded(each.id) or str(at): one
@@ -89,6 +90,7 @@ class _Exchange:
     def __init__(self, router: Router, database: str) -> None:
         self._router = router
         self._database = database
+        self._leased_at_ms = 0.0
 
     def reserve(self, keys: list[str]) -> tuple[dict[str, Reservation], int]:
         """All or none, so that clients cannot wait for each other. Returns what they were, and their new index."""
@@ -97,14 +99,29 @@ class _Exchange:
         while _clock.monotonic_ms() < deadline_ms:
             found, now = self._read(keys), _clock.now().timestamp()
             if all(each.until < now for _, each in found.values()):
-                until = now + limits.UNIQUE_LEASE_TIMEOUTS * options.timeout
-                leased = {
-                    key: (index, msgspec.structs.replace(each, until=until)) for key, (index, each) in found.items()
-                }
                 with contextlib.suppress(ClusterTransactionConcurrency):
-                    return {key: each for key, (_, each) in found.items()}, self.put(leased)
+                    return {key: each for key, (_, each) in found.items()}, self._lease(found)
             threads.sleep(1 + SystemRand().below(pause_ms := min(2 * pause_ms, limits.TRANSACTION_PAUSE_MS_MAX)))
         raise RequestTimeout(f"another client is still writing the same unique value after {options.timeout:g} s")
+
+    def extend_if_late(self, reserved: dict[str, Reservation], index: int) -> int:
+        """Renew a lease that might end before the write does, and return the index of the reservations."""
+        if _clock.monotonic_ms() - self._leased_at_ms < self._router.options.timeout_ms:
+            return index
+        try:
+            return self._lease({key: (index, reservation) for key, reservation in reserved.items()})
+        except ClusterTransactionConcurrency:
+            raise RequestTimeout(
+                "the check of unique values took so long that another client has reserved one. Retry the write."
+            ) from None
+
+    def _lease(self, found: dict[str, tuple[int, Reservation]]) -> int:
+        """Reserve the values from now on if they still have these indexes, and return their new index."""
+        self._leased_at_ms = _clock.monotonic_ms()
+        until = _clock.now().timestamp() + limits.UNIQUE_LEASE_TIMEOUTS * self._router.options.timeout
+        return self.put(
+            {key: (index, msgspec.structs.replace(each, until=until)) for key, (index, each) in found.items()}
+        )
 
     def _read(self, keys: list[str]) -> dict[str, tuple[int, Reservation]]:
         found = dict.fromkeys(keys, (0, Reservation()))

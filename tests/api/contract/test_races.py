@@ -186,6 +186,20 @@ def test_a_renewal_and_a_taker_of_an_expired_value_do_not_both_succeed(db: pynor
     check_each_step(race)
 
 
+def test_a_batch_takes_the_values_of_many_expired_documents_or_of_none(db: pynori.Database) -> None:
+    stop_sweeping(db)
+    users = db.collection("Users", unique=["email", "name"])
+    values = [{"email": f"{number}@example.com", "name": f"user {number}"} for number in range(20)]
+    expired_ids = [users.put(value, ttl=-60) for value in values]
+    live_id = users.put({"email": "live@example.com"})
+    with pytest.raises(errors.DuplicateValue) as refusal:
+        users.put_many([*values, {"email": "live@example.com"}])
+    assert refusal.value.document_id == live_id
+    assert all(db.backend.read_latest(id) is not None for id in expired_ids)
+    new_ids = users.put_many(values)
+    assert {user.id for user in db.scan(prefix="users/")} == {live_id, *new_ids}
+
+
 def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_renewed(db: pynori.Database) -> None:
     ids = [db.collection("Users").put({"email": "a"}, ttl=3_600) for _ in range(2)]
     users = db.collection("Users", unique=["email"])
@@ -204,7 +218,7 @@ def test_a_live_document_with_a_duplicate_from_before_the_declaration_can_be_ren
 
 
 @pytest.mark.parametrize("write", WRITES_WITH_PREFIX.values(), ids=WRITES_WITH_PREFIX)
-def test_a_short_key_never_deletes_a_document_of_another_collection(db: pynori.Database, write) -> None:
+def test_the_check_of_the_other_id_deletes_no_document_of_another_collection(db: pynori.Database, write) -> None:
     stop_sweeping(db)
     db.collection("Invoices").put({"total": 1}, id="7", ttl=-60)
     write(db.collection("Items"), 7)
