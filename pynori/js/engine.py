@@ -83,8 +83,7 @@ RUN_FETCHING = "run_fetching"  # in a child process, which asks its parent for e
 Fetch = Callable[[str, str], bytes | None]
 
 
-@dataclass(frozen=True, slots=True)
-class Program:
+class Program(msgspec.Struct, frozen=True, cache_hash=True):
     """What is compiled. `kinds` in prelude.js says what the kinds, sources and names mean.
 
     realm: the owner. Two realms never share a context, in which one call could leave something for the next.

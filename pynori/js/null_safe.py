@@ -5,8 +5,8 @@ Scripts rely on this for documents that lack properties, and the engine knows on
 are. So does what the grammar does not allow to be optional: `new a.b()`, `super.x`, tagged templates.
 
 Projections go further, since LINQ writes them for typed results: a property of nothing is null, and a missing list is
-empty. There `a.b` becomes `__held(a).b` and `a.map(f)` becomes `__listed(a)?.map(f)`, with the functions of prelude.js,
-wherever the accesses begin at a name.
+empty. There `a[b]` becomes `__held(a)[b]` and `a.map(f)` becomes `__listed(a)?.map(f)`, with the functions of
+prelude.js, wherever the accesses begin at a name. A call is slow, so `a.b` becomes `(a??__nothing).b` where it can.
 
 This module reads tokens, not the whole grammar, and yet a sound script stays sound. When the result does not compile,
 the caller compiles the original. When brackets do not match, the script is not changed.
@@ -39,6 +39,11 @@ _BEFORE_VALUE = frozenset(
 _HEADS = frozenset(["if", "while", "for", "with", "switch", "catch"])  # a statement follows their parentheses
 # A brace behind one of these opens a block; behind anything else that expects a value, an object.
 _BEFORE_BLOCK = frozenset(["", ";", "{", "}", "=>", ")", "else", "do", "try", "finally"])
+# A parenthesis after these begins a value. After other tokens it may continue the statement of the line before.
+_BEFORE_GROUP = _ASSIGNMENTS | frozenset(
+    ["", "(", "[", "{", ";", ",", ":", "?", "=>", "return", "!", "+", "-", "*", "/", "%", "<", ">", "<=", ">=", "==",
+     "!=", "===", "!==", "&&", "||", "??"]
+)  # fmt: skip
 _NOT_OPTIONAL = frozenset(["super", "import", "new"])
 _CLOSERS = {")": "(", "]": "[", "}": "{"}
 # What a missing list answers as an empty one does.
@@ -68,21 +73,35 @@ class Chain:
     accesses: list[Access] = field(default_factory=list)
     steps: int = 0
     start: int | None = None  # position of the head, when calls may be put around it
+    may_open_group: bool = False  # a parenthesis may be put before the head
 
     def insertions(self) -> list[tuple[int, str]]:
         """The positions and the texts that let its accesses pass through null."""
         found = []
-        opened = ""
+        wrapped = []
         follows_method = False  # which gives undefined for null: that is no missing list
         for access in self.accesses:
             is_of_list = access.name in _LIST_METHODS if access.is_called else access.name == "length"
             if self.start is None or (follows_method if is_of_list else access.is_called):
                 found.append((access.position, access.optional))
             else:
-                opened = ("__listed(" if access.is_called else "__held(") + opened
-                found.append((access.position, ")?" if access.is_called else ")"))
+                wrapped.append(access)
             follows_method = access.is_called
+        opened = ""
+        for access in wrapped:
+            opening, closing = _wrapper(access, self.may_open_group or access is not wrapped[-1])
+            opened = opening + opened
+            found.append((access.position, closing))
         return [(self.start, opened), *found] if self.start is not None and opened else found
+
+
+def _wrapper(access: Access, may_open_group: bool) -> tuple[str, str]:
+    """Return what a projection puts around the value that an access reads from."""
+    if access.is_called:
+        return "__listed(", ")?"
+    if may_open_group and access.name not in ("", "length"):  # Only the length tells a missing value from null.
+        return "(", "??__nothing)"
+    return "__held(", ")"
 
 
 @dataclass(slots=True)
@@ -211,9 +230,11 @@ class Reader:
             self._after_value = False
             self._is_new = word == "new"
         else:
+            may_open_group = not self._after_value and self._last in _BEFORE_GROUP
             chain = self._start_chain(word)
             if self._is_projection and not chain.is_new:
                 chain.start = self._position
+                chain.may_open_group = may_open_group
         self._last = word
 
     def _operator(self, operator: str, new_line: bool) -> None:

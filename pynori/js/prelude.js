@@ -19,6 +19,9 @@ const GIVEN_UP = '{"given_up":true}';
 const OUT_OF_MEMORY = 'InternalError: out of memory, or null was thrown';
 const parse = JSON.parse, stringify = JSON.stringify, evaluate = eval, { hasOwn, defineProperty } = Object;
 const { Proxy, RegExp, WeakMap, Float64Array, BigInt64Array, Reflect } = globalThis;   // guard.js hides them from scripts
+// guard.js puts a check before these methods, which costs more than they do. The uses here need none.
+const unbound = method => Function.prototype.call.bind(method);
+const indexOf = unbound(String.prototype.indexOf), join = unbound(Array.prototype.join);
 // A replacer for values that a script has made. The engine looks at the clock only while `stringify` calls a function.
 const keepValue = (key, value) => value;
 
@@ -821,14 +824,12 @@ function run(is_always_exact) {
   }
   if (call.asked.size + call.asked_values.size > 0)
     return stringify({ asked: [...call.asked], asked_values: call.asked_values.size ? [...call.asked_values] : undefined });
-  const parts = ['{', answer];
-  if (call.writes.length > 0) parts.push(',"writes":[', call.writes.join(','), ']');
-  if (call.made.length > 0) parts.push(',"made":', stringify(call.made));
-  if (call.references.size > 0) parts.push(',"references":', stringify([...call.references]));
-  if (call.includes.length > 0) parts.push(',"includes":', stringify(call.includes));
-  if (call.output.length > 0) parts.push(',"output":', stringify(call.output));
-  parts.push('}');
-  return parts.join('');
+  if (call.writes.length > 0) answer += ',"writes":[' + join(call.writes, ',') + ']';
+  if (call.made.length > 0) answer += ',"made":' + stringify(call.made);
+  if (call.references.size > 0) answer += ',"references":' + stringify([...call.references]);
+  if (call.includes.length > 0) answer += ',"includes":' + stringify(call.includes);
+  if (call.output.length > 0) answer += ',"output":' + stringify(call.output);
+  return '{' + answer + '}';
 }
 
 const MANY_SIZE_MAX = 524288;   // characters of results, after which no further call is made
@@ -856,7 +857,7 @@ function run_many() {
         partial_levels = partial_levels > 1 ? 1 : 0;
         native.sameLine();
       } else if (is_plain) {
-        results[results.length] = answer.slice(answer.indexOf(':') + 1);
+        results[results.length] = answer.slice(indexOf(answer, ':') + 1);
         room -= answer.length;
         has_line = native.nextLine();
       }
@@ -868,7 +869,7 @@ function run_many() {
   } catch {
     // The call is made again on its own, and tells its error then.
   }
-  return results.join('\n');
+  return join(results, '\n');
 }
 
 // Makes the plain call of the current line. Returns null if it has to be repeated with more of its documents.
@@ -896,7 +897,7 @@ function run_line(args, are_args_exact) {
 // as an escape; an escaped backslash is matched too, so that none is looked for behind it.
 const HALF = /\\(?:\\|ud[89a-f][0-9a-f]{2})/g;
 function readable(text) {
-  return text.includes('\\ud') ? text.replace(HALF, found => found === '\\\\' ? found : '\ufffd') : text;
+  return indexOf(text, '\\ud') >= 0 ? text.replace(HALF, found => found === '\\\\' ? found : '\ufffd') : text;
 }
 
 const give = (name, value) => Object.defineProperty(globalThis, name, { value });
@@ -912,6 +913,7 @@ give('cmpxchg', cmpxchg);
 give('put', put);
 give('del', del);
 give('__held', held);
+give('__nothing', OF_NULL);
 give('__listed', value => value === undefined ? new MissingList() : value);
 give('include', include);
 give('includes', includes);

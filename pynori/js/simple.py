@@ -8,10 +8,10 @@ the engine, which also words all errors.
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
+from msgspec.structs import replace
 from pynori_core.bulk import ScriptSteps
 
 from pynori.js.engine import NAMING_KINDS, Program
@@ -28,7 +28,7 @@ _RESERVED = """
     args arguments async await break case catch class const continue debugger default delete do else enum eval export
     extends false finally for function get id if implements import in instanceof interface let Math new null of package
     private protected public return set static super switch this throw true try typeof undefined var void while with
-    yield __held __listed
+    yield __held __listed __nothing
 """
 _INHERITED = """
     constructor hasOwnProperty isPrototypeOf propertyIsEnumerable toLocaleString toString valueOf __proto__

@@ -27,7 +27,6 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any
 
@@ -359,7 +358,7 @@ class ScriptWorkers:
         self, program: Program, calls: Sequence[ProgramCall], answers: list[Answer], fetch: Fetch | None = None
     ) -> Any:
         if size_bytes := self._memory_limits.get(program.realm):
-            program = replace(program, memory_size_bytes_max=size_bytes)
+            program = msgspec.structs.replace(program, memory_size_bytes_max=size_bytes)
         job = jobs.current()
         earlier_answers = len(answers)
         for _ in range(1 + LOST_CHILD_RETRIES):

@@ -125,3 +125,18 @@ def test_work_is_linear(piece: str, monkeypatch: pytest.MonkeyPatch) -> None:
     source = piece * 2_000
     assert len(null_safe(source, is_projection=True).text) <= 10 * len(source)
     assert 0 < sum(looked_at) <= 6 * len(source)
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ("a.b.c", "((a??__nothing).b??__nothing).c"),
+        ("a.b.length + a[k].c", "__held((a??__nothing).b).length + (__held(a)[k]??__nothing).c"),
+        ("x = 1\na.b.c", "x = 1\n__held((a??__nothing).b).c"),
+        ("f = function () {}\na.b.g()", "f = function () {}\n__held(a).b?.g()"),
+        ("return a.b.map(f)", "return __listed((a??__nothing).b)?.map(f)"),
+    ],
+)
+def test_a_projection_begins_no_statement_with_a_parenthesis(source: str, expected: str) -> None:
+    """It would call the value at the end of the line before."""
+    assert null_safe(source, is_projection=True).text == expected
