@@ -111,7 +111,13 @@ def test_a_query_for_metadata_has_that_of_the_whole_documents(desk: Run) -> None
         await desk.delete("Ü/1")
         documents = (await desk.ask("from U"))["Results"]
         expected = [{"@metadata": document["@metadata"]} for document in documents]
-        for text in ("from U", "from U order by N") * 3:
+        texts = (
+            "from U",
+            "from U order by N",
+            "from U order by N filter N >= 0",
+            "from U where startsWith(id(), 'ü/')",
+        )
+        for text in texts * 3:
             assert (await desk.ask(text, flags="metadataOnly=true"))["Results"] == expected
 
     desk(body)

@@ -198,6 +198,8 @@ class PreparedQuery:
         """Highlight some fields of the results of an index. If the function returns None, `finish_by` takes over."""
     def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None:
         """Write only these fields of each result."""
+    def select_metadata(self) -> None:
+        """Write only the metadata of each document."""
     def include_at(self, paths: tuple[bytes, ...]) -> None:
         """Include the documents whose ids the matching documents have at these paths."""
     def project_by(self, project: Callable[[bytes, list[float] | None, bytes], bytes | None]) -> None:

@@ -179,6 +179,9 @@ cdef class PreparedQuery:
         self.fields = selection_checked(fields)
         self.is_distinct = is_distinct
 
+    def select_metadata(self):
+        self.form = AS_METADATA
+
     def include_at(self, tuple paths not None):
         self.includes = tuple([<bytes?>path for path in paths])
 
@@ -529,7 +532,7 @@ cdef void work_execute(Work* work) noexcept nogil:
     """Step 2: find the page, and write its results, included documents and highlights."""
     if work.code == OK:
         work.code = source_write(&work.answer, &work.source)
-    if work.code == OK and work.answer.form in (AS_RESULTS, AS_FACETS):
+    if work.code == OK and work.answer.form in (AS_RESULTS, AS_METADATA, AS_FACETS):
         work.code = includes_write(&work.answer)
     if work.code == OK and work.highlighted_count:
         work.code = highlights_write(&work.answer, work.highlighted, work.highlighted_count, work.source.deadline_ns)

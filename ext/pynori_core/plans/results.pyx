@@ -20,6 +20,7 @@ cdef enum:
 
 cdef enum Form:
     AS_RESULTS
+    AS_METADATA                        # of each document nothing but its metadata, without score and distance
     AS_LINES                           # for a script: one for each entry, empty where its document is gone
     AS_ROWS                            # for Python: `[id, what is stored, score, distance]`
     AS_ENTRIES                         # for Python, which lists the terms of the page's entries
@@ -109,6 +110,8 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         return code
     if start > answer.start:
         output_byte(output, c',')
+    if answer.form == AS_METADATA:
+        return E_BUSY if item == NULL else item_write(&answer.documents.tables, item, FORM_METADATA, output, NULL, NULL)
     if item == NULL and answer.fields == NULL:
         group_write(stored, output)
     elif item == NULL:

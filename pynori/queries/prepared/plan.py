@@ -214,7 +214,11 @@ class PreparedPlan:
         paths = self.included_paths
         is_reduced = index is not None and index.is_reduced
         behavior = self.request.projection
-        require(not (query.declarations or query.loads or self.request.metadata_only or self.reads_series))
+        require(not (query.declarations or query.loads or self.reads_series))
+        if self.request.metadata_only:
+            require(select is None and not (query.includes or is_reduced))
+            prepared.select_metadata()
+            return
         require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
         require(len(paths) + len(highlights) == len(query.includes))  # no counters or other calls are included
         if highlights:
