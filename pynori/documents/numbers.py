@@ -15,7 +15,7 @@ from pynori.errors import DocumentConflict
 ID_PREFIX = "Raven/Hilo/"  # before a tag: the document with the highest number that was given away
 POSITION_PREFIX = "hilo/"  # before a tag: the position with the same
 NEAR_TRIES = 1_000  # so often the very next number is tried; behind a longer row of documents the steps double
-LOADED_AT_ONCE_MAX = 128  # one load of so many ids is quicker than a search by prefixes
+LOADED_AT_ONCE_MAX = 128  # one load of so many ids is quicker than a search among ids that begin alike
 NO_DOCUMENTS = b'{"Results":[]}'
 
 
@@ -50,11 +50,13 @@ def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int,
 
 def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, high: int) -> int | None:
     """The highest number from `low` to `high` that a document has; None: they are all free."""
-    if 1 < high - low + 1 <= LOADED_AT_ONCE_MAX:
-        ids = [f"{prefix}{number}{suffix}" for number in range(low, high + 1)]
-        if are_free(database, ids):
-            return None
     in_blocks = not database.conflict_count  # a listing passes over ids in conflict
+    if 1 < high - low + 1 <= LOADED_AT_ONCE_MAX:
+        hundreds = range(low // 100, high // 100 + 1)
+        if in_blocks and low >= 100 and not any(has_prefix(database, f"{prefix}{stem}") for stem in hundreds):
+            return None
+        if are_free(database, [f"{prefix}{number}{suffix}" for number in range(low, high + 1)]):
+            return None
     while high >= low:
         size = 1  # of the numbers that end at `high` and begin alike
         while in_blocks and (high + 1) % (size * 10) == 0 and high + 1 - size * 10 >= max(low, 1):

@@ -20,7 +20,7 @@ def test_among_other_ids() -> None:
             batch.put(id, b"{}")
         await database.submit(batch)
         for _ in range(600):
-            low = rand.randrange(1, 3_000)
+            low = rand.randrange(1, rand.choice([3_000, 100_000]))
             high = low + rand.randrange(0, rand.choice([40, 2_000]))
             suffix = rand.choice(["", "-A"])
             expected = max((number for number in range(low, high + 1) if f"a/{number}{suffix}" in ids), default=None)
