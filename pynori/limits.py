@@ -262,7 +262,7 @@ QUERY_NEIGHBOUR_MS: Final = 2_000  # for this long after another database was us
 QUERY_TURN_MS: Final = 250  # the length of such a turn; after it, the next query starts beside the running one
 QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one of its pieces to the next
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
-LOOP_EXTENSIONS_MAX: Final = 256  # time series entries or revisions in a response; a thread takes more
+LOOP_EXTENSIONS_MAX: Final = 256  # ranges of time series, or revisions, in a response; a thread takes more
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more
 COLD_READS_MS: Final = 1_000  # the period over which the waits of a database's loads for the disk are added up
 # The most that one request on the loop adds to those waits, since it may have waited for a module's file instead.

@@ -183,3 +183,27 @@ def test_short_and_long_pages_of_terms_agree(run, open_api) -> None:
                 assert page["Terms"] == terms[10 : 10 + size]
 
     run(main())
+
+
+def test_timestamps_and_short_decimals_are_written_as_python_formats_them(run, open_api) -> None:
+    """The entries cross many days, and fill several pieces. A load includes the same ones as a range has."""
+    dice = random.Random(2)
+    time = datetime(1999, 12, 30, 23, 59, 59)
+    appends = []
+    for _ in range(6_000):
+        time += timedelta(milliseconds=dice.choice([1, 999, 3_600_000, dice.randrange(1, 10**9)]))
+        values = [round(dice.uniform(-1, 1) * 10 ** dice.randrange(13), dice.randrange(5)) for _ in range(3)]
+        timestamp = time.isoformat(timespec="microseconds") + "0Z"
+        appends.append({"Timestamp": timestamp, "Tag": dice.choice(["", *TAGS]), "Values": values, "IsRollup": False})
+
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("PUT", f"{DB}/docs?id=a", {}, 201)
+            await api.json("POST", f"{DB}/timeseries?docId=a", {"Name": "Heat", "Appends": appends}, 204)
+            for first, last in ((0, 5_999), (17, 17), (100, 3_100)):
+                ends = f"from={appends[first]['Timestamp']}&to={appends[last]['Timestamp'][:-1]}"
+                expected = msgspec.json.encode(appends[first : last + 1])
+                for target in (f"timeseries?docId=a&name=Heat&{ends}", f"docs?id=a&timeseries=Heat&{ends}"):
+                    assert b'"Entries":%b}' % expected in (await api.call("GET", f"{DB}/{target}")).body
+
+    run(main())

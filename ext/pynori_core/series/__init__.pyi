@@ -2,6 +2,8 @@ from array import array
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol, final
 
+from pynori_core.documents import DocumentSnapshot
+
 class _Period(Protocol):
     @property
     def milliseconds(self) -> int: ...
@@ -25,6 +27,26 @@ def write_entries(
     times: array[int], columns: list[array[float]], tags: list[str | None], is_rollup: bool, offset_ms: int | None
 ) -> bytes:
     """Return entries as the items of a JSON array. With an offset from UTC, their times are local ones."""
+
+def write_range(
+    snapshot: DocumentSnapshot,
+    id: str,
+    name: str,
+    low: int,
+    high: int,
+    count_max: int,
+    is_rollup: bool,
+    offset_ms: int | None,
+    increment_tags: tuple[str, str] | None,
+) -> tuple[bytes, int, int | None]:
+    """Write the first entries of a range as `write_entries` does: at most `count_max`, and about 256 KB.
+
+    Return their JSON, their number, and the time of the next entry in the range, or None if there is none.
+    `increment_tags` replace the stored tags: the second one where an entry's first value is negative.
+    """
+
+def parse_ticks(timestamp: str) -> int | None:
+    """Return the ticks of a timestamp like 2026-12-31T23:59:59.9990000Z, with or without the Z, and otherwise None."""
 
 @final
 class Fold:

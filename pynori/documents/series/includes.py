@@ -11,7 +11,7 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.series.reads import ALL, Series, series_of
 from pynori.documents.series.times import MILLISECONDS, MONTHS, Period, Range
 from pynori.errors import InvalidArgument, LimitExceeded
-from pynori.limits import SERIES_RESULTS_MAX
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, LOOP_EXTENSIONS_MAX, SERIES_RESULTS_MAX
 from pynori.text.filters import lower
 
 ALL_SERIES: Final = "@all_timeseries"
@@ -52,27 +52,51 @@ class Include(msgspec.Struct, frozen=True):
 
 
 def included_series(
-    snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Include]], entries_max: int | None = None
+    snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Include]], on_loop: bool = False
 ) -> dict[str, Any]:
     """Return the `TimeSeriesIncludes` of a response for pairs of a document id and an include.
 
-    Raise LimitExceeded if they have too many entries.
+    Raise LimitExceeded if they have too many entries, or with `on_loop` if they are too much for the event loop.
     """
-    documents: dict[str, dict[str, list[msgspec.Raw]]] = {}
+    documents: dict[str, dict[str, list[dict[str, Any]]]] = {}
     spellings: dict[tuple[str, str], str] = {}
-    entries_left = entries_max or SERIES_RESULTS_MAX
+    budget = _Budget(on_loop)
     for id, include in wanted:
         by_name = documents.setdefault(id, {})
         for series in series_of(snapshot, id) if include.name == ALL_SERIES else [Series(snapshot, id, include.name)]:
             part = include.range_in(series)
             if part is None:
                 continue
-            entries_left -= max(1, series.extent(part.low, part.high, entries_left + 1).entries)
-            if entries_left < 0:
-                limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
-                raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes exceed {limit}")
-            entries = b",".join(series.written(part.low, part.high))
-            range_json = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
+            entries = _write_entries(series, part, budget)
             name = spellings.setdefault((id, lower(series.name)), series.name)
-            by_name.setdefault(name, []).append(msgspec.Raw(range_json))
+            by_name.setdefault(name, []).append({**part.ends(), "Entries": entries})
     return {"TimeSeriesIncludes": documents}
+
+
+class _Budget:
+    """What the includes of one response may still take."""
+
+    __slots__ = ("entries", "pieces", "size_bytes")
+
+    def __init__(self, on_loop: bool) -> None:
+        self.entries = SERIES_RESULTS_MAX  # an empty range counts as one
+        self.pieces = LOOP_EXTENSIONS_MAX if on_loop else ALL
+        self.size_bytes = LOOP_BODY_SIZE_BYTES_MAX if on_loop else ALL
+
+
+def _write_entries(series: Series, part: Range, budget: _Budget) -> msgspec.Raw:
+    """Return the entries of a range as a JSON array, and take them from the budget. Raises LimitExceeded."""
+    pieces = []
+    next_time: int | None = part.low
+    while next_time is not None:
+        piece, entry_count, next_time = series.write(next_time, part.high, budget.entries + 1)
+        budget.entries -= max(1, entry_count)
+        budget.pieces -= 1
+        budget.size_bytes -= len(piece)
+        if budget.entries < 0:
+            limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
+            raise LimitExceeded(f"with time series '{series.name}' of '{series.id}', the includes exceed {limit}")
+        if budget.pieces < 0 or budget.size_bytes < 0:
+            raise LimitExceeded("the included time series are too large for the event loop")
+        pieces.append(piece)
+    return msgspec.Raw(b"[%b]" % b",".join(pieces))

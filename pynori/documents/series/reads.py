@@ -22,7 +22,7 @@ from pynori_core.documents import (
     measure_series,
     read_series,
 )
-from pynori_core.series import select_cells, write_entries
+from pynori_core.series import select_cells, write_entries, write_range
 
 from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR, is_incremental
@@ -135,17 +135,43 @@ class Series(msgspec.Struct, frozen=True):
 
     def tagged(self, low: int = 0, high: int = TIME_MAX) -> Iterator[Chunk]:
         """Yield chunks in which the entries of an incremental series have the tags that RavenDB's clients expect."""
-        lanes = [RowName.of(tail.name).lane for tail in self.tails()] if is_incremental(self.name) else []
+        increment_tags = self._increment_tags()
         for chunk in self.chunks(low, high):
-            if lanes:
-                added, taken = (f"TC:{kind}-{format_database_id(min(lanes))}" for kind in ("INC", "DEC"))
+            if increment_tags is not None:
+                added, taken = increment_tags
                 chunk.tags = [taken if value < 0 else added for value in chunk.columns[0]]
             yield chunk
 
+    def _increment_tags(self) -> tuple[str, str] | None:
+        """Return the tags of an increment and of a decrement, or None if the series is not incremental or is empty."""
+        if not is_incremental(self.name):
+            return None
+        lanes = [RowName.of(tail.name).lane for tail in self.tails()]
+        if not lanes:
+            return None
+        database_id = format_database_id(min(lanes))
+        return f"TC:INC-{database_id}", f"TC:DEC-{database_id}"
+
+    def write(
+        self, low: int, high: int, count_max: int = ALL, offset_ms: int | None = None
+    ) -> tuple[bytes, int, int | None]:
+        """Write the first entries of `tagged` as the items of a JSON array. The piece has a bounded size.
+
+        Return the piece, its number of entries, and the time of the next entry in the range, or None if there is none.
+        """
+        jobs.check()
+        is_rollup = ROLLUP_SEPARATOR in self.name
+        return write_range(
+            self.snapshot, self.id, self.name, low, high, count_max, is_rollup, offset_ms, self._increment_tags()
+        )
+
     def written(self, low: int = 0, high: int = TIME_MAX, offset_ms: int | None = None) -> Iterator[bytes]:
-        """Yield the entries of `tagged` as JSON: for each chunk, the items of an array without its brackets."""
-        for chunk in self.tagged(low, high):
-            yield chunk.json(offset_ms)
+        """Yield all entries of a range in the pieces of `write`, none of which is empty."""
+        next_time: int | None = low
+        while next_time is not None:
+            piece, _, next_time = self.write(next_time, high, ALL, offset_ms)
+            if piece:
+                yield piece
 
     def extent(self, low: int = 0, high: int = TIME_MAX, count: int = ALL) -> Extent:
         """Measure the first `count` entries of a range."""

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 from pynori_core.documents import format_ticks, series_time
+from pynori_core.series import parse_ticks
 
 from pynori.errors import InvalidArgument
 
@@ -93,6 +94,8 @@ class Range(msgspec.Struct, frozen=True):
 def _ticks_of(text: object, open_end: int) -> int:
     if text is None or text == "":
         return open_end * TICKS_PER_MS
+    if isinstance(text, str) and (ticks := parse_ticks(text)) is not None:  # the form that clients send
+        return ticks
     below = _BELOW_MS.search(str(text))
     return bound_of(text) * TICKS_PER_MS + (0 if below is None else int(below[1].ljust(4, "0")))
 

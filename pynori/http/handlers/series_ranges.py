@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot, format_database_id
@@ -16,29 +17,36 @@ from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import encode_json
 from pynori.http.core.stream import PAGE_SIZE_MAX
-from pynori.limits import LOOP_EXTENSIONS_MAX, QUERY_INCLUDED_DOCUMENTS_MAX
+from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.text.filters import lower
 
 
 def parallel(request: Request, *keys: str) -> list[tuple[str, ...]]:
     """The values of query keys that are repeated together. Raises InvalidArgument."""
     count = len(request.texts(keys[0]))
-    if not count:
-        return []
-    columns = [request.texts(key) or [""] * count for key in keys]
-    if any(len(each) != count for each in columns):
-        raise InvalidArgument(f"the parameters {', '.join(repr(key) for key in keys)} must be of equal length")
+    columns = []
+    for key in keys:
+        column = request.texts(key) or [""] * count
+        if count and len(column) != count:
+            raise InvalidArgument(f"the parameters {', '.join(map(repr, keys))} must be of equal length")
+        columns.append(column)
     return list(zip(*columns, strict=False))
 
 
 def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool) -> dict[str, Any]:
-    includes = [
-        *(Include(name, Range.parse(low, high)) for name, low, high in parallel(request, "timeseries", "from", "to")),
-        *(Include.last(*each) for each in parallel(request, "timeseriestime", "timevalue", "timeunit")),
-        *(Include.last(*each) for each in parallel(request, "timeseriescount", "countvalue")),
-    ]
-    wanted = ((id, each) for id in ids for each in includes)
-    return included_series(snapshot, wanted, LOOP_EXTENSIONS_MAX if on_loop else None)
+    """Return the time series that a load includes."""
+    query = request.query
+    includes = []
+    if "timeseries" in query:
+        for name, low, high in parallel(request, "timeseries", "from", "to"):
+            includes.append(Include(name, Range.parse(low, high)))
+    if "timeseriestime" in query:
+        for name, amount, unit in parallel(request, "timeseriestime", "timevalue", "timeunit"):
+            includes.append(Include.last(name, amount, unit))
+    if "timeseriescount" in query:
+        for name, count in parallel(request, "timeseriescount", "countvalue"):
+            includes.append(Include.last(name, count))
+    return included_series(snapshot, product(ids, includes), on_loop)
 
 
 def entry_pieces(chunks: Iterator[bytes]) -> Iterator[bytes]:
@@ -81,20 +89,26 @@ class Pager:
 
     def _pieces(self, series: Series, head: dict[str, Any], low: int, high: int) -> Iterator[bytes]:
         ids = [series.id] if self._with_document and self._is_new(series.id) else []
-
-        def write(chunk: Chunk) -> bytes:
-            if self._with_tags:
-                ids.extend(tag for tag in dict.fromkeys(chunk.tags) if tag and self._is_new(tag))
-            if self._with_shares and is_incremental(series.name):
-                return encode_json(_with_shares(series, chunk))[1:-1]
-            return chunk.json()
-
         yield encode_json(head)[:-1] + b',"Entries":['
-        yield from entry_pieces(map(write, series.tagged(low, high)))
-        yield b'],"Includes":{' if ids else b"]"
+        if self._with_tags or (self._with_shares and is_incremental(series.name)):
+            yield from entry_pieces(self._write_chunk(series, chunk, ids) for chunk in series.tagged(low, high))
+        else:
+            yield from entry_pieces(series.written(low, high))
+        if not ids:
+            yield b"]}"
+            return
+        yield b'],"Includes":{'
         for place, found in enumerate(filter(None, map(series.snapshot.get, ids))):
             yield b"%b%b:%b" % (b"," if place else b"", encode_json(found.id), found.json)
-        yield b"}}" if ids else b"}"
+        yield b"}}"
+
+    def _write_chunk(self, series: Series, chunk: Chunk, ids: list[str]) -> bytes:
+        """Return the JSON of a chunk's entries, and add the tags that the request includes to `ids`."""
+        if self._with_tags:
+            ids.extend(tag for tag in dict.fromkeys(chunk.tags) if tag and self._is_new(tag))
+        if self._with_shares and is_incremental(series.name):
+            return encode_json(_with_shares(series, chunk))[1:-1]
+        return chunk.json()
 
     def _is_new(self, id: str) -> bool:
         before = len(self._included)
