@@ -121,7 +121,7 @@ def is_deletion(revision: StreamItem) -> bool:
 
 def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = NO_LIMIT) -> Iterator[StreamItem]:
     """The heads of a document's revisions, newest first. before: ticks; later ones are left out."""
-    first, count = before.to_bytes(8, "big").ljust(NAME_SIZE, b"\xff"), 1
+    first, count = _last_name_until(before), 1
     while heads := snapshot.extensions(
         Kind.REVISION, id, first=first, descending=True, start=start, count=count, bodies=False
     ):
@@ -129,6 +129,11 @@ def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = N
         if len(heads) < count:
             return
         first, start, count = heads[-1].name, 1, min(4 * count, limits.REVISIONS_STEP)
+
+
+def _last_name_until(ticks: int) -> bytes:
+    """Return the greatest name that a revision of this time can have."""
+    return ticks.to_bytes(8, "big").ljust(NAME_SIZE, b"\xff")
 
 
 def was_deleted(snapshot: DocumentSnapshot, id: str, ticks: int, change_vector: str) -> bool:
@@ -155,21 +160,27 @@ def included_revisions(
     size_bytes_max: int | None = None,
 ) -> dict[str, Any]:  # fmt: skip
     """Return `RevisionIncludes` for a response: revisions by change vector, and those that `ids` had at `before`."""
-    included: list[dict[str, Any]] = []
-    size_bytes = 0
-
-    def add(head: StreamItem, **more: str) -> None:
-        nonlocal size_bytes
-        if size_bytes + head.body_size > (size_bytes_max or limits.INCLUDED_REVISIONS_SIZE_BYTES_MAX):
+    included = []
+    size_bytes_left = size_bytes_max or limits.INCLUDED_REVISIONS_SIZE_BYTES_MAX
+    for head, reason in _included_heads(snapshot, change_vectors, ids, before):
+        if head.body_size > size_bytes_left:
             raise LimitExceeded("the included revisions exceed INCLUDED_REVISIONS_SIZE_BYTES_MAX")
         json = json_of(snapshot, head)
-        size_bytes += len(json)
-        names = {"Id": head.id, "ChangeVector": head.change_vector}
-        included.append({**names, **more, "Revision": msgspec.Raw(json)})
-
-    if before is not None:
-        for head in filter(None, (next(history(snapshot, id, before=before), None) for id in ids)):
-            add(head, Before=format_ticks(before))
-    for head in filter(None, (snapshot.revision(vector, True) for vector in dict.fromkeys(change_vectors))):
-        add(head)
+        size_bytes_left -= len(json)
+        included.append({"Id": head.id, "ChangeVector": head.change_vector, **reason, "Revision": msgspec.Raw(json)})
     return {"RevisionIncludes": included}
+
+
+def _included_heads(
+    snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None
+) -> Iterator[tuple[StreamItem, dict[str, str]]]:
+    """Yield the head of each included revision, with the members that tell why it is included."""
+    if before is not None:
+        first = _last_name_until(before)
+        reason = {"Before": format_ticks(before)}
+        for id in ids:
+            for head in snapshot.extensions(Kind.REVISION, id, first=first, descending=True, count=1, bodies=False):
+                yield head, reason
+    for vector in dict.fromkeys(change_vectors):
+        if (named_head := snapshot.revision(vector, True)) is not None:
+            yield named_head, {}

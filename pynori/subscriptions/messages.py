@@ -21,7 +21,7 @@ from pynori.queries.json_text import METADATA, decode, encode, fields_of
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
 from pynori.queries.results.filtering import Filter
-from pynori.queries.results.includes import Includes
+from pynori.queries.results.includes import IncludeClause, Includes
 from pynori.queries.results.projection import Sources, WholeDocuments, projector_of
 from pynori.queries.scripts import UNNAMED, QueryScripts
 from pynori.queries.values import Values
@@ -72,7 +72,7 @@ class Renderer:
         self._projector = projector_of(query, Sources(values, scripts.runner))
         self._are_whole = isinstance(self._projector, WholeDocuments)
         are_documents = self._are_whole and not query.source.revisions
-        self._includes = Includes(query, values, scripts.included, are_whole=are_documents)
+        self._includes = Includes(IncludeClause(query), values, scripts.included, are_whole=are_documents)
 
     def check_scripts(self) -> None:
         """Raises: InvalidQuery when the JavaScript does not compile."""

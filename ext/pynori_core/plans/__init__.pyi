@@ -219,6 +219,14 @@ class PreparedQuery:
         """Let a function make all results from the index and the values. Nothing is matched."""
     def list_entries_by(self, list_entries: Callable[[IndexSnapshot, list[int]], bytes]) -> None:
         """Let a function make the results from the entries of a short page. No document is read."""
+    def add_members_by(
+        self, further_members: Callable[[bytes, DocumentSnapshot, Any, float, float], bytes], needs_ids: bool
+    ) -> None:
+        """Let a function add members to a response whose results the engine has written, each after a comma.
+
+        It gets a JSON array with the ids of the results, which is empty unless it `needs_ids`. The other arguments are
+        the documents, the values, and the milliseconds that it took to find the page and to write it.
+        """
     def finish_by(
         self, finish: Callable[[bytes, DocumentSnapshot, Any, float], tuple[bytes, int]], always: bool
     ) -> None:
@@ -269,6 +277,8 @@ class CacheEntry:
     index_changes: int | None
     stale_index: object
     stale_progress: object
+    read_outside_state: Callable[[], object] | None
+    outside_state: object
     backoff: int
     skips_left: int
     is_slow: Final[bool]

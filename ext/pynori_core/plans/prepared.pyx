@@ -116,6 +116,8 @@ cdef class PreparedQuery:
     cdef object highlights_for         # returns the highlighted fields for some parameters; None without any
     # Python callables for the results that the engine cannot write itself, or None.
     cdef object project, aggregate, suggest, finish, list_entries
+    cdef object further_members        # returns the members that follow the results of the engine; or None
+    cdef bint members_need_ids
     # Where results come from.
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection
@@ -185,6 +187,10 @@ cdef class PreparedQuery:
     def include_at(self, tuple paths not None):
         self.includes = tuple([<bytes?>path for path in paths])
 
+    def add_members_by(self, further_members not None, bint needs_ids):
+        self.further_members = further_members
+        self.members_need_ids = needs_ids
+
     def project_by(self, project not None):
         self.form = AS_LINES
         self.project = project
@@ -206,6 +212,11 @@ cdef class PreparedQuery:
         self.finish = finish
         if always:
             self.form = AS_ROWS
+
+
+cdef inline bint ends_in_python(PreparedQuery query, Form form) noexcept:
+    """Return whether Python reads the snapshot of the documents in step 3."""
+    return form == AS_ROWS or query.further_members is not None
 
 
 cdef struct Work:                      # all that step 2 of a run needs
@@ -296,7 +307,7 @@ cdef Run run_open_on_loop(Call call, uint64_t deadline_ns, bint is_for_worker):
         if query.index is not None:
             run.index = query_open_snapshot(query)
             run.index.deadline_ns = deadline_ns
-        if form == AS_ROWS:            # Python will read documents, and needs an object for that
+        if ends_in_python(query, form):
             run.documents = DocumentSnapshot(query.documents)
         elif snapshot_begin(query.documents, &run.work.answer.documents) != OK:
             raise NotNative("the documents cannot be read")
@@ -372,9 +383,11 @@ cdef int run_begin(Run run, Form form) except -1:
     answer.is_distinct = query.is_distinct
     answer.score = Text(query.score, len(query.score))
     answer.size_bytes_max = query.size_bytes_max
-    if form == AS_ROWS:
+    if ends_in_python(query, form):
         run.began_ns = monotonic_ns()
-    else:
+        answer.matched_ns = run.began_ns       # without an index, nothing is matched
+    if form != AS_ROWS:
+        answer.notes_ids = query.members_need_ids
         answer.fields = NULL if query.fields is None else <void*>query.fields
         answer.includes = NULL if query.includes is None else <void*>query.includes
     # Duplicates exist only if some document has several entries. They are not removed for `limit 0`, by which
@@ -392,6 +405,7 @@ cdef int run_begin(Run run, Form form) except -1:
     else:
         finding_init(&answer.finding, answer.skip, answer.take)
     output_init(&answer.whole, 0)
+    output_init(&answer.ids, 0)
     include_set_init(&answer.included)
     append(answer.output, b'{"Results":[')
     answer.start = answer.output.size
@@ -589,9 +603,29 @@ cdef PreparedResult run_end(Run run):
             raise NotNative("the filter has to find more results")
         answer.skipped += <uint64_t>dropped_count
         results_replace(answer, results)
+    elif call.query.further_members is not None:
+        run_add_members(run)
     if response_end_write(answer, run.work.source.access, run.limit, run.etag, call.response_fields) != OK:
         raise NotNative("the general path has to answer")
     return result_new(output.data[:output.size], run.etag, call.query.is_volatile)
+
+
+cdef int run_add_members(Run run) except -1:
+    """Append the members that Python makes for the results, such as included counters."""
+    cdef Answering* answer = &run.work.answer
+    cdef bytes ids = b"[]"
+    cdef bytes members
+    if answer.ids.failure != OK:
+        raise NotNative("no memory for the ids")
+    if answer.ids.size:
+        ids = b"[" + answer.ids.data[:answer.ids.size] + b"]"
+    matched_ms = (answer.matched_ns - run.began_ns) / 1e6
+    retrieved_ms = (monotonic_ns() - answer.matched_ns) / 1e6
+    members = run.call.query.further_members(ids, run.documents, run_values(run), matched_ms, retrieved_ms)
+    if answer.output.size + len(members) > answer.size_bytes_max:
+        raise NotNative("a large response")
+    append_text(answer.output, Text(members, len(members)))
+    return 0
 
 
 cdef int run_decline(Run run, int code) except -1:
@@ -612,6 +646,7 @@ cdef void run_close(Run run) noexcept:
     if answer.output != NULL:
         finding_release(&answer.finding)
         output_release(&answer.whole)
+        output_release(&answer.ids)
         include_set_release(&answer.included)
         free(answer.seen.slots)
         store_keep_output(query.documents, answer.output)

@@ -60,6 +60,8 @@ cdef class CacheEntry:
     cdef public object index_changes   # how often the set of the database's indexes had changed
     cdef public object stale_index     # the index if it was stale, else None
     cdef public object stale_progress  # its `progress` at that time
+    cdef public object read_outside_state      # returns what the etag depends on that needs no commit to change
+    cdef public object outside_state           # its result at that time. Most shapes have None in both
     # After a declined run, the shape is not tried for a number of requests.
     cdef public uint64_t backoff       # that number; 0 after a successful run
     cdef public uint64_t skips_left
@@ -226,11 +228,16 @@ cdef LoopOutcome attempt_on_loop(PreparedRequests requests, Call call, double ti
     return LOOP_FINISHED
 
 
+cdef inline bint is_mostly_python(PreparedQuery query) noexcept:
+    """Return whether Python makes the results of a query, or adds to them."""
+    return query.form == AS_ENTRIES or ends_in_python(query, query.form)
+
+
 cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Workers workers) noexcept:
     """Return whether a handover pays. It does for a brief shape, while other requests are waiting for the loop."""
     if workers is None or entry.query is None or not requests.brief_ms < entry.mean_ms <= requests.brief_ms_max:
         return False
-    if entry.query.form in (AS_ROWS, AS_ENTRIES, AS_MATCHES) or entry.query.needed_match:
+    if entry.query.form == AS_MATCHES or entry.query.needed_match or is_mostly_python(entry.query):
         return False                   # Python takes most of their time
     cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
     if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
@@ -284,7 +291,7 @@ cdef int run_resolve(Run run) except -1:
 cdef void record_time(PreparedRequests requests, CacheEntry entry, double taken_ms) noexcept:
     """Add the CPU time of a run to the mean of its shape, and decide whether the shape is slow."""
     cdef double bound_ms = requests.slow_ms / 2 if entry.is_slow else requests.slow_ms
-    if entry.query is not None and entry.query.form in (AS_ROWS, AS_ENTRIES):
+    if entry.query is not None and is_mostly_python(entry.query):
         taken_ms /= PYTHON_TIME_DIVISOR
     elif entry.query is not None and entry.query.needed_match:
         taken_ms /= MATCHING_TIME_DIVISOR
@@ -361,10 +368,12 @@ cdef bint call_attach_query(PreparedRequests requests, Call call) except -1:
 
 
 cdef bint entry_is_current(PreparedRequests requests, CacheEntry entry) except -1:
-    """Return whether neither the time, the indexes nor the documents have moved on since the entry was refreshed."""
+    """Return whether nothing that the entry depends on has moved on since it was refreshed."""
     cdef double now_ms = monotonic_ns() / 1e6 if requests.now_ms is None else <double>requests.now_ms()
     if entry.query is None or now_ms >= entry.valid_until_ms or requests.indexes.changes != entry.index_changes:
         return False
     if entry.stale_index is not None and entry.stale_index.progress is not entry.stale_progress:
+        return False
+    if entry.read_outside_state is not None and entry.read_outside_state() != entry.outside_state:
         return False
     return commit_count(requests.documents) == entry.document_commits

@@ -48,6 +48,9 @@ cdef struct Answering:
     uint64_t written                   # distinct results
     Seen seen
     IncludeSet included
+    bint notes_ids                     # Python will add includes for the documents of the results
+    Output ids                         # of those documents, as JSON strings with commas between them
+    uint64_t matched_ns                # when the page was found, and the reading of its documents began
     # With a `filter` clause, `skip` counts matches whether they pass or not, and `take` counts those that pass.
     bint is_filtered
     Filtering filtering
@@ -101,6 +104,8 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         code = includes_note(answer, item)
     if code != OK:
         return code
+    if answer.notes_ids and item != NULL:
+        id_note(answer, item)
     if answer.form == AS_ROWS:
         row_write(answer, Text(NULL, 0) if item == NULL else Text(item.id, item.header.id_size), stored, index)
         return OK
@@ -127,6 +132,12 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
     if code == OK and item != NULL:
         numbers_write(answer, index)
     return code
+
+
+cdef void id_note(Answering* answer, const Item* item) noexcept nogil:
+    if answer.ids.size:
+        output_byte(&answer.ids, c',')
+    json_write_string(&answer.ids, item.id, item.header.id_size)
 
 
 cdef int part_write(Answering* answer, const Item* item) noexcept nogil:

@@ -250,6 +250,7 @@ cdef int entries_write(Answering* answer) noexcept nogil:
     cdef EntryView entry
     cdef size_t index
     cdef int code = OK
+    answer.matched_ns = monotonic_ns()
     cursor_init(&cursor, &finding.trees.entries)
     for index in range(finding.page.count):
         if is_full(answer):
@@ -277,7 +278,7 @@ cdef inline int entry_write(Answering* answer, const EntryView* entry, size_t in
         code = E_INVALID if stored.size else whole_write(answer, id, index)
         output_byte(answer.output, c'\n')
         return code
-    if answer.form == AS_RESULTS and answer.fields == NULL and answer.includes == NULL:
+    if answer.form == AS_RESULTS and answer.fields == NULL and answer.includes == NULL and not answer.notes_ids:
         return whole_write(answer, id, index)
     code = document_find(answer, id, &item)
     if code == E_NOT_FOUND and answer.form == AS_ROWS:         # some projections have a result even so

@@ -11,6 +11,7 @@ index_plans  compiles its conditions for the fields that the index has at presen
 computed     makes parameters of `now()`, `today()` and `cmpxchg()` in those conditions
 matching     finds the page in Python where no native plan can
 highlights   tells the engine which words to mark in which fields
+members      counters and the like that are included, and timings, after results that the engine has written
 results      facets, suggestions and simple scripts, which Python computes for the engine
 rows         all other results that the engine cannot write, such as those with `load`
 entries      the terms of index entries, for `debug=entries`

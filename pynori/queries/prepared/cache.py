@@ -12,6 +12,7 @@ import asyncio
 import math
 from collections import deque
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -34,7 +35,7 @@ from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.native import DECLINED, require
 from pynori.queries.prepared.plan import PreparedPlan
 from pynori.queries.request import QueryRequest, from_body
-from pynori.queries.service import etag_seed, reads_cluster_state, time_read_by
+from pynori.queries.service import etag_seed, time_read_by
 from pynori.runtime.clock import Clock, SystemClock, wire_time
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
     from pynori.documents.database import Database
+    from pynori.documents.series.configuration import Configuration
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
     from pynori.queries.running import RunningQueries
@@ -201,27 +203,30 @@ class PreparedQueries(PreparedRequests):
             if index is not None and _must_wait(request, index, is_stale):
                 return False
             open_index = None if index is None else OpenIndex(index, is_stale)
-            shape.etag_seed = self._etag_seed(shape.plan, open_index)
+            outside_state = self._read_outside_state(shape.plan)
+            raft_index_seen, timestamp, _ = outside_state
+            sorters = self._indexes.sorters()
+            shape.etag_seed = etag_seed(database, open_index, request, sorters, raft_index_seen, timestamp)
         except DECLINING_ERRORS:
             self.back_off(shape)
             return False
         shape.response_fields = shape.fields_before_is_stale + (b"true" if is_stale else b"false")
-        # The time, the cluster's state and the configuration of time series change without a commit. If one of them is
-        # part of the etag, each request refreshes.
-        shape.document_commits = 0 if shape.plan.reads_series or shape.plan.is_volatile else document_commits
+        shape.document_commits = document_commits
+        if shape.plan.reads_series or shape.plan.is_volatile:
+            shape.read_outside_state = partial(self._read_outside_state, shape.plan)
+            shape.outside_state = outside_state
         shape.stale_index = index if is_stale else None
         shape.stale_progress = progress
         return True
 
-    def _etag_seed(self, plan: PreparedPlan, index: OpenIndex | None) -> int:
-        """Return the seed of the etags of a shape at this moment."""
-        raft_index_seen = 0
-        timestamp = ""
-        if plan.is_volatile:
-            timestamp = time_read_by(plan.request.text, self._clock.now())
-            if reads_cluster_state(plan.request.text):
-                raft_index_seen = self._require_cluster_values().raft_index()
-        return etag_seed(self._database, index, plan.request, self._indexes.sorters(), raft_index_seen, timestamp)
+    def _read_outside_state(self, plan: PreparedPlan) -> tuple[int, str, Configuration]:
+        """Return the parts of a shape's etag that change without a commit.
+
+        They are the index of the cluster's log, the time, and the configuration of time series.
+        """
+        raft_index_seen = self._require_cluster_values().raft_index() if plan.reads_cluster_state else 0
+        timestamp = time_read_by(plan.request.text, self._clock.now()) if plan.reads_time else ""
+        return raft_index_seen, timestamp, self._database.series_configuration
 
     def _find_cluster_value(self, key: str) -> dict[str, Any] | None:
         return self._require_cluster_values().find(key)

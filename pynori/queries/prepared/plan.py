@@ -2,8 +2,9 @@
 
 Two things are decided here. The source of the results is a collection, a list or prefix of ids, or an index, which
 Python matches where no native plan can (matching.py). The results are written by the engine if they are whole
-documents, groups or plain fields. Python computes facets, suggestions and simple scripts (results.py), and everything
-else (rows.py); those modules are imported only when a query needs them.
+documents, groups or plain fields. Python adds included extensions to those (members.py). It computes facets,
+suggestions and simple scripts (results.py), and everything else (rows.py); those modules are imported only when a query
+needs them.
 
 `require(condition)` raises `NotNative` if the condition is false, which sends the query to the general path.
 """
@@ -27,7 +28,7 @@ from pynori.queries.prepared.index_plans import IndexPlans
 from pynori.queries.prepared.matching import PythonMatching
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.selection import json_keys, selected_fields
-from pynori.queries.service import is_volatile, parsed, unranked_score
+from pynori.queries.service import is_volatile, parsed, reads_cluster_state, time_read_by, unranked_score
 from pynori.queries.values import FUNCTIONS, CompareExchange, Values
 from pynori.rql.ast import (
     Call,
@@ -72,6 +73,8 @@ class PreparedPlan:
         query = self._computed.query
         self._query = query
         self.is_volatile = is_volatile(request.text)
+        self.reads_cluster_state = reads_cluster_state(request.text)
+        self.reads_time = bool(time_read_by(request.text, clock.now()))
         self._is_distinct = query.select is not None and query.select.distinct
         self._has_facets = selects_by_terms(query)
         self._include_paths = [include for include in query.includes if isinstance(include, Path)]
@@ -214,13 +217,18 @@ class PreparedPlan:
         paths = self.included_paths
         is_reduced = index is not None and index.is_reduced
         behavior = self.request.projection
-        require(not (query.declarations or query.loads or self.reads_series))
+        require(not (query.declarations or query.loads or has_series_queries(query)))
         if self.request.metadata_only:
             require(select is None and not (query.includes or is_reduced))
             prepared.select_metadata()
             return
         require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
-        require(len(paths) + len(highlights) == len(query.includes))  # no counters or other calls are included
+        further_members = None
+        if len(paths) + len(highlights) < len(query.includes):
+            from pynori.queries.prepared.members import FurtherMembers
+
+            require(not (is_reduced or self._is_distinct))
+            further_members = FurtherMembers(query, self._clock)
         if highlights:
             require(index is not None and not is_reduced)
             require(not (self._is_distinct or self.is_volatile))
@@ -237,6 +245,8 @@ class PreparedPlan:
             prepared.select(fields, self._is_distinct)
         if paths:
             prepared.include_at(tuple(path.encode() for path in paths))
+        if further_members is not None:
+            prepared.add_members_by(further_members, further_members.needs_ids)
         if highlights and plans is not None:
             from pynori.queries.prepared.highlights import HighlightedFields
 

@@ -1,6 +1,6 @@
 """Makes the results of a prepared query in Python, with the projectors of the general path.
 
-This serves what the engine cannot copy out of documents: `load`, scripts, counters and other includes. The
+This serves what the engine cannot copy out of documents: `load`, scripts, counters and time series. The
 engine has already matched, ordered and counted, and hands over the rows of one page.
 """
 
@@ -21,7 +21,7 @@ from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
 from pynori.queries.request import QueryRequest, names_passed_on
 from pynori.queries.results.execution import explanations_of
-from pynori.queries.results.includes import Includes
+from pynori.queries.results.includes import IncludeClause, Includes
 from pynori.queries.results.names import omits_missing
 from pynori.queries.results.projection import MetadataOnly, Projector, Sources, WholeDocuments, projector_of
 from pynori.queries.scripts import QueryScripts
@@ -88,6 +88,7 @@ class RowResults:
             self._projected_parameters = self._series.projected_parameters
         other_include_count = len(query.includes) - (1 if self._is_timed else 0)
         self._has_includes = other_include_count > 0
+        self._include_clause = IncludeClause(query)
         self._constant_projector: Projector | None = None  # kept if it depends on nothing in the request
 
     def __call__(
@@ -122,14 +123,12 @@ class RowResults:
         included_by_scripts = {} if scripts is None else scripts.included
         if self._has_includes or included_by_scripts:
             are_whole = isinstance(projector, WholeDocuments)
-            includes = Includes(self._query, values, included_by_scripts, are_whole=are_whole)
+            includes = Includes(self._include_clause, values, included_by_scripts, are_whole=are_whole)
             for row, result in zip(rows, rendered, strict=True):
                 if isinstance(result, bytes):
                     includes.add(row, result)
             pieces += _included_documents(includes, documents)
-            further_members = includes.extension_members(documents)
-            if (included_values := includes.compare_exchange_values()) is not None:
-                further_members["CompareExchangeValueIncludes"] = included_values
+            further_members = includes.members(documents)
         pieces.append(b"}")
 
         if self._highlight_plans is not None or self._is_explained:

@@ -29,7 +29,7 @@ from pynori.queries.options import Options
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.filtering import Filter
-from pynori.queries.results.includes import Includes
+from pynori.queries.results.includes import IncludeClause, Includes
 from pynori.queries.results.projection import MetadataOnly, Projector, ScriptResults, WholeDocuments
 from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
@@ -169,7 +169,8 @@ class Execution:
         self._running = running
         if running is not None:
             running.asked_ms, running.matched_ms = self._began_ms, clock.monotonic_ms()
-        self._includes = Includes(query, values, included, are_whole=isinstance(self._projector, WholeDocuments))
+        are_whole = isinstance(self._projector, WholeDocuments)
+        self._includes = Includes(IncludeClause(query), values, included, are_whole=are_whole)
         self._distinct = Distinct() if query.select is not None and query.select.distinct else None
         self._filter = filter
         self._paged_late = filter is not None or self._distinct is not None  # matching gives the rows of all pages

@@ -6,7 +6,7 @@ Counters and time series take the document first, unless it is the result's own:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -20,9 +20,10 @@ from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.queries.json_text import METADATA, cut, decode, encode
 from pynori.queries.match.rows import Row
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Path, Query, included, split_path
+from pynori.rql.ast import Call, Path, Query, split_path
 from pynori.rql.functions import misused
 from pynori.rql.series import duration
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -32,6 +33,7 @@ def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
     """The ids of the documents that a path leads to; None: the row's own."""
     if path is None or path.parts == (query.source.alias,):
         return [row.id] if row.id else []
+    jobs.check()  # the row may have to read its document
     if path.parts[0] in row.loaded:
         loaded = row.loaded[path.parts[0]]
         documents = loaded if isinstance(loaded, list) else [] if loaded is None else [loaded]
@@ -62,11 +64,11 @@ def counter_getter(call: Call, query: Query, values: Values) -> Callable[[Row], 
 class CounterIncludes:
     """The counters that the results of one query include."""
 
-    def __init__(self, query: Query, values: Values) -> None:
+    def __init__(self, calls: Sequence[Call], query: Query, values: Values) -> None:
         self._query = query
         self._wanted: list[tuple[Path | None, dict[str, None]]] = []
         self._names: dict[str, dict[str, None]] = {}  # by the id of the document
-        for call in included(query, "counters"):
+        for call in calls:
             first = call.arguments[0] if call.arguments else None
             owner = first if isinstance(first, Path) and not first.quoted else None
             names = values.scalars(call.arguments if owner is None else call.arguments[1:])
@@ -74,10 +76,11 @@ class CounterIncludes:
                 raise misused(call)
             self._wanted.append((owner, dict.fromkeys(map(str, names or [ALL_COUNTERS]))))
 
-    def add(self, row: Row) -> None:
-        for owner, names in self._wanted:
-            for id in owner_ids(row, owner, self._query):
-                self._names.setdefault(id, {}).update(names)
+    def add(self, rows: Sequence[Row]) -> None:
+        for row in rows:
+            for owner, names in self._wanted:
+                for id in owner_ids(row, owner, self._query):
+                    self._names.setdefault(id, {}).update(names)
         check_included(len(self._names))
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
@@ -91,24 +94,27 @@ DATE = re.compile(r"\d{4}-\d\d-\d\d")
 class RevisionIncludes:
     """The revisions that a query includes. Each argument is a timestamp, or the path of change vectors."""
 
-    def __init__(self, query: Query, values: Values) -> None:
+    def __init__(self, calls: Sequence[Call], query: Query, values: Values) -> None:
         self._paths: list[str] = []
         self._before: int | None = None
         self._ids: dict[str, None] = {}
         self._change_vectors: dict[str, None] = {}
-        for given in (each for call in included(query, "revisions") for each in call.arguments):
-            text = given.text if isinstance(given, Path) else values.text(given, "an argument of revisions()")
-            if not DATE.match(text):
-                self._paths.append(Path(split_path(text)).without(query.source.alias).text)
-            elif self._before is None:
-                self._before = moment_ticks(text, "the timestamp of revisions()")
-            else:
-                raise InvalidQuery("a query can include the revisions of only one timestamp")
+        for call in calls:
+            for given in call.arguments:
+                text = given.text if isinstance(given, Path) else values.text(given, "an argument of revisions()")
+                if not DATE.match(text):
+                    self._paths.append(Path(split_path(text)).without(query.source.alias).text)
+                elif self._before is None:
+                    self._before = moment_ticks(text, "the timestamp of revisions()")
+                else:
+                    raise InvalidQuery("a query can include the revisions of only one timestamp")
 
-    def add(self, row: Row) -> None:
-        self._ids[row.id] = None
-        found = (each for path in self._paths for each in row.values_at(path))
-        self._change_vectors.update(dict.fromkeys(each for each in found if isinstance(each, str)))
+    def add(self, rows: Sequence[Row]) -> None:
+        for row in rows:
+            self._ids[row.id] = None
+            for path in self._paths:
+                jobs.check()
+                self._change_vectors.update({value: None for value in row.values_at(path) if isinstance(value, str)})
 
     def add_from_scripts(self, includes: Iterable[tuple[str, str]]) -> None:
         """includes: as in ScriptOutcome. The last timestamp counts."""
@@ -127,14 +133,16 @@ class RevisionIncludes:
 class SeriesIncludes:
     """`include timeseries([document,] name [, from, to | last(count) | last(amount, unit)])`."""
 
-    def __init__(self, query: Query, values: Values) -> None:
+    def __init__(self, calls: Sequence[Call], query: Query, values: Values) -> None:
         self._query = query
-        self._includes = [_include_of(call, values) for call in included(query, "timeseries")]
+        self._includes = [_include_of(call, values) for call in calls]
         self._wanted: dict[tuple[str, Include], None] = {}
 
-    def add(self, row: Row) -> None:
-        for owner, include in self._includes:
-            self._wanted.update(dict.fromkeys((id, include) for id in owner_ids(row, owner, self._query)))
+    def add(self, rows: Sequence[Row]) -> None:
+        for row in rows:
+            for owner, include in self._includes:
+                for id in owner_ids(row, owner, self._query):
+                    self._wanted[id, include] = None
         if len(self._wanted) > QUERY_INCLUDED_DOCUMENTS_MAX:
             limit = f"QUERY_INCLUDED_DOCUMENTS_MAX ({QUERY_INCLUDED_DOCUMENTS_MAX})"
             raise LimitExceeded(f"the query includes more time series than {limit}")

@@ -8,7 +8,7 @@ learns more.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
@@ -22,6 +22,7 @@ from pynori.queries.match.rows import Row
 from pynori.queries.results.extensions import CounterIncludes, RevisionIncludes, SeriesIncludes
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Path, Query, as_path, included, split_path
+from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -34,44 +35,54 @@ _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode
 class ExtensionIncludes(Protocol):
     """What the results of one query include of one kind of the things that documents carry."""
 
-    def add(self, row: Row) -> None:
-        """Note what one result needs."""
+    def add(self, rows: Sequence[Row]) -> None:
+        """Note what some results need."""
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members that the answer gets."""
 
 
 # By the name of the function in `include`.
-EXTENSION_INCLUDES: dict[str, Callable[[Query, Values], ExtensionIncludes]] = {
+EXTENSION_INCLUDES: dict[str, Callable[[Sequence[Call], Query, Values], ExtensionIncludes]] = {
     "counters": CounterIncludes,
     "revisions": RevisionIncludes,
     "timeseries": SeriesIncludes,
 }
 
 
+class IncludeClause:
+    """The `include` of a query, sorted by kind. It holds no values, so the requests of a prepared query share one."""
+
+    def __init__(self, query: Query) -> None:
+        self.query = query
+        self.paths = tuple(item.without(query.source.alias) for item in query.includes if isinstance(item, Path))
+        self.value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
+        self.extension_calls = {name: calls for name in EXTENSION_INCLUDES if (calls := included(query, name))}
+
+
 class Includes:
     """What the results of one query include."""
 
     def __init__(
-        self, query: Query, values: Values, by_scripts: Mapping[tuple[str, str], None], *, are_whole: bool
+        self, clause: IncludeClause, values: Values, by_scripts: Mapping[tuple[str, str], None], *, are_whole: bool
     ) -> None:
         """by_scripts: what the query's scripts have included so far. It grows while results are made.
 
         are_whole: results are whole documents, so none of them is needed again.
         """
+        query = clause.query
+        self._query = query
         self._by_scripts = by_scripts
         self._are_whole = are_whole
-        alias = query.source.alias
-        self.paths = tuple(each.without(alias) for each in query.includes if isinstance(each, Path))
+        self.paths = clause.paths
         self._values = values
-        self._value_paths = tuple(
-            (as_path(given) or Path(split_path(values.text(given, "the path of cmpxchg()")))).without(alias)
-            for (given,) in (each.arguments for each in included(query, "cmpxchg"))
-        )
-        called = {include.name for include in query.includes if isinstance(include, Call)}
-        self._extensions = [make(query, values) for name, make in EXTENSION_INCLUDES.items() if name in called]
-        own = (each for each in self._extensions if isinstance(each, RevisionIncludes))
-        self._revisions = next(own, None) or RevisionIncludes(query, values)
+        self._value_paths: list[Path] = []
+        for argument in clause.value_arguments:
+            path = as_path(argument) or Path(split_path(values.text(argument, "the path of cmpxchg()")))
+            self._value_paths.append(path.without(query.source.alias))
+        self._extensions: dict[str, ExtensionIncludes] = {}
+        for name, calls in clause.extension_calls.items():
+            self._extensions[name] = EXTENSION_INCLUDES[name](calls, query, values)
         self._value_keys: dict[str, None] = {}
         self._ids: dict[str, str] = {}  # as written, by lower case, in the order in which they were met
         self._results: set[str] = set()
@@ -83,10 +94,8 @@ class Includes:
 
     def add(self, row: Row, result: bytes) -> None:
         """Take in the ids that one result names. result: what was made of the row."""
-        for each in self._extensions:
-            each.add(row)
-        for path in self._value_paths:
-            self._value_keys.update(dict.fromkeys(self._at(row, result, path.parts)))
+        if self._extensions or self._value_paths:
+            self.add_for_members((row,), result)
         if not self.paths and not self._by_scripts:
             return
         before = len(self._results) + len(self._ids)
@@ -98,6 +107,20 @@ class Includes:
                 self._ids.setdefault(lower(id), id)
         memory.hold((len(self._results) + len(self._ids) - before) * memory.VALUE_SIZE_BYTES)
         self._check()
+
+    def add_for_members(self, rows: Sequence[Row], result: bytes = b"") -> None:
+        """Take in the extensions and compare-exchange values that rows name, but not the documents.
+
+        result: what a projection has made of the one row, if keys may be in there.
+        """
+        for extension in self._extensions.values():
+            extension.add(rows)
+        if not self._value_paths:
+            return
+        for row in rows:
+            jobs.check()
+            for path in self._value_paths:
+                self._value_keys.update(dict.fromkeys(self._at(row, result, path.parts)))
 
     def _at(self, row: Row, result: bytes, parts: tuple[str, ...]) -> list[str]:
         if parts == ("id()",):
@@ -113,7 +136,9 @@ class Includes:
 
     def compare_exchange_values(self) -> dict[str, Any] | None:
         """The compare-exchange values that results name by their keys; None when the query includes none."""
-        keys = [*self._value_keys, *(key for kind, key in self._by_scripts if kind == "cmpxchg")]
+        keys = list(self._value_keys)
+        if self._by_scripts:
+            keys += [key for kind, key in self._by_scripts if kind == "cmpxchg"]
         if not self._value_paths and not keys:
             return None
         missing = {"Index": -1, "Value": None}
@@ -122,10 +147,23 @@ class Includes:
     def extension_members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members of the answer for what the results' documents carry."""
         extensions = self._extensions
-        if any(kind == "revisions" for kind, _ in self._by_scripts):
-            self._revisions.add_from_scripts(self._by_scripts)
-            extensions = [*(each for each in extensions if each is not self._revisions), self._revisions]
-        return {name: value for each in extensions for name, value in each.members(snapshot).items()}
+        if self._by_scripts and any(kind == "revisions" for kind, _ in self._by_scripts):
+            extensions = dict(extensions)
+            revisions = extensions.pop("revisions", None) or RevisionIncludes((), self._query, self._values)
+            assert isinstance(revisions, RevisionIncludes)
+            revisions.add_from_scripts(self._by_scripts)
+            extensions["revisions"] = revisions
+        members: dict[str, Any] = {}
+        for extension in extensions.values():
+            members |= extension.members(snapshot)
+        return members
+
+    def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        """Return the members of the response for both extensions and compare-exchange values."""
+        members = self.extension_members(snapshot)
+        if (included_values := self.compare_exchange_values()) is not None:
+            members["CompareExchangeValueIncludes"] = included_values
+        return members
 
     def _take_from_scripts(self) -> None:
         for kind, id in self._by_scripts:

@@ -1,0 +1,73 @@
+"""The members of a prepared query's response that Python adds after the engine has written the results.
+
+They are the included counters, time series, revisions and compare-exchange values, and the timings. They need only the
+ids of the results. Python reads a result's document only if an include has a path into it.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import repeat
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from pynori.limits import QUERY_ROWS_BATCH
+from pynori.queries.json_text import encode
+from pynori.queries.match.native import require
+from pynori.queries.match.rows import Row
+from pynori.queries.prepared.deadline import run_within_deadline
+from pynori.queries.results.execution import NOTHING_INCLUDED
+from pynori.queries.results.includes import EXTENSION_INCLUDES, IncludeClause, Includes
+from pynori.queries.timings import Timings
+from pynori.rql.ast import Call, Query
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+
+    from pynori.queries.values import Values
+    from pynori.runtime.clock import Clock
+
+NEED_ONLY_IDS: Final = frozenset(EXTENSION_INCLUDES)
+NEED_WHOLE_DOCUMENTS: Final = frozenset(("cmpxchg", "timings"))  # these look into a projection, or measure it
+
+_decode_ids = msgspec.json.Decoder(list[str]).decode
+
+
+class FurtherMembers:
+    """Makes these members for one shape. Any thread may call it.
+
+    The constructor and a call raise one of `DECLINED` if the query or the request needs more than that.
+    """
+
+    def __init__(self, query: Query, clock: Clock) -> None:
+        called = {item.name for item in query.includes if isinstance(item, Call)}
+        if query.select is None:
+            require(called <= NEED_ONLY_IDS | NEED_WHOLE_DOCUMENTS)
+        else:
+            require(called <= NEED_ONLY_IDS and query.select.script is None)
+        self._clause = IncludeClause(query)
+        self._clock = clock
+        self._is_timed = "timings" in called
+        self.needs_ids = called != {"timings"}
+
+    def __call__(
+        self, ids_json: bytes, documents: DocumentSnapshot, values: Values, matched_ms: float, retrieved_ms: float
+    ) -> bytes:
+        """Return the JSON of the members, each after a comma."""
+        timings = Timings(self._clock) if self._is_timed else None
+        members: dict[str, Any] = {}
+        if self.needs_ids:
+            members = run_within_deadline(partial(self._included, _decode_ids(ids_json), documents, values))
+        if timings is not None:
+            timings.add_earlier("Match", matched_ms)
+            timings.add_earlier("Retrieve", retrieved_ms)
+            timings.add_earlier("Project", 0)
+            members["Timings"] = timings.as_json()
+        return b"," + encode(members)[1:-1]
+
+    def _included(self, ids: list[str], documents: DocumentSnapshot, values: Values) -> dict[str, Any]:
+        require(len(ids) <= QUERY_ROWS_BATCH)
+        includes = Includes(self._clause, values, NOTHING_INCLUDED, are_whole=True)
+        includes.add_for_members(list(map(Row, repeat(documents), ids)))
+        return includes.members(documents)

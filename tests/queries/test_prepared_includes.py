@@ -1,0 +1,117 @@
+"""A prepared query includes extensions and compare-exchange values after results that the engine has written."""
+
+from __future__ import annotations
+
+import json
+import random
+from urllib.parse import quote
+
+from pynori_core.plans import PreparedResult
+
+from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
+from tests.queries.test_prepared import TIMES, ample_time, run_prepared, settled  # noqa: F401
+
+DB = "/databases/db"
+IDS = [f"Users/{number}" for number in range(12)] + ['Users/"é😀"\\']
+SOURCES = [
+    "from Users where Age = $age",
+    "from Users where Age >= $age order by Age desc, id() limit 1, 4",
+    "from Users where id() in ('USERS/1', 'users/5', 'nobody', 'users/1')",
+    "from Users where startsWith(id(), 'users/') limit $age, 20",
+    "from Users where Age >= 0 filter Age != $age limit 5",
+    "from Users where Age = $age select Friend",
+    "from Users where fuzzy(Key = 'key0', 0.5) and Age != $age limit 0",
+]
+INCLUDES = [
+    "counters()",
+    "counters('a'), counters(Friend, 'B'), Friend",
+    "timeseries('Heat', '2024-01-01T01:00:00.0000000Z', null), timeseries(Friend, '@all_timeseries', last(1))",
+    "revisions('2999-01-01'), revisions(Earlier)",
+    "cmpxchg(Key), counters('missing')",
+]
+
+
+async def fill(desk) -> dict[str, dict[str, int]]:
+    """Store users with extensions, and return the counters of each."""
+    dice = random.Random(1)
+    counters = {}
+    await desk.api.json("POST", f"{DB}/admin/revisions/config", {"Default": {}})
+    await desk.api.json("PUT", f"{DB}/cmpxchg?key=key1&index=0", {"Object": [2**70, "é"]})
+    for number, id in enumerate(IDS):
+        metadata = {"@metadata": {"@collection": "Users"}}
+        earlier = await desk.api.json("PUT", f"{DB}/docs?id={quote(id)}", metadata, 201)
+        friend = dice.choice([dice.choice(IDS).upper(), IDS[:2], None, "nobody"])
+        await desk.put(
+            id, "Users", Age=number % 3, Key=f"key{number % 2}", Friend=friend, Earlier=earlier["ChangeVector"]
+        )
+        counters[id] = {name: dice.randrange(-(2**63), 2**63) for name in "ab" if dice.random() < 0.7}
+        for name, delta in counters[id].items():
+            operations = [{"Type": "Increment", "CounterName": name, "Delta": delta}]
+            await desk.api.json("POST", f"{DB}/counters", {"Documents": [{"DocumentId": id, "Operations": operations}]})
+        appends = [{"Timestamp": f"2024-01-01T0{hour}:00:00", "Values": [hour]} for hour in range(1 + number % 4)]
+        await desk.api.json("POST", f"{DB}/timeseries?docId={quote(id)}", {"Name": "Heat", "Appends": appends}, 204)
+    await desk.ask("from Users")  # which gives the prepared queries the cluster's values
+    return counters
+
+
+def test_includes_are_those_of_the_general_path(desk):
+    async def test(desk):
+        counters = await fill(desk)
+        for source in SOURCES:
+            query, _, limit = source.partition(" limit ")
+            for includes in INCLUDES:
+                text = f"{query} include {includes}" + (f" limit {limit}" if limit else "")
+                for age in (0, 2, 7):
+                    expected = await desk.ask(text, flags="metadataOnly=false", p={"age": age})
+                    await settled(desk)
+                    response = run_prepared(desk, text, age=age)
+                    assert response is not None, text
+                    ignored = TIMES | {"ResultEtag": 0}  # the general path may have created the index
+                    assert response | ignored == expected | ignored, text
+        included = run_prepared(desk, "from Users include counters()")["CounterIncludes"]
+        totals = {id: {shown["CounterName"]: shown["TotalValue"] for shown in included[id]} for id in included}
+        assert totals == counters
+
+    desk(test)
+
+
+def test_too_many_results_or_too_large_includes_take_the_general_path(desk):
+    async def test(desk):
+        document = {"@metadata": {"@collection": "Users"}}
+        puts = [{"Type": "PUT", "Id": f"users/{n}", "Document": document} for n in range(QUERY_ROWS_BATCH + 1)]
+        await desk.api.json("POST", f"{DB}/bulk_docs", {"Commands": puts}, 201)
+        assert run_prepared(desk, "from Users include counters() limit $take", take=QUERY_ROWS_BATCH)
+        assert run_prepared(desk, "from Users include counters() limit $take", take=QUERY_ROWS_BATCH + 1) is None
+        await desk.api.json("POST", f"{DB}/admin/revisions/config", {"Default": {}})
+        await desk.put("large", "Texts", Text="x" * (QUERY_PREPARED_SIZE_BYTES_MAX * 2 // 3))
+        assert run_prepared(desk, "from Texts include counters()")
+        assert run_prepared(desk, "from Texts include revisions('2999-01-01')") is None
+        assert len((await desk.ask("from Texts include revisions('2999-01-01')"))["RevisionIncludes"]) == 1
+
+    desk(test)
+
+
+def test_the_etag_follows_what_changes_without_a_commit(desk):
+    """The entry of a shape is kept between requests, until a compare-exchange value or the names of values change."""
+
+    async def test(desk):
+        queries = desk.api.server.databases.find("db").prepared_queries
+
+        def etag_of(text: str) -> int:
+            outcome = [queries.try_run(json.dumps({"Query": text}).encode()) for _ in range(3)][-1]
+            assert isinstance(outcome, PreparedResult)
+            return outcome.etag
+
+        await desk.put("users/1", "Users", Key="key")
+        await desk.ask("from Users")  # which gives the prepared queries the cluster's values
+        names = {"Collection": "Users", "TimeSeries": "Heat", "ValueNames": ["Air"]}
+        for text, change in (
+            ("from Users include cmpxchg(Key)", ("PUT", f"{DB}/cmpxchg?key=key&index=0", {"Object": 1})),
+            ("from Users select timeseries(from Heat)", ("POST", f"{DB}/timeseries/names/config", names)),
+        ):
+            before = etag_of(text)
+            assert etag_of(text) == before
+            await desk.api.json(*change)
+            assert etag_of(text) != before
+
+    desk(test)
