@@ -5,6 +5,7 @@ import json
 import random
 import re
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -138,5 +139,43 @@ def test_a_declined_patch_still_waits_for_indexes(run, open_api) -> None:
                 patch = {"Type": "PATCH", "Id": id, "Patch": {"Script": "this.n = 1"}, "CreateIfMissing": DOCUMENT}
                 assert (await save(api, "db", [patch], "?waitForIndexesTimeout=00:01:00")).status == 201
                 assert (await api.json("POST", "/databases/db/queries", query))["TotalResults"] == count
+
+    run(main())
+
+
+def test_both_ways_increment_time_series_alike(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
+    dice = random.Random(2)
+    names = ["INC:a", "inc:A", "iNc:é", "INC:", "INC:a@p", "inx:a", "a"]
+
+    def random_increment() -> dict[str, Any]:
+        entries = [
+            {"Timestamp": f"2020-01-0{day}T00:00:00.0000000Z", "Values": values, "Tag": dice.choice([None, "t"])}
+            for day in dice.choices([1, 2, 3], k=dice.choice([0, 1, 1, 1, 2]))
+            for values in dice.choices([[1], [-0.5, 2**60], [1e308], [None], ["1"], []], [4, 4, 2, 1, 1, 1])
+        ]
+        rest = dice.choice([{}, {"Appends": None}, {"Deletes": []}] * 3 + [{"Appends": entries}, {"Deletes": [{}]}])
+        operation = {"Name": dice.choice(names), "Increments": entries} | rest
+        return {"Id": dice.choice(["a"] * 9 + ["none"]), "Type": "TimeSeriesWithIncrements", "TimeSeries": operation}
+
+    async def outcome(api: Any, name: str, command: dict[str, Any]) -> Any:
+        response = await save(api, name, [command])
+        ranges = "&".join(f"name={quote(series)}" for series in names)
+        stored = await api.call("GET", f"/databases/{name}/timeseries/ranges?docId=a&{ranges}")
+        return response.status, comparable(response.body), re.sub(rb"C-[\w+/]{22}", b"", stored.body)
+
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("PUT", "/admin/databases?name=general", {"DatabaseName": "general"}, 201)
+            for name in ("db", "general"):
+                await api.json("PUT", f"/databases/{name}/docs?id=a", {}, 201)
+            native_count = 0
+            for _ in range(200):
+                command = random_increment()
+                native_count += batches.read_save(json.dumps({"Commands": [command]}).encode()) is not None
+                native = await outcome(api, "db", command)
+                with monkeypatch.context() as patched:
+                    patched.setattr(batches, "read_save", lambda body: None)
+                    assert native == await outcome(api, "general", command), command
+            assert native_count > 30
 
     run(main())

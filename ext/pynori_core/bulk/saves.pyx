@@ -1,13 +1,14 @@
 """The fast path of a session's save: reads its JSON commands straight into one batch for the writer.
 
-It handles puts, deletes, simple patches, increments of counters and appends to time series. Like the reader in
-`commands.pyx`, it reports no errors: it stops before a command that it does not handle, and Python reads that one.
+It handles puts, deletes, simple patches, increments of counters, and appends and increments of time series. Like the
+reader in `commands.pyx`, it reports no errors: it stops before a command that it does not handle, and Python reads
+that one.
 """
 
 from libc.stdint cimport uint16_t
 
 from pynori_core.base cimport load32
-from pynori_core.documents cimport COMMAND_EXTEND, ITEM_SERIES, SERIES_APPEND, ExtensionOrder
+from pynori_core.documents cimport COMMAND_EXTEND, ITEM_SERIES, SERIES_APPEND, SERIES_INCREMENT, ExtensionOrder
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_FALSE, BLITTABLE_INTEGER, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING,
     BLITTABLE_TRUE, JSON_UNIQUE_NAMES, blittable_at, blittable_count, json_write,
@@ -30,7 +31,9 @@ cdef extern from "pynori_counters.h":
         uint16_t name_size
         int64_t number
 
-cdef bytes APPENDED = b"TimeSeries"  # the `Type` of an append in `Save.changes`
+# The `Type` of an append and of an increment in `Save.changes`.
+cdef bytes APPENDED = b"TimeSeries"
+cdef bytes INCREMENTED = b"TimeSeriesWithIncrements"
 
 
 @cython.final
@@ -90,8 +93,8 @@ cdef class Save:
                 change = self.changes.get(index) if self.changes else None
                 if change is None:
                     result_write(&output, result.header())
-                elif change is APPENDED:
-                    appended_write(&output, result.header())
+                elif change is APPENDED or change is INCREMENTED:
+                    appended_write(&output, result.header(), change)
                 elif type(change) is bytes:
                     patched_write(&output, result.header(), change)
                 else:
@@ -130,7 +133,10 @@ cdef bint change_read(Save save, CommandReader* reader) except -1:
             change = counters_read(&command, &parts, &body)
         elif spells(kind, "TimeSeries", 10):
             parts.kind, parts.id, parts.id_size = COMMAND_EXTEND, id.data, id.size
-            change = APPENDED if id.size and appends_read(&command, &body) else None
+            change = APPENDED if id.size and appends_read(&command, False, &body) else None
+        elif spells(kind, "TimeSeriesWithIncrements", 24):
+            parts.kind, parts.id, parts.id_size = COMMAND_EXTEND, id.data, id.size
+            change = INCREMENTED if id.size and appends_read(&command, True, &body) else None
         else:
             parts.id, parts.id_size = id.data, id.size
             parts.expected, parts.expected_size = <const char*>expected.data, expected.size
@@ -232,19 +238,26 @@ cdef tuple counters_read(const BlittableValue* command, CommandParts* parts, Out
     return (id.data[:id.size], names) if id.size else None
 
 
-cdef bint appends_read(const BlittableValue* command, Output* body) except -1:
-    """Encode appends as `SeriesChange` does. Return False unless it only appends, in order, to an ordinary series."""
+cdef bint appends_read(const BlittableValue* command, bint increments, Output* body) except -1:
+    """Encode appends, or with `increments` those, as `SeriesChange` does.
+
+    Return False unless the command has nothing else, its entries are in order, and its series is of the right kind.
+    """
+    cdef const char* entries_name = "Appends"
+    cdef const char* other_name = "Increments"
     cdef ExtensionOrder order = ExtensionOrder(ITEM_SERIES, False)
     cdef BlittableValue series, appends
     cdef uint16_t name_size
     cdef uint32_t size
     cdef bytes entries
     cdef Span name
+    if increments:
+        entries_name, other_name = other_name, entries_name
     if type_at(command, "TimeSeries", &series) != BLITTABLE_OBJECT or not text_at(&series, "Name", &name):
         return False
-    if not is_ordinary_series(name) or type_at(&series, "Appends", &appends) != BLITTABLE_ARRAY:
+    if not is_raw_series(name, increments) or type_at(&series, entries_name, &appends) != BLITTABLE_ARRAY:
         return False
-    if <int>blittable_count(&series) != 2 + has_nothing_at(&series, "Deletes") + has_nothing_at(&series, "Increments"):
+    if <int>blittable_count(&series) != 2 + has_nothing_at(&series, "Deletes") + has_nothing_at(&series, other_name):
         return False
     json_write(body, &appends)
     entries = pack_sent_entries(output_bytes(body), SERIES_VALUES_MAX, 0, 0)
@@ -255,19 +268,23 @@ cdef bint appends_read(const BlittableValue* command, Output* body) except -1:
     output_byte(body, True)            # the series may be created
     output_append(body, &name_size, sizeof(name_size))
     span_write(body, name)
-    output_byte(body, SERIES_APPEND)
+    output_byte(body, SERIES_INCREMENT if increments else SERIES_APPEND)
     output_append(body, &size, sizeof(size))
     output_append(body, <const char*>entries, size)
     return True
 
 
-cdef bint is_ordinary_series(Span name) noexcept nogil:
-    """Whether the name is surely valid, and neither that of a rollup nor that of an incremental series."""
+cdef bint is_raw_series(Span name, bint is_incremental) noexcept nogil:
+    """Whether the name is surely valid, is not that of a rollup, and is that of an incremental series or not."""
     cdef size_t index
     for index in range(name.size):
-        if name.data[index] < c' ' or name.data[index] == c'@' or (index == 3 and name.data[index] == c':'):
+        if name.data[index] < c' ' or name.data[index] == c'@':
             return False
-    return 0 < name.size <= SERIES_NAME_BYTES_MAX and c' ' < name.data[0] < 0x7F
+    if not (0 < name.size <= SERIES_NAME_BYTES_MAX and c' ' < name.data[0] < 0x7F):
+        return False
+    if name.size < 4 or name.data[3] != c':':
+        return not is_incremental
+    return is_incremental and name.data[0] in b"Ii" and name.data[1] in b"Nn" and name.data[2] in b"Cc"
 
 
 cdef bint has_nothing_at(const BlittableValue* owner, const char* name) noexcept nogil:
@@ -309,13 +326,14 @@ cdef void patched_write(Output* output, const ResultHeader* header, const char* 
     output_byte(output, c'}')
 
 
-cdef void appended_write(Output* output, const ResultHeader* header) noexcept nogil:
+cdef void appended_write(Output* output, const ResultHeader* header, const char* kind) noexcept nogil:
     field_write(output, '{"Id":', header + 1, header.id_size)
     if header.vector_count:
         vector_write(output, ',"ChangeVector":', result_vector(header), header.vector_count)
     else:
         word_write(output, ',"ChangeVector":null')
-    word_write(output, ',"Type":"TimeSeries"}')
+    field_write(output, ',"Type":', kind, strlen(kind))
+    output_byte(output, c'}')
 
 
 cdef int counted_write(Output* output, const ResultHeader* header, bytes id, list names, list results,

@@ -1,4 +1,4 @@
-"""Reads and answers what sessions save natively: puts, deletes, simple patches, counter increments, appends.
+"""Reads and answers what sessions save natively: puts, deletes, simple patches, increments, appends.
 
 The writer applies such patches itself. Every other body, and every wrong one, is left to the table of `commands.py`.
 """
