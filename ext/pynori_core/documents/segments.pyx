@@ -162,78 +162,99 @@ cdef void segment_encode(SegmentEncoder* encoder, const SeriesEntry* entry) noex
 # ---- decoding
 
 
-cdef inline uint64_t peek_bits(const Segment* segment, uint64_t position) noexcept nogil:
+cdef struct BitReader:                 # a local variable of the decoder, so that it stays in registers
+    const uint8_t* bits
+    size_t size                        # in bytes
+    uint64_t position                  # in bits; it may lie after the end
+
+
+cdef inline uint64_t peek_bits(const BitReader* reader) noexcept nogil:
     """57 bits or more; zeros behind the end."""
-    cdef uint64_t offset = position >> 3
-    cdef uint64_t bits = 0
-    if offset + 8 <= segment.size:
-        return load64(segment.bits + offset) >> (position & 7)
-    if offset < segment.size:
-        memcpy(&bits, segment.bits + offset, segment.size - offset)
-    return bits >> (position & 7)
+    cdef uint64_t offset = reader.position >> 3
+    if offset + 8 <= reader.size:
+        return load64(reader.bits + offset) >> (reader.position & 7)
+    return load_last_bytes(reader.bits, reader.size, offset) >> (reader.position & 7)
 
 
-cdef inline uint64_t take_bits(const Segment* segment, SegmentCoder* coder, int count) noexcept nogil:
-    coder.position += count
-    return peek_bits(segment, coder.position - count) & ((<uint64_t>1 << count) - 1)
+cdef uint64_t load_last_bytes(const uint8_t* bits, size_t size, uint64_t offset) noexcept nogil:
+    """Load the bytes from an offset on, which are fewer than eight."""
+    cdef uint64_t last_bytes = 0
+    if offset < size:
+        memcpy(&last_bytes, bits + offset, size - offset)
+    return last_bytes
 
 
-cdef inline uint64_t take_unsigned(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+cdef inline uint64_t take_bits(BitReader* reader, int count) noexcept nogil:
+    cdef uint64_t bits = peek_bits(reader)
+    reader.position += count
+    return bits & ((<uint64_t>1 << count) - 1)
+
+
+cdef inline uint64_t take_unsigned(BitReader* reader) noexcept nogil:
     """Bits that are no number lead behind the end."""
-    cdef uint64_t bits = peek_bits(segment, coder.position)
+    cdef uint64_t bits = peek_bits(reader)
     cdef int zeros = trailing_zeros64(bits | 128)
     cdef int length = <int>(1 << zeros | bits >> (zeros + 1) & ((1 << zeros) - 1)) - 1
-    cdef uint64_t highest
+    cdef uint64_t highest, number
+    if length > 64:
+        reader.position += 2 * zeros + 1 + reader.size * 8
+        return 0
     if length > LENGTH_PEEKED_MAX:
-        coder.position += 2 * zeros + 1
-        return take_long_unsigned(segment, coder, length)
+        number = read_long_unsigned(BitReader(reader.bits, reader.size, reader.position + 2 * zeros + 1), length)
+        reader.position += 2 * zeros + length
+        return number
     # The highest bit is not stored. There are no branches for the number 0, which has none, since it is frequent.
     highest = <uint64_t>1 << length >> 1
-    coder.position += 2 * zeros + 1 + length - (length != 0)
+    reader.position += 2 * zeros + 1 + length - (length != 0)
     return highest | bits >> (2 * zeros + 1) & (highest - (length != 0))
 
 
-cdef uint64_t take_long_unsigned(const Segment* segment, SegmentCoder* coder, int length) noexcept nogil:
-    """Take the bits of a number whose length is known, and is above LENGTH_PEEKED_MAX."""
-    cdef uint64_t low_bits
-    if length > 64:
-        coder.position += segment.size * 8
-        return 0
-    low_bits = take_bits(segment, coder, 32)
-    return <uint64_t>1 << (length - 1) | take_bits(segment, coder, length - 33) << 32 | low_bits
+cdef uint64_t read_long_unsigned(BitReader reader, int length) noexcept nogil:
+    """Read the bits of a number whose length is above LENGTH_PEEKED_MAX, and at most 64."""
+    cdef uint64_t low_bits = take_bits(&reader, 32)
+    return <uint64_t>1 << (length - 1) | take_bits(&reader, length - 33) << 32 | low_bits
 
 
-cdef inline uint64_t take_signed(const Segment* segment, SegmentCoder* coder) noexcept nogil:
-    cdef uint64_t number = take_unsigned(segment, coder)
+cdef inline uint64_t take_signed(BitReader* reader) noexcept nogil:
+    cdef uint64_t number = take_unsigned(reader)
     return number >> 1 ^ (0 - (number & 1))
 
 
-cdef bint take_tag(const Segment* segment, SegmentCoder* coder) noexcept nogil:
-    cdef uint64_t code = take_unsigned(segment, coder)
-    cdef uint64_t offset = (coder.position + 7) // 8 if code == TAG_FOLLOWS else code - TAG_EARLIER
+cdef inline uint64_t take_usual_zero(BitReader* reader) noexcept nogil:
+    """Take a signed number that is 0 nearly always. The processor then predicts where the next one begins."""
+    if peek_bits(reader) & 1:
+        reader.position += 1
+        return 0
+    return take_signed(reader)
+
+
+cdef inline bint take_tag(BitReader* reader, SeriesEntry* entry) noexcept nogil:
+    cdef uint64_t code = take_unsigned(reader)
+    cdef uint64_t offset = (reader.position + 7) // 8 if code == TAG_FOLLOWS else code - TAG_EARLIER
     if code == TAG_NONE:
-        coder.entry.tag = NULL
-        coder.entry.tag_size = 0
+        entry.tag = NULL
+        entry.tag_size = 0
     elif code != TAG_SAME:
-        if offset >= segment.size or offset + segment.bits[offset] >= segment.size:
+        if offset >= reader.size or offset + reader.bits[offset] >= reader.size:
             return False
-        coder.entry.tag = segment.bits + offset + 1
-        coder.entry.tag_size = segment.bits[offset]
+        entry.tag = reader.bits + offset + 1
+        entry.tag_size = reader.bits[offset]
         if code == TAG_FOLLOWS:
-            coder.position = (offset + 1 + coder.entry.tag_size) * 8
+            reader.position = (offset + 1 + entry.tag_size) * 8
     return True
 
 
 cdef int segment_decode(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+    cdef BitReader reader = BitReader(segment.bits, segment.size, coder.position)
     cdef SeriesEntry* entry = &coder.entry
     cdef uint32_t index
     if coder.count == segment.header.count:
         return E_NOT_FOUND
-    if take_bits(segment, coder, 1):
-        coder.step += take_signed(segment, coder)
-        entry.width += <uint32_t>take_signed(segment, coder)
-        entry.generation += take_signed(segment, coder)
-        if entry.width > SERIES_WIDTH_MAX or not take_tag(segment, coder):
+    if take_bits(&reader, 1):
+        coder.step += take_usual_zero(&reader)
+        entry.width += <uint32_t>take_usual_zero(&reader)
+        entry.generation += take_usual_zero(&reader)
+        if entry.width > SERIES_WIDTH_MAX or not take_tag(&reader, entry):
             return E_CORRUPT
     if coder.count == 0:
         entry.time = segment.header.first
@@ -242,10 +263,11 @@ cdef int segment_decode(const Segment* segment, SegmentCoder* coder) noexcept no
     else:
         return E_CORRUPT
     for index in range(entry.width):
-        if take_bits(segment, coder, 1):
-            coder.scales[index] = <uint8_t>take_bits(segment, coder, 4)
+        if take_bits(&reader, 1):
+            coder.scales[index] = <uint8_t>take_bits(&reader, 4)
             coder.numbers[index] = 0
-        coder.numbers[index] += take_signed(segment, coder)
+        coder.numbers[index] += take_signed(&reader)
         entry.values[index] = unscaled(coder.numbers[index], coder.scales[index])
     coder.count += 1
-    return OK if coder.position <= segment.size * 8 else E_CORRUPT
+    coder.position = reader.position
+    return OK if reader.position <= segment.size * 8 else E_CORRUPT

@@ -1,5 +1,6 @@
 """Read time series for Python: count the entries of a range, or copy them into columns."""
 
+from cpython.bytearray cimport PyByteArray_FromStringAndSize, PyByteArray_Resize
 from libc.math cimport NAN
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memset
@@ -43,14 +44,14 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
                 uint32_t count_max, bytes lane, bint share):
     """The first count_max entries of a range: (times, a column for each value, tags).
 
-    Times are int64, columns are doubles with NaN where an entry is shorter; each has room for count_max of them.
+    Times are int64, columns are doubles with NaN where an entry is shorter.
     lane: only the entries that belong to this lane, or with `share` what it adds to entries; None: all.
     """
     cdef Snapshot view
     cdef Series series
     cdef SeriesReader reader
     cdef SeriesEntry* entry = &reader.entry
-    cdef bytearray times = bytearray(<size_t>count_max * 8)
+    cdef bytearray times = PyByteArray_FromStringAndSize(NULL, <size_t>count_max * 8)
     cdef list columns = [], tags = []
     cdef double* cells[SERIES_WIDTH_MAX]
     cdef const uint8_t* tag_addresses[RECENT_TAGS]     # a segment stores each of its tags once
@@ -60,7 +61,7 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
     cdef int code
     memset(tag_addresses, 0, sizeof(tag_addresses))
     if (lane is not None and len(lane) != LANE_SIZE) or not series_view(snapshot, &view, &series, id, name):
-        return times, columns, tags
+        return bytearray(), columns, tags
     code = series_open(&reader, &series, low, high, NULL)
     try:
         if share:
@@ -71,7 +72,7 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
                     or (lane is not None and not share and memcmp(reader.winner.id, <char*>lane, LANE_SIZE) != 0):
                 continue
             while width < entry.width:
-                column = bytearray(len(times))
+                column = PyByteArray_FromStringAndSize(NULL, len(times))
                 columns.append(column)
                 cells[width] = <double*><char*>column
                 for index in range(count):
@@ -91,4 +92,6 @@ def read_series(DocumentSnapshot snapshot not None, str id not None, str name no
     finally:
         series_close(&reader)
         snapshot.leave()
+    for column in [times, *columns]:
+        PyByteArray_Resize(column, <size_t>count * 8)      # the rest was never written
     return times, columns, tags

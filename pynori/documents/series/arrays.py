@@ -45,6 +45,5 @@ def append_command(id: str, name: str, times: bytes, values: bytes, tag: str | N
 def read_arrays(snapshot: DocumentSnapshot, id: str, name: str, low: int, high: int) -> SeriesArrays:
     """The first SERIES_ARRAY_ENTRIES entries of a range. Raises the errors of the engine."""
     times, columns, tags = read_series(snapshot, id, name, low, high, SERIES_ARRAY_ENTRIES, None, False)
-    size = 8 * len(tags)
     runs = [(tag, len(list(same))) for tag, same in groupby(tags)]
-    return SeriesArrays(bytes(times[:size]), [bytes(each[:size]) for each in columns], runs)
+    return SeriesArrays(bytes(times), list(map(bytes, columns)), runs)

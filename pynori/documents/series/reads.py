@@ -124,11 +124,8 @@ class Series(msgspec.Struct, frozen=True):
             )
             if not tags:
                 return
-            size = len(tags) * 8
-            chunk_times = array("q", times[:size])
-            yield Chunk(
-                chunk_times, [array("d", column[:size]) for column in columns], tags, ROLLUP_SEPARATOR in self.name
-            )
+            chunk_times = array("q", times)
+            yield Chunk(chunk_times, [array("d", column) for column in columns], tags, ROLLUP_SEPARATOR in self.name)
             if len(tags) < SERIES_CHUNK_ENTRIES:
                 return
             low = chunk_times[-1] + 1
@@ -181,8 +178,10 @@ class Series(msgspec.Struct, frozen=True):
 
     def first(self, low: int = 0, high: int = TIME_MAX) -> int | None:
         """The time of the first entry of a range."""
-        extent = self.extent(low, high, 1)
-        return extent.first if extent.entries else None
+        if low > high:
+            return None
+        entry_count, first, _ = measure_series(self.snapshot, self.id, self.name, low, high, 1)
+        return first if entry_count else None
 
     def last(self, count: int = 1) -> int | None:
         """Return the time at which the last `count` entries begin, or None if there are no entries."""

@@ -70,7 +70,8 @@ class Pager:
         """Take a range from the page at once. Its JSON is made piece by piece."""
         low, high = part.low, part.high
         head: dict[str, Any] = part.ends()
-        whole = None if series.extent(0, low - 1, 1).entries or series.first(high + 1) is not None else series.extent()
+        is_whole = series.first(0, low - 1) is None and series.first(high + 1) is None
+        whole = series.extent() if is_whole else None
         if whole is not None:
             head["TotalResults"] = whole.entries
         # The ends tell a client which range its cache has completely.
