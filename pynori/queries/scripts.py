@@ -173,6 +173,16 @@ class Expression:
             rows = [row.with_kept(words) for row in rows]
         return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
 
+    def run_plain(self, rows: Sequence[Row]) -> list[bytes]:
+        """Return the results of plain calls over documents without stored fields; b"" where a call was not plain."""
+        if not rows:
+            return []
+        if not self._plain.is_simple:
+            return self._run_lines(rows, [None] * len(rows))
+        if self._has_further_names:
+            return self._run_simple_with_loaded(rows)
+        return self._plain.run([row.json or b"{}" for row in rows])
+
     def _run_lines(self, rows: Sequence[Row], last_values: Sequence[bytes | None]) -> list[bytes]:
         """Return the results of plain calls over rows and their loaded documents; b"" where a call was not plain.
 

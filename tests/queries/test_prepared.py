@@ -114,6 +114,13 @@ TEXTS = [
     "from index 'Counted' where intersect(Count > 1, Age != $a) limit $skip, $take",
     "from Users where search(Words, $a) or Age = 2 include explanations() limit $skip, $take",
     "from Users where A != $a select Friend[].Town, Home[].Town, A[].B limit $skip, $take",
+    "from index 'Copied' as u where u.A != $a select { Old: u.Age > 4, Home: u.Home } limit $skip, $take",
+    "from index 'Copied' as u where u.A != $a select { Words: u.Words.split(' ').map(w => w + u.Age) } limit 9",
+    "from index 'Copied' as u where u.A != $a select { Keys: Object.keys(u), Peer: load('users/' + u.Age).A } limit 9",
+    "from index 'Shadowed' as u where u.Age > 6 or u.A = $a select { Ages: [1].map(x => u.Age) } limit 9",
+    "declare function f(u, given) { let n = 0; for (const w of u.Words) n++; return { N: n, Given: given }; } "
+    "from Users as u where search(u.Words, 'red') and u.A != $a select f(u, $b) limit $skip, $take",
+    "from Users as u where u.A != $a select { Rare: u.Age == 8 ? [counter(u, 'c')] : u.Words.split(' ') } limit 20",
     "from Users select suggest(Words, 'gren'), suggest(A, 'adda') as Other limit $take",
 ]
 # Merging this into two responses hides the fields that differ from run to run.
@@ -198,6 +205,10 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
             await desk.put(f"Users/{number}", "Users", **fields, Kind=kind, Home=home, Words=words, Age=number % 9)
         stored = {"Home_Town": {"Storage": "Yes"}}
         await desk.define("Stored", "from u in docs.Users select new { u.A, Home_Town = u.Age }", Fields=stored)
+        stored = {"Age": {"Storage": "Yes"}, "Words": {"Storage": "Yes"}}
+        await desk.define("Copied", "from u in docs.Users select new { u.A, u.Age, u.Words }", Fields=stored)
+        shadowing = "from u in docs.Users select new { u.A, Age = u.Age == 8 ? 80 : u.Age, u.Words }"
+        await desk.define("Shadowed", shadowing, Fields=stored)
         await desk.define(
             "Counted", "from u in docs.Users select new { u.Age, Count = 1 }",
             Reduce="from r in results group r by r.Age into g select new { Age = g.Key, Count = g.Sum(x => x.Count) }",

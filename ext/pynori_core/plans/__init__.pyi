@@ -208,6 +208,10 @@ class PreparedQuery:
         It gets one document on each line, their scores, and the JSON of the parameters. It returns the results with
         commas between them, or None to decline.
         """
+    def project_with_snapshot_by(
+        self, project: Callable[[bytes, list[float] | None, DocumentSnapshot, Any], bytes | None]
+    ) -> None:
+        """As `project_by`, for a function that gets the snapshot and the request's values in place of the JSON."""
     def aggregate_by(
         self, aggregate: Callable[[IndexSnapshot, Matches, dict[str, Any]], list[bytes]], plain_names: tuple[bytes, ...]
     ) -> None:

@@ -118,6 +118,7 @@ cdef class PreparedQuery:
     cdef object project, aggregate, suggest, finish, list_entries
     cdef object further_members        # returns the members that follow the results of the engine; or None
     cdef bint members_need_ids
+    cdef bint projects_with_snapshot   # `project` gets the snapshot and the values, and not the parameters' JSON
     # Where results come from.
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection
@@ -194,6 +195,10 @@ cdef class PreparedQuery:
     def project_by(self, project not None):
         self.form = AS_LINES
         self.project = project
+
+    def project_with_snapshot_by(self, project not None):
+        self.project_by(project)
+        self.projects_with_snapshot = True
 
     def aggregate_by(self, aggregate not None, tuple plain_names not None):
         self.aggregate = aggregate
@@ -307,7 +312,7 @@ cdef Run run_open_on_loop(Call call, uint64_t deadline_ns, bint is_for_worker):
         if query.index is not None:
             run.index = query_open_snapshot(query)
             run.index.deadline_ns = deadline_ns
-        if ends_in_python(query, form):
+        if ends_in_python(query, form) or query.projects_with_snapshot:
             run.documents = DocumentSnapshot(query.documents)
         elif snapshot_begin(query.documents, &run.work.answer.documents) != OK:
             raise NotNative("the documents cannot be read")
@@ -586,7 +591,10 @@ cdef PreparedResult run_end(Run run):
     if answer.form == AS_LINES:
         lines = output.data[answer.start:output.size]
         scores = None if finding.scores == NULL else [finding.scores[index] for index in range(finding.page.count)]
-        results = call.query.project(lines, scores, call.parameters_json)
+        if call.query.projects_with_snapshot:
+            results = call.query.project(lines, scores, run.documents, run_values(run))
+        else:
+            results = call.query.project(lines, scores, call.parameters_json)
         if results is None:
             run_decline(run, E_INVALID)
         results_replace(answer, results + NO_INCLUDES)

@@ -270,8 +270,9 @@ cdef int run_resolve(Run run) except -1:
     """Finish a run that a worker has handed back, and resolve its future."""
     cdef PreparedRequests requests = run.owner
     cdef CacheEntry entry = <CacheEntry>run.call.entry
+    cdef bint runs_script = run.work.answer.form == AS_LINES       # in step 3, which is otherwise too short to count
+    cdef double began_ms = cpu_ms() if runs_script else 0
     try:
-        record_time(requests, entry, run.work.taken_ms)
         result = run_end(run)
     except Exception as error:
         if not run.future.done():
@@ -281,6 +282,7 @@ cdef int run_resolve(Run run) except -1:
             requests.back_off(entry)
         return 0
     finally:
+        record_time(requests, entry, run.work.taken_ms + (cpu_ms() - began_ms if runs_script else 0))
         run_close(run)
     entry.backoff = 0
     if not run.future.done():

@@ -7,13 +7,16 @@ means that a result needs more than cutting, so that Python has to make it.
 from libc.math cimport isfinite
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport memchr, memcmp
 
-from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, Output, output_byte, output_clear
+from pynori_core.base cimport E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, output_byte, output_clear
 from pynori_core.documents cimport (
     FORM_FULL, FORM_METADATA, ID_KEY_SIZE_MAX, ID_SIZE_MAX, VECTOR_TEXT_MAX, IncludePath, IncludeSet, Item, Snapshot,
     Text, identifier_key, include_add, include_collect, include_parse, item_write, snapshot_find, snapshot_write,
 )
-from pynori_core.encoding cimport json_write_double, json_write_string
+from pynori_core.encoding cimport (
+    BlittableValue, blittable_get, blittable_root, json_write, json_write_double, json_write_string,
+)
 
 cdef enum:
     INCLUDES_MAX = 4096                # ids that results name, with their own
@@ -138,6 +141,39 @@ cdef void id_note(Answering* answer, const Item* item) noexcept nogil:
     if answer.ids.size:
         output_byte(&answer.ids, c',')
     json_write_string(&answer.ids, item.id, item.header.id_size)
+
+
+cdef int stored_compare(Answering* answer, Text id, Text stored) noexcept nogil:
+    """Return OK if the fields that an index stores are properties of the document with the same JSON, else E_INVALID.
+
+    A script reads the stored fields in the place of those properties, which then makes no difference.
+    """
+    cdef const uint8_t* member = stored.data + 1
+    cdef const uint8_t* end = stored.data + stored.size - 1
+    cdef const uint8_t* name_end
+    cdef const uint8_t* value_end
+    cdef BlittableValue root, value
+    cdef Output* json = &answer.whole
+    cdef Item item
+    cdef int code = document_find(answer, id, &item)
+    if code != OK:
+        return code
+    if blittable_root(item.body, item.body_size, &root) != OK:
+        return E_INVALID
+    while member < end:
+        name_end = closing_quote(member, end)
+        value_end = member_end(member, end)
+        if member[1] == c'@' or memchr(member, c'\\', name_end - member) != NULL:
+            return E_INVALID
+        if blittable_get(&root, <const char*>member + 1, name_end - member - 1, &value) != OK:
+            return E_INVALID
+        output_clear(json)
+        if json_write(json, &value) != OK or value_end - name_end - 2 != <Py_ssize_t>json.size:
+            return E_INVALID
+        if memcmp(json.data, name_end + 2, json.size) != 0:
+            return E_INVALID
+        member = value_end + 1
+    return OK
 
 
 cdef int part_write(Answering* answer, const Item* item) noexcept nogil:

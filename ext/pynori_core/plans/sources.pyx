@@ -275,7 +275,8 @@ cdef inline int entry_write(Answering* answer, const EntryView* entry, size_t in
     if answer.is_reduced:
         return result_write(answer, NULL, stored, index)
     if answer.form == AS_LINES:
-        code = E_INVALID if stored.size else whole_write(answer, id, index)
+        code = stored_compare(answer, id, stored) if stored.size else OK
+        code = code or whole_write(answer, id, index)
         output_byte(answer.output, c'\n')
         return code
     if answer.form == AS_RESULTS and answer.fields == NULL and answer.includes == NULL and not answer.notes_ids:

@@ -2,9 +2,9 @@
 
 Two things are decided here. The source of the results is a collection, a list or prefix of ids, or an index, which
 Python matches where no native plan can (matching.py). The results are written by the engine if they are whole
-documents, groups or plain fields. Python adds included extensions to those (members.py). It computes facets,
-suggestions and simple scripts (results.py), and everything else (rows.py); those modules are imported only when a query
-needs them.
+documents, groups or plain fields. Python adds included extensions to those (members.py). It computes facets and
+suggestions (results.py), scripts (projections.py), and everything else (rows.py); those modules are imported only when
+a query needs them.
 
 `require(condition)` raises `NotNative` if the condition is false, which sends the query to the general path.
 """
@@ -27,6 +27,7 @@ from pynori.queries.prepared.entries import list_entries
 from pynori.queries.prepared.index_plans import IndexPlans
 from pynori.queries.prepared.matching import PythonMatching
 from pynori.queries.request import ProjectionBehavior, QueryRequest
+from pynori.queries.results.projection import result_script
 from pynori.queries.results.selection import json_keys, selected_fields
 from pynori.queries.service import is_volatile, parsed, reads_cluster_state, time_read_by, unranked_score
 from pynori.queries.values import FUNCTIONS, CompareExchange, Values
@@ -178,7 +179,10 @@ class PreparedPlan:
             self._configure_facets(prepared, plans)
             return
         try:
-            self._configure_engine_results(prepared, plans)
+            if (script := result_script(self._query)) is not None:
+                self._configure_script(prepared, script, database, plans)
+            else:
+                self._configure_engine_results(prepared, plans)
         except NotNative:
             prepared.finish_by(self._row_results(database, plans), always=True)
             return
@@ -208,6 +212,26 @@ class PreparedPlan:
         plans.facets = facets
         prepared.aggregate_by(facets, tuple(encode(facet.name) for facet in facets.plain_facets))
 
+    def _configure_script(
+        self, prepared: PreparedQuery, script: str, database: Database, plans: IndexPlans | None
+    ) -> None:
+        """Let a script project the documents that the engine writes. If that raises NotNative, nothing has changed."""
+        from pynori.queries.prepared.projections import ScriptProjection, SimpleProjection
+
+        query = self._query
+        request = self.request
+        index = None if plans is None else plans.index
+        require(not (query.includes or self._is_distinct or request.metadata_only or self.reads_series))
+        require(request.projection in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
+        require(index is None or not index.is_reduced)
+        score = unranked_score(query, index)
+        if not (query.declarations or query.loads):
+            with contextlib.suppress(NotNative):
+                prepared.project_by(SimpleProjection(query, script, score))
+                return
+        require(not (request.reads_series or NEEDS_WHOLE_REQUEST.search(request.text)))
+        prepared.project_with_snapshot_by(ScriptProjection(query, request.text, script, database, score))
+
     def _configure_engine_results(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
         """Let the engine write the results and includes. If that raises NotNative, `prepared` is unchanged."""
         query = self._query
@@ -234,12 +258,7 @@ class PreparedPlan:
             require(not (self._is_distinct or self.is_volatile))
         require(not (paths and (is_reduced or self._is_distinct)))
         require(all(PLAIN_NAME.fullmatch(name) for path in self._include_paths for name in path.names))
-        if select is not None and select.script is not None:
-            from pynori.queries.prepared.results import ScriptProjection
-
-            require(not (is_reduced or paths or highlights or self._is_distinct))
-            prepared.project_by(ScriptProjection(query, select.script.text, unranked_score(query, index)))
-        elif select is not None:
+        if select is not None:
             fields = selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)
             require(all(_adds_no_included_id(field, path, index) for field in fields for path in paths))
             prepared.select(fields, self._is_distinct)

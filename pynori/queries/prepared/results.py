@@ -1,4 +1,4 @@
-"""Results that Python computes for a prepared query: projections by simple scripts, facets and suggestions.
+"""Results that Python computes for a prepared query: facets and suggestions.
 
 The engine finds the matches and then calls one of these objects. Each gives the same JSON as the general path, or
 declines by raising `NotNative`.
@@ -6,22 +6,17 @@ declines by raising `NotNative`.
 
 from __future__ import annotations
 
-import re
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pynori_core.plans import NotNative
 
-from pynori.js.engine import Program
-from pynori.js.simple import steps_of
 from pynori.limits import LOOP_ITEMS_MAX
-from pynori.queries.json_text import decode, encode
+from pynori.queries.json_text import encode
 from pynori.queries.match.native import Compiler, require
 from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.results import suggestions
 from pynori.queries.results.facets import Facet, Facets, facets_of
-from pynori.queries.results.projection import metadata_end
-from pynori.queries.scripts import UNNAMED
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Parameter, Query, walk
 
@@ -33,52 +28,8 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.names import IndexNames
 
-METADATA_KEY: Final = b'"@metadata":'
 UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # given as the present time to queries that never read it
 VOLATILE_FUNCTIONS: Final = ("now", "today", "cmpxchg")
-
-
-class ScriptProjection:
-    """Projects documents by a `select { ... }` script that is simple enough to run without a JavaScript engine."""
-
-    def __init__(self, query: Query, script: str, default_score: float | None) -> None:
-        steps = steps_of(Program("project", (script,), (query.source.alias or UNNAMED,)))
-        if steps is None or re.search(r"\bargs\b", script):
-            raise NotNative
-        self._run_script = steps.run
-        self._default_score = default_score
-        self._parameter_names = re.findall(r"\$(\w+)", script)
-
-    def __call__(self, lines: bytes, scores: list[float] | None, parameters_json: bytes) -> bytes | None:
-        """Return the results with commas between them, or None if a document needs the general projection.
-
-        `lines` has one document on each line. A line is empty if its document was deleted after it was indexed.
-        """
-        if self._parameter_names:
-            self._require_exact_parameters(decode(parameters_json))
-        else:
-            parameters_json = b"{}"
-        documents = lines.split(b"\n")
-        projections = self._run_script(lines, parameters_json).split(b"\n")
-        ending = metadata_end(self._default_score)
-        results = []
-        for position, (document, projection) in enumerate(zip(documents, projections, strict=True)):
-            if not document:
-                continue
-            properties, key, metadata = document.rpartition(METADATA_KEY)
-            if projection[:2] != b'{"' or key in properties or key in projection:
-                return None
-            if scores is not None:
-                ending = metadata_end(scores[position])
-            # The projection gets the document's metadata. Both lose their closing braces, so that more can follow.
-            results.append(b"%b,%b%b%b}" % (projection[:-1], key, metadata[:-2], ending))
-        return b",".join(results)
-
-    def _require_exact_parameters(self, parameters: dict[str, Any]) -> None:
-        """Decline if a parameter is missing or may hold a float, which may have lost digits when it was decoded."""
-        for name in self._parameter_names:
-            require(name in parameters)
-            require(not isinstance(parameters[name], float | list | dict))
 
 
 class FacetResults:

@@ -131,9 +131,8 @@ def projector_of(query: Query, sources: Sources) -> Projector:
     select = query.select
     if select is None:
         return WholeDocuments()
-    if select.script is not None:
-        text = group_script(select.script.text, query) if query.group_by else select.script.text
-        return ScriptResults(sources.script(text), sources)
+    if (script := result_script(query)) is not None:
+        return ScriptResults(sources.script(script), sources)
     if len(select.fields) == 1:
         single = _single(select.fields[0], query, sources)
         if single is not None:
@@ -141,14 +140,26 @@ def projector_of(query: Query, sources: Sources) -> Projector:
     return Fields(query, select.fields, sources)
 
 
+def result_script(query: Query) -> str | None:
+    """Return the expression in JavaScript that gives a whole result, or None if `select` has none."""
+    select = query.select
+    if select is None:
+        return None
+    if select.script is not None:
+        return group_script(select.script.text, query) if query.group_by else select.script.text
+    if len(select.fields) != 1 or select.fields[0].alias is not None:
+        return None
+    expression = select.fields[0].expression
+    is_declared = isinstance(expression, Call) and expression.name in declared_functions(query)
+    return script_text(expression, query) if is_declared else None
+
+
 def _single(selected: SelectField, query: Query, sources: Sources) -> Projector | None:
     """Return the projector for a `select` whose one expression is the whole result, or None if `Fields` is needed.
 
-    Such an expression is the source's alias, a loaded document's alias, or a call of a declared function.
+    Such an expression is the source's alias, or a loaded document's alias.
     """
     expression = selected.expression
-    if isinstance(expression, Call) and expression.name in declared_functions(query) and selected.alias is None:
-        return ScriptResults(sources.script(script_text(expression, query)), sources)
     if isinstance(expression, Path) and len(expression.parts) == 1 and not expression.quoted:
         name, _ = split_part(expression.parts[0])
         if name == query.source.alias:
@@ -442,7 +453,7 @@ class ScriptResults:
             own, name, metadata = text.rpartition(b'"@metadata":')
             # A fast path with the same result as `_finish`, for the usual case: the script returns an object without
             # metadata, and the document has one `@metadata`.
-            if shows_metadata and name and row.id and result[:2] == b'{"' and (own + result).rfind(name) < 0:
+            if shows_metadata and name and row.id and result[:2] == b'{"' and name not in own and name not in result:
                 if row.score is not score:
                     score, end = row.score, metadata_end(row.score)
                 finished.append(b"%b,%b%b%b}" % (result[:-1], name, metadata[:-2], end))
