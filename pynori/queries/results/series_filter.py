@@ -67,12 +67,12 @@ class EntryScope:
         self._offset_ms = 0 if query.offset is None else offset_of(values.of(query.offset))
         self._named = [each.lower() for each in named]
 
-        @lru_cache(SERIES_CHUNK_ENTRIES)
         def loaded(tag: str | None) -> Any:
             found = series.snapshot.get(tag) if tag else None
             return None if found is None else decode(found.json)
 
-        self._loaded = loaded
+        # Making a cache takes longer than a short query, and only `load Tag` needs one.
+        self._loaded = loaded if query.load is None else lru_cache(SERIES_CHUNK_ENTRIES)(loaded)
 
     def constant(self, node: Expression) -> Any:
         """A value that is the same for all entries."""
