@@ -9,9 +9,9 @@ from libc.string cimport memchr, memset
 from pynori_core.base cimport E_CONFLICT, E_NOT_FOUND, error_clear, let_others_run, load64, load64_be, store64_be
 from pynori_core.documents cimport (
     FORM_FULL, FORM_METADATA, FORM_NONE, ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_REVISION, REVISION_NAME_SIZE,
-    DocumentSnapshot, ExtensionWalk, Item, Snapshot, extension_next, extension_seek, extension_walk, identifier_key,
-    item_decode, item_write, snapshot_exception, snapshot_find, snapshot_view, store_keep_output, store_take_output,
-    stream_item, tables_set,
+    DocumentSnapshot, ExtensionWalk, Item, ItemForm, Snapshot, StreamItem, extension_next, extension_seek,
+    extension_walk, identifier_key, item_decode, item_write, snapshot_exception, snapshot_find, snapshot_view,
+    store_keep_output, store_take_output, stream_item, tables_set,
 )
 from pynori_core.trees cimport SET_ALL, RowScan, scan_next, scan_start, set_contains, tree_get64
 from pynori_core.trees cimport Value as StoredValue
@@ -60,6 +60,36 @@ def write_history(DocumentSnapshot documents not None, str id not None, uint64_t
                               NULL)
         if code != OK and code != E_NOT_FOUND:
             raise snapshot_exception(&view, code)
+        return output_bytes(output)
+    finally:
+        if output != NULL:
+            store_keep_output(documents.store, output)
+        documents.leave()
+
+
+def write_revisions(DocumentSnapshot documents not None, list heads not None, bint metadata_only):
+    """Write the revisions of some heads from this snapshot, with commas between them. None is written as null."""
+    cdef ItemForm form = FORM_METADATA if metadata_only else FORM_FULL
+    cdef Output* output = NULL
+    cdef StreamItem head
+    cdef StoredValue row
+    cdef Snapshot view
+    cdef Item item
+    cdef int code
+    documents.enter()
+    try:
+        output = store_take_output(documents.store)
+        snapshot_view(&documents.snapshot, &view)
+        for head in heads:
+            list_separate(output)
+            if head is None:
+                word_write(output, "null")
+                continue
+            code = (tree_get64(&view.tables.items.rows, head.etag, &row)
+                    or item_decode(&view.txn, head.etag, &row, &item)
+                    or item_write(&view.tables, &item, form, output, NULL, NULL))
+            if code != OK:
+                raise snapshot_exception(&view, code)
         return output_bytes(output)
     finally:
         if output != NULL:

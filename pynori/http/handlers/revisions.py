@@ -8,7 +8,7 @@ from contextlib import closing
 from itertools import islice
 from typing import Any
 
-from pynori_core.bulk import write_history
+from pynori_core.bulk import write_history, write_revisions
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
 from pynori.documents.database import Database
@@ -124,7 +124,7 @@ def flagged(request: Request, flag: Flag, since_ticks: int) -> Reply:
     database = request.open_database().database
     search = FlaggedSearch(database.flagged_etags, flag, since_ticks, start, page_size)
     if not database.cold_reads.are_likely:
-        with closing(database.snapshot()) as snapshot:
+        with closing(DocumentSnapshot(database.store)) as snapshot:
             heads = search.quick_page(snapshot)
             if heads is not None and (response := small_response(request, snapshot, heads)):
                 return response
@@ -141,7 +141,7 @@ def small_response(request: Request, snapshot: DocumentSnapshot, heads: Iterable
     size_bytes = sum([head.body_size for head in first if head is not None])
     if len(first) == LOOP_EXTENSIONS_MAX or size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
         return None
-    return Response(200, b"".join(texts(request, snapshot, lambda _: (first, None))))
+    return Response(200, b'{"Results":[%b]}' % write_revisions(snapshot, first, request.flag("metadataonly")))
 
 
 def texts(request: Request, snapshot: DocumentSnapshot, find: Finder) -> Iterator[bytes]:
