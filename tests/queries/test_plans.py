@@ -128,7 +128,8 @@ class Writer:
         dice = self.dice
         clauses = []
         for _ in range(dice.randrange(1, 4)):
-            clause = dice.choice([*WORDS * 5, '"red blue"', '"the grey red"', "Red-red", "gr*", '"red blue"~2', "7"])
+            usual = [*WORDS, "gr*", "B*", "x*", '"red blue"', '"the grey red"', "Red-red"]
+            clause = dice.choice([*usual * 5, '"red blue"~2', "7", "g*y*", "gre?"])
             if depth and dice.random() < 0.25:
                 clause = f"({self.lucene_clauses(depth - 1)})"
             operator = dice.choice(["", "", "", "+", "-", *(["AND ", "OR ", "AND NOT "] if clauses else [])])
@@ -241,6 +242,26 @@ def test_compound_orders_follow_commits():
             assert compare(store, dice, 100, Writer.compound_query) == 100
             for _ in range(dice.randrange(1, 4)):
                 write(store, dice, dice.sample(range(4_100), changed))
+
+
+def test_a_deep_page_of_all_entries_is_a_slice_of_their_order():
+    """Terms before the page are only counted. Some have several blocks, and some entries have no term."""
+    dice = random.Random(6)
+    values = [dice.choice([None, 7, 7, 7, 9, dice.randrange(20), dice.random() * 20]) for _ in range(9_000)]
+    with IndexStore.create(None) as store:
+        with store.write() as writer:
+            fields = [writer.field(name) for name in ("before", "value", "after")]
+            for number, value in enumerate(values):
+                writer.put(f"goods/{number}", [{} if value is None else dict.fromkeys(fields, value)])
+        with store.read() as snapshot:
+            entries = snapshot.all()
+            numbers = [int(id.removeprefix("goods/")) for id in snapshot.documents(entries)]
+            keys = {entry: -1 if values[n] is None else values[n] for entry, n in zip(entries, numbers, strict=True)}
+            for descending in (False, True):
+                expected = sorted(keys, key=keys.get, reverse=descending)
+                for skip in (1, 8_990, *dice.sample(range(9_000), 100)):
+                    page = snapshot.ordered(dice.choice(fields), descending=descending, skip=skip, limit=5)
+                    assert list(page) == expected[skip : skip + 5], (descending, skip)
 
 
 def test_terms_are_counted_alike_from_columns_and_blocks():

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import random
 from typing import Any
@@ -16,6 +17,8 @@ from pynori_core.plans import Fallback
 
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.vectors import Vectors
+from pynori.queries.prepared.rows import RowResults
+from pynori.queries.results.facets import Facets
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
 from tests.queries.test_prepared import TIMES, run_prepared, settled, share_all
@@ -121,6 +124,62 @@ def test_a_native_plan_finds_the_vectors_that_python_finds(desk: Run, monkeypatc
                     if "$id" not in text:  # a document may have no vector, or several
                         patches.setattr(Vectors, "match", None)
                     assert run_prepared(desk, text, **parameters) | UNTAGGED == expected | UNTAGGED, (text, parameters)
+
+    desk(body)
+
+
+def test_the_engine_aggregates_facets_as_python_does(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    dice = random.Random(13)
+    kinds = ["Tea", "tea", "É", "", None, True, 7, -3]
+    prices = [0, 5, -2.5, 0.1, 1e-7, 1e16, 1e21, 1e308, 2**63 - 1, None, "free", "00:00:07"]
+    selects = [
+        "facet(Kind, min(Price), max(Price))",
+        "facet(Kind, avg(Price), sum(Price) as Total, sum(Sizes), max(Rare)), facet(Age) as Ages",
+        "facet(Age), facet(Sizes, sum(Age), avg(Rare), min(Rare))",
+    ]
+    wheres = ["", "where Age >= $age", "where Age = $age", "where fuzzy(Words = 'rad', 0.5)"]
+
+    async def body(desk: Desk) -> None:
+        maps = "from g in docs.Goods select new { g.Kind, g.Price, g.Sizes, g.Age, g.Rare, g.Words }"
+        await desk.define("Goods", maps, Fields={"Words": {"Indexing": "Search"}})
+        for numbers in (range(200), range(0, 200, 7)):
+            commands = []
+            for number in numbers:
+                good = {"Kind": dice.choice(kinds), "Price": dice.choice(prices), "Age": number % 4}
+                good |= {"Sizes": dice.sample(range(5), 2), "Words": dice.choice(["red", "blue"])}
+                good |= {"Rare": number if number < 3 else None, "@metadata": {"@collection": "Goods"}}
+                commands.append({"Type": "PUT", "Id": f"goods/{number}", "Document": good})
+            await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+            await settled(desk)
+            for select, where, age in itertools.product(selects, wheres, (1, 2, 9)):
+                text = f"from index 'Goods' {where} select {select}"
+                general = await desk.ask(text, flags=GENERAL, p={"age": age})
+                with monkeypatch.context() as patches:
+                    patches.setattr(Facets, "answer", None)
+                    assert repr(run_prepared(desk, text, age=age)["Results"]) == repr(general["Results"]), text
+
+    desk(body)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from Users where search(Name, 'ada1 ada2* ada7') include explanations()",
+        "from Users where Age > 0 select Name include explanations() limit 2, 4",
+        "from Users where search(Name, 'ada1*') filter Age > 0 include highlight(Name, 20, 1), explanations(), Name",
+        "from Users where Age = 9 include explanations()",
+        "from Users where id() in ('users/1', 'users/2') select Age include explanations()",
+        "from Users order by spatial.distance(spatial.point(Age, Age), spatial.point(1, 1)) include explanations()",
+    ],
+)
+def test_results_that_the_engine_writes_are_explained(desk: Run, monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        await desk.ask(text, flags=GENERAL)
+        await settled(desk)
+        general = await desk.ask(text, flags=GENERAL)
+        monkeypatch.setattr(RowResults, "__call__", None)
+        assert run_prepared(desk, text) | TIMES == general | TIMES
 
     desk(body)
 

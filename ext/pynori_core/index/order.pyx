@@ -5,7 +5,9 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK
-from pynori_core.trees cimport Cursor, cursor_init, cursor_next, cursor_previous, cursor_seek, cursor_seek_before
+from pynori_core.trees cimport (
+    Cursor, Value, cursor_init, cursor_next, cursor_previous, cursor_seek, cursor_seek_before, cursor_value,
+)
 
 cdef enum:
     WALK_COST_NS = 30              # about what an id costs that is met on a walk,
@@ -431,6 +433,8 @@ cdef int walk_terms(Walk* walk) noexcept nogil:
         code = walk_seek_last(walk.trees, &cursor, field, &interval)
     else:
         code = walk_seek(walk.trees, &cursor, field, &interval)
+    if code == OK and may_skip_terms(walk):
+        code = group_give(walk) or terms_skip(walk, &cursor, &interval)
     while code == OK and not walk_has_enough(walk):
         term = cursor.key
         size = cursor.key_size
@@ -463,6 +467,50 @@ cdef int walk_terms(Walk* walk) noexcept nogil:
                 if block_take(walk, &block) != OK:
                     return walk.trees.txn.error.code
     return OK if code == E_NOT_FOUND else code
+
+
+cdef inline bint may_skip_terms(const Walk* walk) noexcept nogil:
+    """Return whether the entries before the page need only be counted: all are wanted, and each has one term."""
+    cdef uint32_t flags = walk.trees.fields.records[walk.keys[0].field].flags
+    return walk.skip != 0 and walk.all_entries and walk.key_count == 1 and not flags & (FIELD_TEXT | FIELD_SEVERAL)
+
+
+cdef int terms_skip(Walk* walk, Cursor* cursor, const Interval* interval) noexcept nogil:
+    """Count the entries of the terms before the page as met, and move the cursor past them. E_NOT_FOUND: past all."""
+    cdef uint32_t field = walk.keys[0].field
+    cdef bint descending = walk.keys[0].descending
+    cdef uint64_t count
+    cdef Value value
+    cdef int code
+    while True:
+        code = trees_step(walk.trees) or cursor_value(cursor, &value)
+        if code != OK:
+            return code
+        count = block_count(value.data, value.size)
+        if walk.met + count > walk.skip:
+            return term_rewind(walk, cursor)
+        walk.met += count
+        code = step_back(cursor, field) if descending else cursor_next(cursor)
+        if code != OK:
+            return code
+        if not descending and not walk_inside(cursor, field, interval):
+            return E_NOT_FOUND
+
+
+cdef int term_rewind(Walk* walk, Cursor* cursor) noexcept nogil:
+    """Return to the block of the cursor's term that the walk has met first. The blocks between no longer count."""
+    cdef Cursor earlier = cursor[0]
+    cdef Value value
+    cdef int code
+    while True:
+        code = cursor_next(&earlier) if walk.keys[0].descending else cursor_previous(&earlier)
+        if code == E_NOT_FOUND or (code == OK and not at_term(&earlier, cursor.key, cursor.key_size - 8)):
+            return OK
+        code = code or trees_step(walk.trees) or cursor_value(&earlier, &value)
+        if code != OK:
+            return code
+        walk.met -= block_count(value.data, value.size)
+        cursor[0] = earlier
 
 
 cdef inline bint walk_has_enough(const Walk* walk) noexcept nogil:

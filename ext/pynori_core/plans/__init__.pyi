@@ -27,12 +27,15 @@ Distance = tuple[Point, Slot, float, bool]  # origin, a rounding step that is nu
 #   ("proximity", a search for a "phrase", slot of the slop)
 #   ("fuzzy", a search for an "equal" word, slot of the similarity)
 #   ("translated", slot, what gives the condition for its value)
-#   ("optional", condition, a condition of words and phrases that only adds to the score)
+#   ("clauses", conditions that are all required, a condition that only adds to the score or None)
 #   ("neighbours", a condition without scores or None, what gives a Question); only as the whole condition
 #   ("circle", field of cells, Point, slot of the radius, slot of its units)
 Condition = tuple[object, ...]
 # The arguments of `pynori_core.scoring.nearest` but the snapshot and `within`. It is made of a snapshot and parameters.
 Question = tuple[int, VectorSpace, bytes, bytes, int, float, int]
+
+# A field whose terms are counted, and its aggregations: a name as JSON, a field, and a byte for each kind of number.
+PlainFacet = tuple[int, tuple[tuple[bytes, int, bytes], ...]]
 
 class NotNative(Exception):
     """The query needs the general path, which answers it or says what is wrong with it."""
@@ -56,8 +59,8 @@ class Plan:
         written_as: gives all values that a string or a boolean stands for. values_first: the condition is so many
         equalities, then searches, then negations; -1: it is not, and what scores alike is declined.
         """
-    def with_facets(self, fields: tuple[int, ...]) -> Plan:
-        """The same conditions, and the fields of plain facets."""
+    def with_facets(self, facets: tuple[PlainFacet, ...]) -> Plan:
+        """The same conditions, and plain facets."""
     def page(self, snapshot: IndexSnapshot, parameters: dict[str, Any], skip: int, limit: int) -> Ordered:
         """The entries of one page, with their scores if anything ranks them, and the total."""
     def matches(
@@ -196,6 +199,8 @@ class PreparedQuery:
         """Leave out the matches that fail the filter for a request's parameters, and test at most `limit` of them."""
     def highlight_by(self, highlights_for: Callable[[dict[str, Any]], tuple[Highlighted, ...] | None]) -> None:
         """Highlight some fields of the results of an index. If the function returns None, `finish_by` takes over."""
+    def explain_by(self, explain: Callable[[bytes], bytes]) -> None:
+        """Where the engine writes the results, append what a function makes of their rows (see `finish_by`)."""
     def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None:
         """Write only these fields of each result."""
     def select_metadata(self) -> None:

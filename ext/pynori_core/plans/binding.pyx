@@ -101,10 +101,8 @@ cdef Node* node_bind(Binder binder, tuple condition) except NULL:
         return proximity_bind(binder, condition)
     if kind == "translated":
         return node_bind(binder, <tuple?>condition[2](value_in(condition[1], binder.parameters)))
-    if kind == "optional":
-        node = node_bind(binder, condition[1])
-        node_bind(binder, condition[2])    # it notes its tokens for the score, and is never matched
-        return node
+    if kind == "clauses":
+        return clauses_bind(binder, condition)
     if kind == "neighbours":
         return neighbours_bind(binder, condition)
     if kind == "ids":

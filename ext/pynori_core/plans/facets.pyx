@@ -1,9 +1,11 @@
 """Writes plain facets: every term of a field with the number of its matches, in the order of the terms' texts.
 
+A plain facet may also have sums, averages, minima and maxima of other fields, over the matches of each term.
+
 They equal those of pynori/queries/results/facets.py. Nothing here needs the GIL. The codes are those of results.pyx.
 """
 
-from libc.math cimport fabs
+from libc.math cimport NAN, fabs
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, qsort
@@ -13,11 +15,11 @@ from pynori_core.base cimport (
     output_clear, output_decimal, output_init, output_release,
 )
 from pynori_core.documents cimport Text
-from pynori_core.encoding cimport json_write_string
+from pynori_core.encoding cimport json_write_double, json_write_string
 from pynori_core.index cimport (
-    FIELD_SEVERAL, FIELD_TEXT, TERM_FALSE, TERM_NULL, TERM_NUMBER, TERM_ROOM, TERM_STRING, TERM_TRUE, Block, IdList,
-    IndexTrees, Interval, block_at, interval_field, term_double, term_text, trees_step, values_counts, walk_inside,
-    walk_seek,
+    FIELD_SEVERAL, FIELD_TEXT, TERM_FALSE, TERM_NULL, TERM_NUMBER, TERM_ROOM, TERM_STRING, TERM_TRUE, Aggregate, Block,
+    IdList, IndexTrees, Interval, TermTest, block_at, interval_equal, interval_field, numbers_aggregate, term_double,
+    term_text, test_begin, trees_in_time, trees_step, values_aggregate, values_counts, walk_inside, walk_seek,
 )
 from pynori_core.trees cimport Cursor, cursor_next
 
@@ -30,26 +32,53 @@ cdef enum:
 cdef struct Counted:
     size_t offset                      # of its text
     Text text
+    Text term
     uint64_t count
 
+cdef enum AggregateKind:               # in the order of AGGREGATE_KINDS of pynori/queries/prepared/results.py
+    AGGREGATE_SUM
+    AGGREGATE_AVERAGE
+    AGGREGATE_MIN
+    AGGREGATE_MAX
 
-cdef int facets_write(Answering* answer, const void* names, const uint32_t* fields) noexcept nogil:
-    """names: a tuple of JSON strings, one for each field."""
+cdef struct Aggregation:               # of one field, under one name
+    Text name                          # a JSON string
+    uint32_t field
+    Text kinds                         # one byte for each AggregateKind
+    uint64_t* slots                    # of the field's array of numbers, or NULL
+    uint64_t slot_count
+
+cdef struct PlainFacet:
+    uint32_t field
+    Aggregation* aggregations
+    size_t aggregation_count
+
+
+cdef int facets_write(Answering* answer, const void* names, const PlainFacet* facets) noexcept nogil:
+    """names: a tuple of JSON strings, one for each facet."""
     cdef Finding* finding = &answer.finding
     cdef EntrySet found
+    cdef EntrySet candidates           # the same matches, as bits if they are many
+    cdef const EntrySet* within = NULL if finding.root == NULL else &candidates
     cdef size_t index
     cdef int code
     if answer.skip or answer.take < tuple_size(names):
         return E_BUSY
     set_init(&found, finding.trees)
+    set_init(&candidates, finding.trees)
     code = OK if finding.root == NULL else matches_find(finding, NULL, &found)
+    answer.match_count = finding.trees.state.entries if finding.root == NULL else found.count
     for index in range(tuple_size(names)):
+        if code == OK and facets[index].aggregation_count and candidates.count == 0:
+            code = set_fill(finding.trees, &candidates, found.list.ids, found.list.count)
         append(answer.output, b',{"Name":' if index else b'{"Name":')
         append_text(answer.output, text_at(names, index))
         append(answer.output, b',"Values":[')
         output_clear(&answer.whole)
-        code = code or terms_count(finding, fields[index], &found.list, &answer.whole) or counts_write(answer)
+        code = code or terms_count(finding, facets[index].field, &found.list, &answer.whole)
+        code = code or counts_write(answer, &facets[index], within)
         append(answer.output, b'],"RemainingTerms":[],"RemainingTermsCount":0,"RemainingHits":0}')
+    set_clear(&candidates)
     set_clear(&found)
     finding.total = tuple_size(names)
     return code
@@ -97,8 +126,8 @@ cdef void count_append(Output* counts, Text term, uint64_t count) noexcept nogil
     append_text(counts, term)
 
 
-cdef int counts_write(Answering* answer) noexcept nogil:
-    """The values of a facet, from the counts in `whole`."""
+cdef int counts_write(Answering* answer, const PlainFacet* facet, const EntrySet* matches) noexcept nogil:
+    """The values of a facet, from the counts in `whole`. matches NULL: all entries."""
     cdef const Output* counts = &answer.whole
     cdef Counted* counted = <Counted*>malloc((counts.size // COUNT_HEAD_SIZE + 1) * sizeof(Counted))
     cdef size_t index, size, count = 0, place = 0
@@ -108,6 +137,7 @@ cdef int counts_write(Answering* answer) noexcept nogil:
     while place < counts.size and code == OK:
         size = load32(counts.data + place)
         counted[count].offset, counted[count].count = texts.size, load64(counts.data + place + 4)
+        counted[count].term = Text(counts.data + place + COUNT_HEAD_SIZE, size)
         code = E_BUSY if count == FACET_TERMS_MAX else range_name(counts.data + place + COUNT_HEAD_SIZE, size, &texts)
         counted[count].text.size = texts.size - counted[count].offset
         count, place = count + 1, place + COUNT_HEAD_SIZE + size
@@ -116,14 +146,78 @@ cdef int counts_write(Answering* answer) noexcept nogil:
             counted[index].text.data = texts.data + counted[index].offset
         qsort(counted, count, sizeof(Counted), counted_compare)
         for index in range(count):
-            append(answer.output, b',{"Name":null,"Range":' if index else b'{"Name":null,"Range":')
-            json_write_string(answer.output, counted[index].text.data, counted[index].text.size)
-            append(answer.output, b',"Count":')
-            output_decimal(answer.output, counted[index].count)
-            output_byte(answer.output, c'}')
+            if index:
+                output_byte(answer.output, c',')
+            code = code or term_write(answer, facet, &counted[index], matches)
     free(counted)
     output_release(&texts)
     return code or answer_grow(answer, 0)
+
+
+cdef int term_write(Answering* answer, const PlainFacet* facet, const Counted* counted,
+                    const EntrySet* matches) noexcept nogil:
+    """Write the values of one term: one for each aggregation, or one without a name."""
+    cdef IndexTrees* trees = answer.finding.trees
+    cdef EntrySet bucket
+    cdef TermTest test
+    cdef size_t index
+    cdef int code
+    if facet.aggregation_count == 0:
+        value_begin(answer.output, Text(<const uint8_t*>b"null", 4), counted)
+        output_byte(answer.output, c'}')
+        return OK
+    test_begin(&test, facet.field)
+    interval_equal(&test.interval, counted.term.data, counted.term.size)
+    set_init(&bucket, trees)
+    code = trees_in_time(trees) or terms_match(trees, &test, matches, &bucket) or set_to_list(trees, &bucket)
+    for index in range(facet.aggregation_count):
+        if index:
+            output_byte(answer.output, c',')
+        value_begin(answer.output, facet.aggregations[index].name, counted)
+        code = code or aggregation_write(trees, &facet.aggregations[index], &bucket.list, answer.output)
+        output_byte(answer.output, c'}')
+    set_clear(&bucket)
+    return code or answer_grow(answer, 0)
+
+
+cdef void value_begin(Output* output, Text name, const Counted* counted) noexcept nogil:
+    append(output, b'{"Name":')
+    append_text(output, name)
+    append(output, b',"Range":')
+    json_write_string(output, counted.text.data, counted.text.size)
+    append(output, b',"Count":')
+    output_decimal(output, counted.count)
+
+
+cdef int aggregation_write(IndexTrees* trees, const Aggregation* aggregation, const IdList* ids,
+                           Output* output) noexcept nogil:
+    """Write the numbers that are asked for. Without values the sum is 0, and the others are NaN, which becomes null."""
+    cdef Aggregate total
+    cdef size_t index
+    cdef uint8_t kind
+    cdef int code
+    if aggregation.slots == NULL:
+        code = values_aggregate(trees, aggregation.field, ids.ids, ids.count, &total)
+    else:
+        code = numbers_aggregate(trees, aggregation.field, aggregation.slots, aggregation.slot_count, ids.ids,
+                                 ids.count, &total)
+    if code != OK:
+        return code
+    for index in range(aggregation.kinds.size):
+        kind = aggregation.kinds.data[index]
+        if kind == AGGREGATE_SUM:
+            append(output, b',"Sum":')
+            json_write_double(output, total.sum)
+        elif kind == AGGREGATE_AVERAGE:
+            append(output, b',"Average":')
+            json_write_double(output, total.sum / total.count if total.count else NAN)
+        elif kind == AGGREGATE_MIN:
+            append(output, b',"Min":')
+            json_write_double(output, total.low)
+        else:
+            append(output, b',"Max":')
+            json_write_double(output, total.high)
+    return OK
 
 
 cdef int range_name(const uint8_t* term, size_t size, Output* texts) noexcept nogil:

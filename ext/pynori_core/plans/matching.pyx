@@ -48,8 +48,8 @@ cdef int node_match(IndexTrees* trees, const Node* node, const EntrySet* within,
     if code == OK and node.bonus != NULL:
         set_add_all(node.bonus, out)
         code = set_finish(trees, node.bonus)
-    if code == OK and node.nearer != NULL:
-        code = bonus_match(trees, node.nearer, out)
+    if code == OK and node.follower != NULL:
+        code = bonus_match(trees, node.follower, out)
     return code
 
 

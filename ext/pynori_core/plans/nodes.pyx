@@ -53,7 +53,7 @@ cdef struct Node:
     QueryToken* tokens                 # of a phrase
     size_t token_count
     uint32_t slop                      # of a phrase
-    Node* nearer                       # the same phrase with less slop, which only adds to the score; or NULL
+    Node* follower                     # is matched within this node's matches, only to fill its bonuses; or NULL
     void* search                       # a Fuzzy (fuzzy.pyx) or a NeighbourSearch (neighbours.pyx)
     Point middle                       # of a circle
     double radius_km

@@ -24,7 +24,7 @@ cdef class Plan:
     cdef tuple distance
     cdef object seed                   # the slot of the seed of a random order, or None
     cdef object written_as
-    cdef tuple facet_fields            # for a query with plain facets
+    cdef tuple facets                  # for a query with plain facets: the field and the aggregations of each
 
     def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None,
                   bint by_score=False, seed=None):
@@ -39,9 +39,9 @@ cdef class Plan:
         if seed is not None:
             self.order = BY_CHANCE
 
-    def with_facets(self, tuple fields not None):
+    def with_facets(self, tuple facets not None):
         cdef Plan plan = Plan(self.condition, self.written_as)
-        plan.facet_fields = fields
+        plan.facets = facets
         return plan
 
     def page(self, IndexSnapshot snapshot not None, dict parameters not None, uint64_t skip, uint64_t limit):

@@ -21,13 +21,13 @@ from libc.stdint cimport INT32_MAX, UINT64_MAX, uint32_t, uint64_t
 from libc.stdlib cimport free
 
 from pynori_core.base cimport (
-    E_INVALID, OK, Output, hash64, output_byte, output_decimal, output_init, output_release,
+    E_INVALID, OK, Output, arena_take, hash64, output_byte, output_decimal, output_init, output_release,
 )
 from pynori_core.documents cimport (
     DocumentSnapshot, DocumentStore, Text, include_set_init, include_set_release, monotonic_ns, snapshot_begin,
     snapshot_end, snapshot_view, store_enter_or_raise, store_keep_output, store_leave, store_take_output, text_of,
 )
-from pynori_core.index cimport IndexSnapshot, IndexStore, View, lowered, snapshot_open
+from pynori_core.index cimport ColumnArray, IndexSnapshot, IndexStore, View, lowered, numbers_array, snapshot_open
 from pynori_core.storage cimport Env, env_begin_read, env_confirm_or_raise, env_end_read, env_last_txn
 from pynori_core.thread_pool cimport PoolTask
 
@@ -113,9 +113,10 @@ cdef class PreparedQuery:
     cdef bytes score                   # the JSON of the score of results that nothing ranks
     cdef bint is_distinct
     cdef tuple facet_names
+    cdef uint64_t facet_match_count    # of the last run, which tells whether arrays of numbers pay
     cdef object highlights_for         # returns the highlighted fields for some parameters; None without any
     # Python callables for the results that the engine cannot write itself, or None.
-    cdef object project, aggregate, suggest, finish, list_entries
+    cdef object project, aggregate, suggest, explain, finish, list_entries
     cdef object further_members        # returns the members that follow the results of the engine; or None
     cdef bint members_need_ids
     cdef bint projects_with_snapshot   # `project` gets the snapshot and the values, and not the parameters' JSON
@@ -177,6 +178,9 @@ cdef class PreparedQuery:
 
     def highlight_by(self, highlights_for not None):
         self.highlights_for = highlights_for
+
+    def explain_by(self, explain not None):
+        self.explain = explain
 
     def select(self, tuple fields not None, bint is_distinct):
         self.fields = selection_checked(fields)
@@ -250,7 +254,8 @@ cdef class Run:
     cdef tuple keys                    # keeps the bytes alive that `work.source.keys` points to
     cdef DocumentFilter filter         # likewise for `work.answer.filtering`
     cdef tuple highlighted             # and for `work.highlighted`
-    cdef uint32_t facet_fields[PLAIN_FACETS_MAX]
+    cdef list facet_owners             # and for the aggregations of `facets`
+    cdef PlainFacet facets[PLAIN_FACETS_MAX]
     cdef uint64_t limit                # of the query's `limit` clause, whatever the page size of the request is
     cdef uint64_t etag
     cdef uint64_t began_ns
@@ -409,6 +414,8 @@ cdef int run_begin(Run run, Form form) except -1:
         finding_init(&answer.finding, answer.skip, answer.tested_max)
     else:
         finding_init(&answer.finding, answer.skip, answer.take)
+    answer.is_explained = query.explain is not None and form == AS_RESULTS
+    output_init(&answer.explained, 0)
     output_init(&answer.whole, 0)
     output_init(&answer.ids, 0)
     include_set_init(&answer.included)
@@ -505,18 +512,43 @@ cdef int run_bind_plan(Run run, Plan plan) except -1:
     cdef PreparedQuery query = run.call.query
     cdef bint is_facets = run.work.answer.form == AS_FACETS
     plan_bind(plan, run.index, &run.view.trees, run_parameters(run), &run.work.answer.finding, is_facets)
-    if is_facets and len(plan.facet_fields or ()) != len(query.facet_names):
+    if is_facets and len(plan.facets or ()) != len(query.facet_names):
         run.work.code = E_INVALID          # the index lacks the field of a facet
     elif is_facets:
-        for position, field in enumerate(plan.facet_fields):
-            run.index.field_flags(field)   # raises unless the snapshot has this field
-            run.facet_fields[position] = field
+        run.facet_owners = [plan]
+        for position, (field, aggregations) in enumerate(plan.facets):
+            run_bind_facet(run, &run.facets[position], field, aggregations)
         run.work.source.facet_names = <void*>query.facet_names
-        run.work.source.facet_fields = run.facet_fields
+        run.work.source.facets = run.facets
     if query.highlights_for is not None and run.work.answer.form == AS_RESULTS:
         run_bind_highlights(run)
     if plan.keys and run.work.code == OK:
         run.work.code = page_prepare(&run.work.answer.finding)
+    return 0
+
+
+cdef int run_bind_facet(Run run, PlainFacet* facet, uint32_t field, tuple aggregations) except -1:
+    """Fill in a plain facet, and fetch the arrays of the numbers that it aggregates."""
+    cdef size_t size = (len(aggregations) + 1) * sizeof(Aggregation)
+    cdef Aggregation* aggregation
+    cdef ColumnArray numbers
+    cdef bytes name, kinds
+    run.index.field_flags(field)       # raises unless the snapshot has this field
+    facet.field = field
+    facet.aggregation_count = 0
+    facet.aggregations = <Aggregation*>arena_take(&run.work.answer.finding.arena, size, 8)
+    if facet.aggregations == NULL:
+        raise NotNative("many aggregations")
+    for name, aggregated_field, kinds in aggregations:
+        run.index.field_flags(aggregated_field)
+        numbers = numbers_array(run.index.columns, &run.view.trees, aggregated_field, run.call.query.facet_match_count)
+        aggregation = &facet.aggregations[facet.aggregation_count]
+        aggregation[0] = Aggregation(Text(name, len(name)), aggregated_field, Text(kinds, len(kinds)), NULL, 0)
+        if numbers is not None:
+            aggregation.slots = numbers.values
+            aggregation.slot_count = numbers.count
+            run.facet_owners.append(numbers)
+        facet.aggregation_count += 1
     return 0
 
 
@@ -611,6 +643,10 @@ cdef PreparedResult run_end(Run run):
             raise NotNative("the filter has to find more results")
         answer.skipped += <uint64_t>dropped_count
         results_replace(answer, results)
+    elif answer.form == AS_FACETS:
+        call.query.facet_match_count = answer.match_count
+    elif answer.is_explained:
+        run_explain(run)
     elif call.query.further_members is not None:
         run_add_members(run)
     if response_end_write(answer, run.work.source.access, run.limit, run.etag, call.response_fields) != OK:
@@ -636,6 +672,18 @@ cdef int run_add_members(Run run) except -1:
     return 0
 
 
+cdef int run_explain(Run run) except -1:
+    """Append the explanations that Python makes of the rows of the results."""
+    cdef Answering* answer = &run.work.answer
+    cdef bytes rows = answer.explained.data[:answer.explained.size] if answer.explained.size else b""
+    cdef bytes member
+    if answer.explained.failure != OK:
+        raise MemoryError()
+    member = run.call.query.explain(b"[" + rows + b"]")
+    append_text(answer.output, Text(member, len(member)))
+    return 0
+
+
 cdef int run_decline(Run run, int code) except -1:
     """Raise NotNative. E_INVALID means that the engine cannot write such results, so later runs leave it to Python."""
     if code == E_INVALID and run.call.query.finish is not None:
@@ -653,6 +701,7 @@ cdef void run_close(Run run) noexcept:
         filtering_close(&answer.filtering)
     if answer.output != NULL:
         finding_release(&answer.finding)
+        output_release(&answer.explained)
         output_release(&answer.whole)
         output_release(&answer.ids)
         include_set_release(&answer.included)

@@ -41,6 +41,7 @@ cdef struct Answering:
     Text score                         # of results that nothing ranks; empty: they have none
     bint is_reduced
     bint is_distinct
+    bint is_explained                  # `explained` gets a row for each result
     bint is_once                       # a document counts once, by its first entry
     size_t size_bytes_max              # of the output, and of what is read for it
     Output* output
@@ -49,6 +50,8 @@ cdef struct Answering:
     size_t read_bytes                  # of documents and groups so far
     uint64_t skipped                   # entries whose document is gone or fails the filter, and repeated results
     uint64_t written                   # distinct results
+    uint64_t match_count               # of plain facets
+    Output explained
     Seen seen
     IncludeSet included
     bint notes_ids                     # Python will add includes for the documents of the results
@@ -92,6 +95,8 @@ cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
         return code
     if answer.form == AS_RESULTS:
         numbers_write(answer, index)
+    if answer.is_explained:
+        row_write(answer, id, Text(NULL, 0), index, &answer.explained)
     return answer_grow(answer, 0)
 
 
@@ -110,7 +115,7 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
     if answer.notes_ids and item != NULL:
         id_note(answer, item)
     if answer.form == AS_ROWS:
-        row_write(answer, Text(NULL, 0) if item == NULL else Text(item.id, item.header.id_size), stored, index)
+        row_write(answer, Text(NULL, 0) if item == NULL else Text(item.id, item.header.id_size), stored, index, output)
         return OK
     if answer.form == AS_LINES:
         code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
@@ -134,6 +139,8 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         return output.failure or repeated_drop(answer, start, index)
     if code == OK and item != NULL:
         numbers_write(answer, index)
+        if answer.is_explained:
+            row_write(answer, Text(item.id, item.header.id_size), Text(NULL, 0), index, &answer.explained)
     return code
 
 
@@ -209,10 +216,9 @@ cdef inline bint is_full(const Answering* answer) noexcept nogil:
     return answer.written and answer.written == answer.take
 
 
-cdef void row_write(Answering* answer, Text id, Text stored, size_t index) noexcept nogil:
+cdef void row_write(Answering* answer, Text id, Text stored, size_t index, Output* output) noexcept nogil:
     cdef const Finding* finding = &answer.finding
-    cdef Output* output = answer.output
-    if output.size > answer.start:
+    if output.size > (answer.start if output == answer.output else 0):
         output_byte(output, c',')
     output_byte(output, c'[')
     json_write_string(output, id.data, id.size)

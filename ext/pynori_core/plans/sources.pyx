@@ -32,7 +32,7 @@ cdef struct Source:
     Text collection                    # its key; empty: any
     const void* keys                   # a tuple of bytes: the ids, or the one prefix
     const void* facet_names            # as facets_write takes them
-    const uint32_t* facet_fields
+    const PlainFacet* facets
     uint64_t deadline_ns               # for reading without an index
 
 
@@ -41,7 +41,7 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
     cdef uint32_t number = 0
     cdef int code = OK
     if answer.form == AS_FACETS:
-        return facets_write(answer, source.facet_names, source.facet_fields)
+        return facets_write(answer, source.facet_names, source.facets)
     if answer.form == AS_ENTRIES:
         return page_find(&answer.finding) if source.access == OF_INDEX else E_BUSY
     if source.access == OF_INDEX and answer.is_filtered:
@@ -283,6 +283,6 @@ cdef inline int entry_write(Answering* answer, const EntryView* entry, size_t in
         return whole_write(answer, id, index)
     code = document_find(answer, id, &item)
     if code == E_NOT_FOUND and answer.form == AS_ROWS:         # some projections have a result even so
-        row_write(answer, id, stored, index)
+        row_write(answer, id, stored, index, answer.output)
         return OK
     return code or result_write(answer, &item, stored, index)

@@ -98,6 +98,22 @@ cdef Node* search_bind(Binder binder, tuple condition) except NULL:
     return node
 
 
+cdef Node* clauses_bind(Binder binder, tuple condition) except NULL:
+    """Bind required conditions, each of which looks within the one before it, and one that only adds to the score."""
+    cdef Node* node = node_make(binder, NODE_ALL)
+    cdef size_t bonus_count = binder.finding.bonus_count
+    cdef Node* optional
+    for required in <tuple?>condition[1]:
+        child_add(node, node_bind(binder, required))
+    node.keeps_order = binder.finding.bonus_count > bonus_count
+    bonus_count = binder.finding.bonus_count
+    if condition[2] is not None:
+        optional = node_bind(binder, condition[2])
+        if binder.finding.bonus_count > bonus_count:       # tokens count without being matched
+            node.follower = optional
+    return node
+
+
 cdef Node* proximity_bind(Binder binder, tuple condition) except NULL:
     """Bind a phrase with slop. Its steps of nearness are those of `FullText._weigh_nearness` in Python."""
     cdef uint64_t slop = count_in(condition[2], binder.parameters, 0)
@@ -118,12 +134,12 @@ cdef Node* proximity_bind(Binder binder, tuple condition) except NULL:
         if step.slop == 0:
             return node
         wider_score = score
-        step.nearer = node_make(binder, NODE_PHRASE)
-        step.nearer.field = node.field
-        step.nearer.tokens = node.tokens
-        step.nearer.token_count = node.token_count
-        step.nearer.slop = power_below(step.slop)
-        step = step.nearer
+        step.follower = node_make(binder, NODE_PHRASE)
+        step.follower.field = node.field
+        step.follower.tokens = node.tokens
+        step.follower.token_count = node.token_count
+        step.follower.slop = power_below(step.slop)
+        step = step.follower
 
 
 cdef uint32_t power_below(uint32_t number) noexcept:

@@ -18,8 +18,13 @@ def scale_column(column: _Column, factor: float, missing: float, step: float = 0
     """Multiply each number, and round it down to a multiple of `step`. One that is not finite becomes `missing`."""
 
 def fill_randomly(column: _Column, seed: int) -> None: ...
-def order_by_columns(matches: Matches, columns: tuple[_Column, ...], skip: int, take: int) -> Ordered:
-    """A page of the entries, ascending by the first column, then by the others. Equal ones keep their order."""
+def order_by_columns(
+    matches: Matches, columns: tuple[_Column, ...], skip: int, take: int, scores: _Column | None = None
+) -> Ordered:
+    """A page of the entries, ascending by the first column, then by the others. Equal ones keep their order.
+
+    With `scores`, the page has those of its entries.
+    """
 
 # ---- vectors
 

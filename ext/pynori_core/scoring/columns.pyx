@@ -5,10 +5,13 @@ from cpython.bytearray cimport PyByteArray_AS_STRING
 from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from libc.math cimport floor, isfinite
 from libc.stdint cimport uint64_t
+from libc.stdlib cimport malloc
 from libc.string cimport strcmp
 
 from pynori_core.base cimport let_others_run
-from pynori_core.index cimport IdList, Matches, ids_add, ids_find, ids_init, ids_of, ids_reserve, ordered_take
+from pynori_core.index cimport (
+    IdList, Matches, ids_add, ids_find, ids_init, ids_of, ids_release, ids_reserve, ordered_take,
+)
 
 cdef enum:
     UNLOCKED_FROM = 4096               # entries; fewer are sorted sooner than the interpreter's lock comes back
@@ -73,7 +76,8 @@ cdef void random_fill(double* values, size_t count, uint64_t seed) noexcept nogi
         values[index] = <double>((mixed ^ (mixed >> 31)) >> 11)
 
 
-def order_by_columns(Matches matches not None, tuple columns not None, size_t skip, size_t take):
+def order_by_columns(Matches matches not None, tuple columns not None, size_t skip, size_t take,
+                     memoryview scores=None):
     cdef size_t index, count = matches.count
     cdef size_t end = skip + min(take, count - skip) if skip < count else 0
     cdef bytearray pointers = bytearray(len(columns) * sizeof(double*))
@@ -81,6 +85,8 @@ def order_by_columns(Matches matches not None, tuple columns not None, size_t sk
     cdef bytearray items = bytearray(capacity * sizeof(Ranked))
     cdef const double** keys = <const double**>PyByteArray_AS_STRING(pointers)
     cdef Best best = Best(<Ranked*>PyByteArray_AS_STRING(items), 0, capacity, keys + 1, len(columns) - 1)
+    cdef const double* all_scores = doubles_of(scores, count, False)
+    cdef double* page_scores = NULL
     cdef IdList page
     if not columns:
         raise ValueError("an order needs a column")
@@ -97,7 +103,14 @@ def order_by_columns(Matches matches not None, tuple columns not None, size_t sk
             raise MemoryError()
         for index in range(skip, end):
             ids_add(&page, matches.ids[best.items[index].tag])
-    return ordered_take(&page, NULL, -1)
+    if end > skip and all_scores != NULL:
+        page_scores = <double*>malloc((end - skip) * sizeof(double))
+        if page_scores == NULL:
+            ids_release(&page)
+            raise MemoryError()
+        for index in range(skip, end):
+            page_scores[index - skip] = all_scores[best.items[index].tag]
+    return ordered_take(&page, page_scores, -1)
 
 
 cdef void order_select(Best* best, const double* keys, size_t count) noexcept nogil:

@@ -40,6 +40,7 @@ cdef struct Search:
     IdBits within_bits                 # no words: the ids are too far apart
     uint64_t compared                  # sketches so far
     Best best                          # keys: likeness, negated; tags: terms
+    Best first                         # the sketches of a block that were looked at first; tags: their offsets
     uint64_t* taken                    # terms that have entered the heap, by their hash; 0: none
     size_t taken_count
     size_t taken_capacity
@@ -107,8 +108,9 @@ cdef int nearest_find(IndexTrees* trees, const Question* question, const uint64_
     search.taken_capacity = question.count * TAKEN_PER_RESULT
     search.taken = <uint64_t*>calloc(search.taken_capacity, sizeof(uint64_t))
     search.question = <int16_t*>calloc(layout.codes_size, sizeof(int16_t))
+    search.first = Best(<Ranked*>calloc(question.count, sizeof(Ranked)), 0, question.count, NULL, 0)
     lists.items = <Ranked*>calloc(question.list_count + 1, sizeof(Ranked))
-    if search.taken == NULL or search.question == NULL or lists.items == NULL:
+    if search.taken == NULL or search.question == NULL or search.first.items == NULL or lists.items == NULL:
         code = out_of_memory(trees)
     elif within != NULL and within_count * RECORD_COST < trees.fields.records[question.field].entries:
         code = search_records(&search)
@@ -117,6 +119,7 @@ cdef int nearest_find(IndexTrees* trees, const Question* question, const uint64_
         code = search_lists(&search, question.centres, &lists, question.sketches_max)
     free(search.taken)
     free(search.question)
+    free(search.first.items)
     free(lists.items)
     best_sort(&search.best)
     found_count[0] = search.best.count
@@ -192,11 +195,16 @@ cdef int search_list(Search* search, uint32_t number) noexcept nogil:
 cdef int search_block(Search* search, const Value* block) noexcept nogil:
     cdef size_t size = search.layout.sketch_size, offset = 0, asked = 0
     cdef const Sketch* sketch
+    cdef Ranked item
     cdef int code = OK
     if block.size % size:
         return trees_corrupt(search.trees, b"a list of vectors ends within a sketch", 0)
+    search.first.count = 0
+    if search.best.count < search.best.capacity:
+        code = search_promising(search, block)
     while code == OK and offset < block.size:
         sketch = <const Sketch*>(block.data + offset)
+        item.tag = offset
         offset += size
         while asked < min(offset + AHEAD_SIZE, block.size):
             ask_memory(block.data + asked)
@@ -204,9 +212,39 @@ cdef int search_block(Search* search, const Value* block) noexcept nogil:
         if search.within != NULL and not search_admits(search, sketch.entry):
             continue
         search.compared += 1
-        if estimate(search.layout, search.question, sketch) + sketch.loss + search.question_loss >= search.likeness_min:
+        item.key = -likeness_max(search, sketch)
+        if -item.key >= search.likeness_min and not was_first(search, item):
             code = search_record(search, sketch.entry)
     return code
+
+
+cdef int search_promising(Search* search, const Value* block) noexcept nogil:
+    """Fill the heap from the best sketches of a block. Few of the others can then win, so few records are read."""
+    cdef const Sketch* sketch
+    cdef Ranked item
+    cdef size_t index
+    cdef int code = OK
+    for index in range(block.size // search.layout.sketch_size):
+        item.tag = index * search.layout.sketch_size
+        sketch = <const Sketch*>(block.data + item.tag)
+        if search.within != NULL and not search_admits(search, sketch.entry):
+            continue
+        item.key = -likeness_max(search, sketch)
+        if -item.key >= search.likeness_min and best_wants(&search.first, item):
+            best_add(&search.first, item)
+    for index in range(search.first.count):
+        sketch = <const Sketch*>(block.data + search.first.items[index].tag)
+        code = code or search_record(search, sketch.entry)
+    return code
+
+
+cdef inline bint was_first(const Search* search, Ranked item) noexcept nogil:
+    """Return whether `search_promising` has looked at a sketch that may win. The root of its heap is its worst."""
+    return search.first.count != 0 and not best_before(&search.first, search.first.items[0], item)
+
+
+cdef inline double likeness_max(const Search* search, const Sketch* sketch) noexcept nogil:
+    return estimate(search.layout, search.question, sketch) + sketch.loss + search.question_loss
 
 
 cdef inline bint search_admits(const Search* search, uint64_t entry) noexcept nogil:

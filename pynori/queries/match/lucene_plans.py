@@ -1,7 +1,7 @@
 """Translates a query in Lucene's syntax into a condition of a native plan, for each request.
 
-It takes words and exact phrases in full-text fields, with any clauses and boosts. Everything else raises NotNative, and
-is matched by fulltext.py. The parts of a condition keep the order in which that module adds them to the score.
+It takes words, prefixes and exact phrases in full-text fields, with any clauses and boosts. Everything else raises
+NotNative, and is matched by fulltext.py. The parts of a condition keep the order in which that module scores them.
 """
 
 from __future__ import annotations
@@ -41,6 +41,8 @@ class LuceneTranslator:
     def _translate(self, node: lucene.Node, field: TextField) -> Condition:
         if isinstance(node, lucene.Term) or (isinstance(node, lucene.Phrase) and node.slop == 0):
             return "search", *field, (node.text,), False, "equal"
+        if isinstance(node, lucene.Pattern) and node.text.endswith("*"):
+            return "search", *field, (node.text[:-1],), False, "prefix"
         if isinstance(node, lucene.Clauses):
             return self._translate_clauses(node, field)
         if isinstance(node, lucene.Boosted):
@@ -63,5 +65,5 @@ class LuceneTranslator:
                 excluded.append(("not", condition))
         wanted: Condition = ("any", tuple(optional))
         if required:
-            wanted = ("optional", ("all", tuple(required)), wanted)
-        return ("all", (wanted, *excluded)) if excluded else wanted
+            wanted = ("clauses", tuple(required), wanted)
+        return ("clauses", (wanted, *excluded), None) if excluded else wanted

@@ -81,7 +81,9 @@ class Orderer:
             scores = self._words.scores(matches)
             if scores is None:
                 return matches[skip : skip + take]
-            return order_by_columns(matches, (_best_first(scores),), skip, take)
+            ranks = filled(len(matches))
+            ranks[:] = scores
+            return order_by_columns(matches, (_best_first(ranks),), skip, take, scores)
         if keys is not None:
             return matches[skip : skip + take]
         return order_by_columns(matches, tuple(self._column(each, matches) for each in orders), skip, take)

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pynori.queries.json_text import quoted
 from pynori.queries.prepared.results import UNUSED_TIME
-from pynori.queries.results.highlights import highlighters_of
+from pynori.queries.results.highlights import Highlight, compared_words, compares_words, highlighter_of, highlights_of
 from pynori.queries.values import Values
+from pynori.rql.ast import Parameter, included, walk
 
 if TYPE_CHECKING:
     from pynori_core.plans import Highlighted
@@ -29,18 +30,30 @@ class HighlightedFields:
     def __init__(self, query: Query, plans: IndexPlans) -> None:
         self._query = query
         self._plans = plans
+        nodes = [node for call in included(query, "highlight") for node in walk(call)]
+        self._has_parameters = any(isinstance(node, Parameter) for node in nodes)
+        self._constant_highlights: list[Highlight] | None = None  # kept if they depend on nothing in the request
+        self._where = query.where if query.where is not None and compares_words(query.where) else None
 
     def __call__(self, parameters: dict[str, Any]) -> tuple[Highlighted, ...] | None:
         """Return None if the engine cannot write these highlights. Raise InvalidQuery if they are wrong."""
         compiler = self._plans.compiler
         values = Values(parameters, UNUSED_TIME)
-        highlighters = highlighters_of(self._query, values, compiler.analyzer, compiler.searched(values))
+        highlights = self._constant_highlights or highlights_of(self._query, values)
+        if not self._has_parameters:
+            self._constant_highlights = highlights
+        searched = compiler.searched(values)
         fields: dict[str, Highlighted] = {}
-        for highlight, highlighter in highlighters:
+        for highlight in highlights:
             name = highlight.path.text
             if name in fields or highlight.group_key is not None or not PLAIN_PATH.fullmatch(name):
                 return None
-            if compiler.analyzer(name).native is None:
+            analyzer = compiler.analyzer(name)
+            if analyzer.native is None:
                 return None
+            words = searched.get(name, [])
+            if self._where is not None:
+                words += compared_words(self._where, name, self._query.source.alias, values, analyzer)
+            highlighter = highlighter_of(highlight, words, analyzer.native)
             fields[name] = (quoted(name) + b":", tuple(name.encode().split(b".")), highlighter)
         return tuple(fields.values())

@@ -237,6 +237,7 @@ class PreparedPlan:
         query = self._query
         index = None if plans is None else plans.index
         highlights = included(query, "highlight")
+        explanations = included(query, "explanations")
         select = query.select
         paths = self.included_paths
         is_reduced = index is not None and index.is_reduced
@@ -248,7 +249,11 @@ class PreparedPlan:
             return
         require(select is None or behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
         further_members = None
-        if len(paths) + len(highlights) < len(query.includes):
+        if explanations:
+            require(len(paths) + len(highlights) + len(explanations) == len(query.includes))
+            require(not any(call.arguments for call in explanations))
+            require(not (is_reduced or self._is_distinct or self.request.streams))
+        elif len(paths) + len(highlights) < len(query.includes):
             from pynori.queries.prepared.members import FurtherMembers
 
             require(not (is_reduced or self._is_distinct))
@@ -270,6 +275,10 @@ class PreparedPlan:
             from pynori.queries.prepared.highlights import HighlightedFields
 
             prepared.highlight_by(HighlightedFields(query, plans))
+        if explanations:
+            from pynori.queries.prepared.rows import explain_matches
+
+            prepared.explain_by(partial(explain_matches, unranked_score(query, index)))
 
     def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
         from pynori.queries.prepared.rows import RowResults

@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pynori_core.plans import NotNative
 
+from pynori.errors import FieldNotIndexed
 from pynori.limits import LOOP_ITEMS_MAX
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import Compiler, require
 from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.results import suggestions
-from pynori.queries.results.facets import Facet, Facets, facets_of
+from pynori.queries.results.facets import Facet, FacetOptions, Facets, facets_of
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Parameter, Query, walk
 
@@ -24,18 +25,19 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pynori_core.index import IndexSnapshot, Matches
-    from pynori_core.plans import Plan
+    from pynori_core.plans import PlainFacet, Plan
 
     from pynori.queries.match.names import IndexNames
 
 UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # given as the present time to queries that never read it
 VOLATILE_FUNCTIONS: Final = ("now", "today", "cmpxchg")
+AGGREGATE_KINDS: Final = ("Sum", "Average", "Min", "Max")  # the engine knows each by its position
 
 
 class FacetResults:
     """Computes the facets that a query selects. Any thread may call it.
 
-    A plain facet only counts the terms of a field. If all facets are plain, the engine computes them by itself.
+    A plain facet has all terms of a field, in their order. If all facets are plain, the engine computes them by itself.
     """
 
     def __init__(self, query: Query, compiler_for: Callable[[IndexSnapshot], Compiler]) -> None:
@@ -46,15 +48,30 @@ class FacetResults:
         self._compiler_for = compiler_for
         has_parameters = any(isinstance(node, Parameter) for node in nodes)
         self._constant_facets = [] if has_parameters else self._facets_for({})
-        are_all_plain = all(facet.path and facet == Facet(facet.name, facet.path) for facet in self._constant_facets)
+        are_all_plain = all(facet.path and facet.options == FacetOptions() for facet in self._constant_facets)
         self.plain_facets = self._constant_facets if are_all_plain else []
         # A compiler, and its plans for the ranges by the ids of their nodes. One tuple, so that threads replace both.
         self._range_plans: tuple[Compiler, dict[int, Plan]] | None = None
 
-    def plain_field_numbers(self, names: IndexNames) -> tuple[int, ...]:
-        """Return the numbers of the plain facets' fields, leaving out those that the index does not have."""
-        fields = [names.find(facet.path) for facet in self.plain_facets if facet.path is not None]
-        return tuple(field.number for field in fields if field is not None)
+    def plain_facets_for(self, names: IndexNames) -> tuple[PlainFacet, ...]:
+        """Return the plain facets as the engine takes them, or none at all if the index lacks one of their fields."""
+        facets = []
+        for facet in self.plain_facets:
+            field = None if facet.path is None else names.find(facet.path)
+            if field is None:
+                return ()
+            aggregations = []
+            for aggregates in facet.aggregates:
+                try:
+                    aggregated_field = names.find(aggregates.path)
+                except FieldNotIndexed:  # an error only for a query that has matches
+                    return ()
+                if aggregated_field is None:
+                    return ()
+                kinds = bytes(map(AGGREGATE_KINDS.index, aggregates.kinds))
+                aggregations.append((encode(aggregates.name), aggregated_field.number, kinds))
+            facets.append((field.number, tuple(aggregations)))
+        return tuple(facets)
 
     def __call__(self, snapshot: IndexSnapshot, matches: Matches, parameters: dict[str, Any]) -> list[bytes]:
         """Return the JSON of each facet over the matches."""

@@ -20,7 +20,7 @@ from pynori.queries.match.rows import Row
 from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
 from pynori.queries.request import QueryRequest, names_passed_on
-from pynori.queries.results.execution import explanations_of
+from pynori.queries.results.execution import explanations_of, reason_for
 from pynori.queries.results.includes import IncludeClause, Includes
 from pynori.queries.results.names import omits_missing
 from pynori.queries.results.projection import MetadataOnly, Projector, Sources, WholeDocuments, projector_of
@@ -54,6 +54,17 @@ class Match(msgspec.Struct, array_like=True, gc=False):
 
 
 _decode_matches = msgspec.json.Decoder(list[Match]).decode
+
+
+def explain_matches(default_score: float | None, matches_json: bytes) -> bytes:
+    """Return the member `Explanations`, after a comma, for results that the engine has written itself."""
+    matches = _decode_matches(matches_json)
+    require(len(matches) <= QUERY_ROWS_BATCH)
+    reasons: dict[str, list[str]] = {}
+    for match in matches:
+        score = default_score if match.score is None else match.score
+        reasons.setdefault(match.id, []).append(reason_for(score, match.distance))
+    return b',"Explanations":' + encode(reasons)
 
 
 class RowResults:

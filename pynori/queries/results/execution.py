@@ -61,14 +61,15 @@ class Explanations:
             values = row.values_at(self._group_key)
             key = str(values[0]) if values else key
         memory.hold(3 * memory.VALUE_SIZE_BYTES)  # key, list and reason
-        self.found.setdefault(key, []).append(_reason(row))
+        self.found.setdefault(key, []).append(reason_for(row.score, row.distance))
 
 
-def _reason(row: Row) -> str:
-    if row.score is not None:
-        return f"{row.score:.6g} = score: the sum of the BM25 weights of the words found, and of vector similarity"
-    if row.distance is not None:
-        return f"{row.distance:.6g} = distance to the point that the query orders by"
+def reason_for(score: float | None, distance: float | None) -> str:
+    """Return the explanation of a result."""
+    if score is not None:
+        return f"{score:.6g} = score: the sum of the BM25 weights of the words found, and of vector similarity"
+    if distance is not None:
+        return f"{distance:.6g} = distance to the point that the query orders by"
     return "1 = matches every condition; nothing in the query ranks the results"
 
 

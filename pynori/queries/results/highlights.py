@@ -31,6 +31,7 @@ from pynori.rql.ast import (
     children,
     included,
     is_call,
+    walk,
 )
 from pynori.rql.functions import misused
 from pynori.text.analyzers import Analyzer
@@ -128,6 +129,14 @@ def highlightings_of(
 ) -> Highlightings:
     """Build the collector of a query's highlights."""
     return Highlightings(highlighters_of(query, values, analyzer_of, searched))
+
+
+def compares_words(where: Expression) -> bool:
+    """Return whether a condition has any part in which `compared_words` might find words."""
+    return any(
+        isinstance(node, Comparison | In) or is_call(node, "startsWith") or is_call(node, "endsWith")
+        for node in walk(where)
+    )
 
 
 def compared_words(where: Expression, name: str, alias: str | None, values: Values, analyzer: Analyzer) -> list[str]:

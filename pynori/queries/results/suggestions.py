@@ -64,6 +64,9 @@ class SuggestOptions:
     sort: Sort = Sort.POPULARITY
 
 
+_DEFAULT_OPTIONS = SuggestOptions()
+
+
 @dataclass(frozen=True, slots=True)
 class Suggest:
     """One `suggest(field, words, options) as name`."""
@@ -102,6 +105,8 @@ def suggests_of(query: Query, values: Values) -> list[Suggest]:
 
 def read_options(value: Any) -> SuggestOptions:
     """SuggestOptions from what a client sends."""
+    if value is None:
+        return _DEFAULT_OPTIONS
     options = Options(value, "suggest()")
     return SuggestOptions(
         options.number("Accuracy", 0.5, 0, 1),
