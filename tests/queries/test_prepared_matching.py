@@ -168,6 +168,7 @@ def test_the_engine_aggregates_facets_as_python_does(desk: Run, monkeypatch: pyt
         "from Users where Age > 0 select Name include explanations() limit 2, 4",
         "from Users where search(Name, 'ada1*') filter Age > 0 include highlight(Name, 20, 1), explanations(), Name",
         "from Users where Age = 9 include explanations()",
+        "from Users include explanations() limit 3, 4",
         "from Users where id() in ('users/1', 'users/2') select Age include explanations()",
         "from Users order by spatial.distance(spatial.point(Age, Age), spatial.point(1, 1)) include explanations()",
     ],
@@ -393,6 +394,47 @@ def test_a_scripted_filter_gives_each_row_its_own_values(desk: Run) -> None:
         expected = [n for n, user in enumerate(users) if user["Home"]["B"] == users[n // 2]["A"] or user["A"] == 0]
         assert [result["N"] for result in await desk.results(text)] == expected
         assert [result["N"] for result in await desk.results(text + " limit 30")] == expected[:30]
+
+    desk(body)
+
+
+def test_a_native_plan_finds_what_is_more_like_this_as_python_does(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    dice = random.Random(14)
+    words = [*(f"wörd{number}" for number in range(30)), "the", "7"]
+    conditions = [
+        "moreLikeThis(id() = $id, $options)",
+        "moreLikeThis($json, $options) order by score(), Age",
+        "Age > 0 and moreLikeThis(id() = $id) and not Kind = 'Tea'",
+        "moreLikeThis(id() = $id, $options) and Age = 1 order by Kind limit 1, 5",
+    ]
+
+    def write_note() -> dict[str, Any]:
+        texts = {name: " ".join(dice.choices(words, k=dice.randrange(9))) for name in ("Title", "Text")}
+        kind = dice.choice(["Tea", "7", "2024-05-01T00:00:00", "", None])
+        return texts | {"Kind": kind, "Tags": dice.sample(words, 2), "Age": dice.randrange(3)}
+
+    async def body(desk: Desk) -> None:
+        notes = [write_note() | {"@metadata": {"@collection": "Notes"}} for _ in range(120)]
+        commands = [{"Type": "PUT", "Id": f"notes/{number}", "Document": note} for number, note in enumerate(notes)]
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, status=201)
+        await desk.put("stop", "Setups", StopWords=words[:9])
+        maps = "from n in docs.Notes select new { n.Title, n.Text, n.Kind, n.Tags, n.Age }"
+        await desk.define("Notes", maps, Fields={"Title": {"Indexing": "Search"}, "Text": {"Indexing": "Search"}})
+        await settled(desk)
+        for condition in conditions * 15:
+            options = {
+                "Fields": dice.choice([None, ["text"], ["Title", "Text"], ["Kind", "Tags"], ["Lacking"]]),
+                "Boost": dice.random() < 0.5,
+                "BoostFactor": dice.choice([0, 0.3, 2]),
+                "MaximumQueryTerms": dice.choice([None, 0, 3]),
+                "StopWordsDocumentId": dice.choice([None, "stop"]),
+            }
+            parameters = {"id": f"NOTES/{dice.randrange(120)}", "json": json.dumps(write_note()), "options": options}
+            text = f"from index 'Notes' where {condition}"
+            general = await desk.ask(text, flags=GENERAL, p=parameters)
+            with monkeypatch.context() as patches:
+                patches.setattr(IndexedQuery, "_like", None)
+                assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES, (text, parameters)
 
     desk(body)
 

@@ -27,6 +27,9 @@ Distance = tuple[Point, Slot, float, bool]  # origin, a rounding step that is nu
 #   ("proximity", a search for a "phrase", slot of the slop)
 #   ("fuzzy", a search for an "equal" word, slot of the similarity)
 #   ("translated", slot, what gives the condition for its value)
+#   ("computed", what gives the condition for a snapshot and the parameters)
+#   ("tokens", full-text field, list of tokens with their weights, the average length for BM25); not within a boost
+#   ("term", field, string, what it adds to the score); likewise
 #   ("clauses", conditions that are all required, a condition that only adds to the score or None)
 #   ("neighbours", a condition without scores or None, what gives a Question); only as the whole condition
 #   ("circle", field of cells, Point, slot of the radius, slot of its units)

@@ -101,6 +101,12 @@ cdef Node* node_bind(Binder binder, tuple condition) except NULL:
         return proximity_bind(binder, condition)
     if kind == "translated":
         return node_bind(binder, <tuple?>condition[2](value_in(condition[1], binder.parameters)))
+    if kind == "computed":
+        return node_bind(binder, <tuple?>condition[1](binder.snapshot, binder.parameters))
+    if kind == "tokens":
+        return tokens_bind(binder, condition[1], condition[2], condition[3])
+    if kind == "term":
+        return term_bind(binder, condition[1], condition[2], condition[3])
     if kind == "clauses":
         return clauses_bind(binder, condition)
     if kind == "neighbours":

@@ -18,7 +18,7 @@ cdef enum:
     NODES_BYTES_MAX = 4194304          # of one run: about 900 conditions
     SCORED_FIELDS_MAX = 8
     SCORED_TOKENS_MAX = 64             # of one field
-    BONUSES_MAX = 16
+    BONUSES_MAX = 32
 
 cdef enum NodeKind:
     NODE_ALL                           # without children: every entry
@@ -65,7 +65,8 @@ cdef struct ScoredField:
     uint32_t field
     QueryToken* tokens                 # SCORED_TOKENS_MAX, each once
     size_t count
-    bint is_fuzzy                      # the tokens are the terms near a fuzzy word, and no others may join them
+    bint is_closed                     # the tokens are those of one condition, and no others may join them
+    double average                     # tokens of an entry that is neither long nor short; 0: the field's own
 
 cdef enum OrderKind:
     BY_KEYS                            # without keys: by id
@@ -91,9 +92,9 @@ cdef struct Finding:
     bint every_word                    # of that search
     ScoredField scored[8]              # SCORED_FIELDS_MAX
     size_t scored_count
-    EntrySet bonuses[16]               # BONUSES_MAX
-    double bonus_factors[16]
-    bint bonus_weighs_rarity[16]       # its factor is multiplied by more, the fewer entries it has
+    EntrySet bonuses[32]               # BONUSES_MAX
+    double bonus_factors[32]
+    bint bonus_weighs_rarity[32]       # its factor is multiplied by more, the fewer entries it has
     size_t bonus_count
     bint weighs_rarity                 # some bonus does
     bint has_neighbours                # the root is a NODE_NEIGHBOURS

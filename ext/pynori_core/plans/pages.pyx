@@ -308,7 +308,8 @@ cdef int scores_make(const Finding* finding, const IdList* ids, double** made) n
         return out_of_memory(finding.trees)
     for index in range(finding.scored_count):
         code = code or rank_scores(finding.trees, finding.scored[index].field, finding.scored[index].tokens,
-                                   finding.scored[index].count, 0, ids.ids, ids.count, scores + ids.count)
+                                   finding.scored[index].count, finding.scored[index].average, ids.ids, ids.count,
+                                   scores + ids.count)
         for place in range(ids.count):
             scores[place] += scores[ids.count + place]
             scores[ids.count + place] = 0

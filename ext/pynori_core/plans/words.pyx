@@ -10,13 +10,13 @@ from libc.string cimport memcmp
 from pynori_core.base cimport OK
 from pynori_core.documents cimport Text, text_of
 from pynori_core.index cimport (
-    FIELD_TYPED, REACH_OWN, REACH_WRITTEN, TERM_ROOM, Piece, QueryToken, Search, interval_equal, interval_prefix,
-    search_read, term_text,
+    FIELD_TEXT, FIELD_TYPED, REACH_OWN, REACH_WRITTEN, TERM_ROOM, TOKENS_MAX, Piece, QueryToken, Search, bound_equal,
+    bound_term, interval_equal, interval_prefix, search_read, term_text,
 )
 from pynori_core.text cimport MEASURE_LEVENSHTEIN, likeness_begin
 
 cdef enum:
-    SLOP_MAX = 8192                    # the steps of nearness up to this one fit into BONUSES_MAX
+    SLOP_MAX = 8192                    # it has 15 steps of nearness, each of which is a bonus
 
 cdef double BOOST_MAX = 1e6            # and its inverse: a weight beyond them might get lost in a sum
 
@@ -170,11 +170,47 @@ cdef Node* fuzzy_bind(Binder binder, tuple condition) except NULL:
     elif scored_find(binder.finding, words[1]) == NULL:
         fuzzy.near = scored_add(binder.finding)
     else:
-        raise NotNative("other words in the field of a fuzzy word")
-    fuzzy.near[0] = ScoredField(words[1], NULL, 0, True)
+        raise NotNative("words of several kinds in one field")
+    fuzzy.near[0] = ScoredField(words[1], NULL, 0, True, 0)
     fuzzy.near.tokens = <QueryToken*>bound_take(binder, FUZZY_TERMS_MAX * sizeof(QueryToken))
     node.search = fuzzy
     return node
+
+
+cdef Node* tokens_bind(Binder binder, uint32_t field, list weighted_tokens, double average) except NULL:
+    """Bind the entries that have one of some tokens of a full-text field. Each token is scored with its own weight."""
+    cdef uint8_t term[TERM_ROOM]
+    cdef uint32_t flags = binder.snapshot.field_flags(field)
+    cdef QueryToken* tokens = <QueryToken*>bound_take(binder, (len(weighted_tokens) + 1) * sizeof(QueryToken))
+    cdef list terms = []
+    cdef ScoredField* scored
+    cdef bytes encoded
+    if not flags & FIELD_TEXT or len(weighted_tokens) > TOKENS_MAX or scored_find(binder.finding, field) != NULL:
+        raise NotNative("no field for weighted tokens")
+    for token, weight in weighted_tokens:
+        encoded = term[:bound_term(flags, text_checked(<str?>token), term)]
+        tokens[len(terms)] = QueryToken(text_copy(binder, encoded).data, len(encoded), weight_checked(weight), 0)
+        terms.append(encoded)
+    if binder.factor != 0:
+        scored = scored_add(binder.finding)
+        scored[0] = ScoredField(field, tokens, len(terms), True, average)
+    return list_bind(binder, field, sorted(set(terms)))
+
+
+cdef Node* term_bind(Binder binder, uint32_t field, str text, double weight) except NULL:
+    """Bind the entries that have a string in a field. The weight is added to the score of each."""
+    cdef uint32_t flags = binder.snapshot.field_flags(field)
+    cdef Node* node = test_make(binder, NODE_VALUE, field)
+    bound_equal(flags, text_checked(text), node.test)
+    if binder.factor != 0:
+        bonus_add(binder.finding, node, weight_checked(weight), False)
+    return node
+
+
+cdef double weight_checked(double weight) except -1:
+    if not 0 <= weight <= BOOST_MAX:
+        raise NotNative("no usual weight")
+    return weight
 
 
 cdef Node* piece_bind(Binder binder, uint32_t field, const Search* search, const Piece* piece) except NULL:
@@ -224,10 +260,10 @@ cdef int token_note(Binder binder, uint32_t field, const QueryToken* token) exce
     cdef int _
     if scored == NULL:
         scored = scored_add(binder.finding)
-        scored[0] = ScoredField(field, NULL, 0, False)
+        scored[0] = ScoredField(field, NULL, 0, False, 0)
         scored.tokens = <QueryToken*>bound_take(binder, SCORED_TOKENS_MAX * sizeof(QueryToken))
-    if scored.is_fuzzy:
-        raise NotNative("other words in the field of a fuzzy word")
+    if scored.is_closed:
+        raise NotNative("words of several kinds in one field")
     while index < scored.count and not (
             scored.tokens[index].size == token.size and memcmp(scored.tokens[index].term, token.term, token.size) == 0):
         index += 1

@@ -432,9 +432,7 @@ class FullText:
 
     def tokens(self, field: IndexField, text: str) -> list[str]:
         """The tokens of a text, as the field keeps them."""
-        if not field.text:
-            return [text if field.exact else lower(text)]
-        return [term for term, _ in self._analyzer(field.name).terms(text)]
+        return tokens_of(self._analyzer, field, text)
 
     # ---- scores
 
@@ -504,6 +502,13 @@ CONDITIONS: Final[dict[str, Callable[[FullText, Call, Matches | None, bool], Mat
     "proximity": FullText._proximity,
     "moreLikeThis": FullText._more_like_this,
 }
+
+
+def tokens_of(analyzer: Callable[[str], Analyzer], field: IndexField, text: str) -> list[str]:
+    """Return the tokens of a text, as the field keeps them."""
+    if not field.text:
+        return [text if field.exact else lower(text)]
+    return [term for term, _ in analyzer(field.name).terms(text)]
 
 
 def _is_pattern(piece: str) -> bool:

@@ -34,6 +34,7 @@ from pynori.rql.functions import misused
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
+    from pynori_core.plans import Condition
 
 METADATA = "@metadata"
 KEPT_OPTIONS_MAX = 32  # An application sends the same few options again and again.
@@ -159,6 +160,12 @@ class Word(msgspec.Struct, frozen=True):
     weight: float
 
 
+def wanted_fields(snapshot: IndexSnapshot, options: LikeOptions) -> list[IndexField]:
+    """Return the fields of the index whose words count."""
+    wanted = {folded(name) for name in options.fields}
+    return [field for field in snapshot.fields() if not wanted or folded(field.name) in wanted]
+
+
 def telling_words(
     snapshot: IndexSnapshot,
     fields: Sequence[IndexField],
@@ -168,7 +175,6 @@ def telling_words(
     tokens: Tokens,
 ) -> list[Word]:
     """The telling words, the best first. tokens: cuts a text as a field does."""
-    wanted = {folded(name) for name in options.fields}
     documents = max(snapshot.document_count, 1)
     most = options.document_frequency_max
     if options.document_share_max is not None:
@@ -177,8 +183,6 @@ def telling_words(
     may_be_noise = bool(stop_words or options.word_length_min or options.word_length_max)
     found: list[tuple[float, str, int, IndexField]] = []  # in the order of a sort, so each score is negated
     for field in fields:
-        if wanted and folded(field.name) not in wanted:
-            continue
         number = field.number
         frequencies = _frequencies(snapshot, field, source, options, tokens)
         candidates = [token for token, frequency in frequencies.items() if frequency >= options.term_frequency_min]
@@ -266,15 +270,25 @@ class Likeness:
     def scores(self, ids: Ids) -> Column:
         """The score of each entry, by its likeness to the source."""
         scores = filled(len(ids))
-        # One average for all fields: a text of so many words counts the same, in whichever of them it stands.
-        counts = [self._snapshot.text_statistics(field) for field in self._texts]
-        average = sum(tokens for _, tokens in counts) / max(1, sum(entries for entries, _ in counts))
+        average = self._average_length()
         for field, tokens in self._texts.items():
             add_column(scores, self._snapshot.scores(field, tokens, ids, average=average))
         within = as_set(ids) if self._others else None
         for word in self._others:
             add_where(scores, ids, self._snapshot.equal(word.field.number, word.token, within=within), word.weight)
         return scores
+
+    def condition(self) -> Condition:
+        """Return the condition of a native plan that matches and scores alike, but does not leave out the source."""
+        average = self._average_length()
+        parts: list[Condition] = [("tokens", field, tokens, average) for field, tokens in self._texts.items()]
+        parts += [("term", word.field.number, word.token, word.weight) for word in self._others]
+        return "any", tuple(parts)
+
+    def _average_length(self) -> float:
+        """Return one average for all fields: a text of so many words counts the same, whichever of them has it."""
+        counts = [self._snapshot.text_statistics(field) for field in self._texts]
+        return sum(tokens for _, tokens in counts) / max(1, sum(entries for entries, _ in counts))
 
 
 def likeness_of(
@@ -289,6 +303,19 @@ def likeness_of(
 
     match: the entries that fulfil a condition. load: a document by its id. tokens: how a field cuts a text.
     """
+    source, options, stop_words = read_call(call, values, snapshot, match, load)
+    words = telling_words(snapshot, wanted_fields(snapshot, options), source, options, stop_words, tokens)
+    return Likeness(snapshot, words, source)
+
+
+def read_call(
+    call: Call,
+    values: Values,
+    snapshot: IndexSnapshot,
+    match: Callable[[Expression], Matches],
+    load: Callable[[str], Mapping[str, Any] | None],
+) -> tuple[LikeSource, LikeOptions, frozenset[str]]:
+    """Return the source, the options and the stop words of a call. The arguments are those of `likeness_of`."""
     if len(call.arguments) not in (1, 2):
         raise misused(call)
     given = call.arguments[0]
@@ -300,8 +327,7 @@ def likeness_of(
     stop_words: frozenset[str] = frozenset()
     if options.stop_words_id is not None:
         stop_words = stop_words_of(load(options.stop_words_id), options.stop_words_id)
-    words = telling_words(snapshot, snapshot.fields(), source, options, stop_words, tokens)
-    return Likeness(snapshot, words, source)
+    return source, options, stop_words
 
 
 def _source_in_index(

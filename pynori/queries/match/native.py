@@ -1,8 +1,9 @@
 """Compiles the conditions and the order of a query to a native plan (`pynori_core.plans`), with slots for its values.
 
 A plan takes any tree of `and`, `or`, `not` and `boost` over values, ranges, lists, prefixes, suffixes, ids, `exists`,
-`regex`, `search`, `fuzzy`, `proximity`, `lucene` and circles. It also takes one search for vectors among the matches of
-such a tree. For any other query, matcher.py answers the conditions and order.py the order. Both give the same.
+`regex`, `search`, `fuzzy`, `proximity`, `lucene` and circles. It also takes one search for vectors, or one
+`moreLikeThis`, among the matches of such a tree. For any other query, matcher.py answers the conditions and order.py
+the order. Both give the same.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
     from pynori_core.plans import Condition, Distance, Point, Slot
 
+    from pynori.queries.match.like_plans import ReadJson
     from pynori.queries.match.lucene_plans import TextField
     from pynori.queries.match.view import IndexView
     from pynori.spatial.options import SpatialOptions
@@ -86,8 +88,13 @@ class Compiler:
         names: IndexNames,
         view: IndexView,
         vector_defaults: Callable[[], tuple[float, int]] | None = None,
+        read_json: ReadJson | None = None,
     ) -> None:
-        """`vector_defaults` returns those of the index at present. Without it, those of the view hold for good."""
+        """`vector_defaults` returns those of the index at present. Without it, those of the view hold for good.
+
+        `read_json` returns a document. Without it, `moreLikeThis` is declined.
+        """
+        self._read_json = read_json
         view_defaults = view.vector_defaults
         self._vector_defaults = vector_defaults or (lambda: view_defaults)
         self._is_highlighted = bool(included(query, "highlight"))
@@ -145,20 +152,36 @@ class Compiler:
         return Plan(self._of(condition, False), _written_as)
 
     def _of_where(self, where: Expression) -> Condition:
-        """Return the whole condition. A search for vectors looks among the matches of the other parts of its `and`."""
-        if not searches_vectors(where):
-            return self._of(where, False)
+        """Return the whole condition. A search for what is similar must be the only part of it that is scored."""
         parts = where.operands if isinstance(where, And) else (where,)
-        others = tuple(part for part in parts if not searches_vectors(part))
+        others = tuple(part for part in parts if not _finds_similar(part))
+        if len(others) == len(parts):
+            return self._of(where, False)
         require(len(others) == len(parts) - 1 and not self._is_reduced)
         require(not any(self._is_scored(part, False) for part in others))
-        search = next(filter(searches_vectors, parts))
+        search = next(filter(_finds_similar, parts))
+        if is_call(search, "moreLikeThis"):
+            return "all", (*(self._of(part, False) for part in others), *self._more_like_this(search))
         if is_call(search, "exact"):
             search = search.arguments[0]
         if not is_call(search, SEARCH):
             raise NotNative
         candidates = self._of(And(others), False) if others else None
         return "neighbours", candidates, PlannedSearch(search, self._names, self._vector_defaults)
+
+    def _more_like_this(self, call: Call) -> tuple[Condition, ...]:
+        """Return the condition for the telling words, and the one that leaves out a source in the index."""
+        from pynori.queries.match.like_plans import PlannedLikeness
+
+        if self._read_json is None or len(call.arguments) not in (1, 2):
+            raise NotNative
+        source, *options = call.arguments
+        require(all(isinstance(given, Literal | Parameter) for given in options))
+        words = ("computed", PlannedLikeness(call, self.analyzer, self._read_json))
+        if isinstance(source, Literal | Parameter):
+            return (words,)
+        require(isinstance(source, Comparison) and source.operator == "=" and is_id(source.left))
+        return words, ("not", self._of(source, False))
 
     def _of(self, node: Expression, exact: bool) -> Condition:
         if isinstance(node, And | Or):
@@ -345,6 +368,10 @@ class Compiler:
     def _is_always_reached(self, node: Expression) -> bool:
         """Whether no `and` can end before one of the parts that count."""
         return all(self._is_term(each, False) or not self._is_scored(each, False) for each in _alternatives(node))
+
+
+def _finds_similar(node: Expression) -> bool:
+    return searches_vectors(node) or is_call(node, "moreLikeThis")
 
 
 def _alternatives(node: Expression, kind: type = object) -> list[Expression]:

@@ -6,6 +6,8 @@ asks for the plan again after each commit of the index, and the query is compile
 
 from __future__ import annotations
 
+from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori_core.plans import NotNative
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
     from pynori_core.plans import Plan
 
+    from pynori.documents.database import Database
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.prepared.results import FacetResults
     from pynori.rql.ast import Query
@@ -28,7 +31,8 @@ class IndexPlans:
     It returns None if native plans do not take the query's conditions or its order.
     """
 
-    def __init__(self, query: Query, index: OpenIndex) -> None:
+    def __init__(self, query: Query, index: OpenIndex, database: Database) -> None:
+        self._database = database
         self._query = query
         self.index = index
         self.facets: FacetResults | None = None  # set for a query that selects facets
@@ -58,7 +62,9 @@ class IndexPlans:
         field_count = len(snapshot.fields())  # fields are only added, so their number identifies the set
         if compiled is None or compiled[0] != field_count:
             view = self.index.view(snapshot)
-            compiled = (field_count, Compiler(self._query, self.names_for(snapshot), view, self.index.vector_defaults))
+            read_json = partial(_read_json, self._database)
+            compiler = Compiler(self._query, self.names_for(snapshot), view, self.index.vector_defaults, read_json)
+            compiled = (field_count, compiler)
             self._compiled = compiled
         return compiled[1]
 
@@ -71,3 +77,10 @@ class IndexPlans:
             known = (field_count, IndexNames(snapshot, self._query, auto=view.auto, declared=view.declared))
             self._names = known
         return known[1]
+
+
+def _read_json(database: Database, id: str) -> bytes | None:
+    """Return a document as it is now, which is never older than what a snapshot of an index has seen."""
+    with closing(database.snapshot()) as documents:
+        stored = documents.get(id)
+        return None if stored is None else stored.json

@@ -1,7 +1,7 @@
 """Finds the page of a prepared query in Python, with the matcher of the general path.
 
-This serves the conditions, orders and values that a native plan does not take, such as `moreLikeThis()`, polygons,
-wildcards and `hybrid()`. The engine still filters, counts and writes the results.
+This serves the conditions, orders and values that a native plan does not take, such as polygons, wildcards,
+boosted fields and `hybrid()`. The engine still filters, counts and writes the results.
 """
 
 from __future__ import annotations

@@ -143,7 +143,7 @@ class PreparedPlan:
             self._configure_results(prepared, database, None)
             self._configure_document_source(prepared)
             return prepared
-        plans = IndexPlans(query, index)
+        plans = IndexPlans(query, index, database)
         self._configure_results(prepared, database, plans)
         if index.store is None:
             raise NotNative

@@ -1,0 +1,81 @@
+"""Gives a native plan the telling words of a `moreLikeThis()`, for each request.
+
+The words are chosen by more_like_this.py while the plan is bound, which may happen on the event loop without a
+deadline. So this takes only small sources in indexes of a moderate size, and raises NotNative for all others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from pynori_core.plans import NotNative
+
+from pynori.queries.match import ids
+from pynori.queries.match.fulltext import tokens_of
+from pynori.queries.match.more_like_this import Likeness, read_call, telling_words, wanted_fields
+from pynori.queries.values import Values
+from pynori.rql.ast import Call, Comparison, Expression
+
+if TYPE_CHECKING:
+    from pynori_core.index import IndexSnapshot, Matches
+    from pynori_core.plans import Condition
+
+    from pynori.text.analyzers import Analyzer
+
+SOURCE_SIZE_BYTES_MAX: Final = 16_384  # of the JSON of the source, and of that of the stop words
+SOURCE_ENTRIES_MAX: Final = 16  # that the source has in the index
+INDEX_ENTRIES_MAX: Final = 200_000  # the entries of every word of the source are counted
+_UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # literals and parameters never read the present time
+
+ReadJson = Callable[[str], bytes | None]  # returns a document by its id
+
+
+class PlannedLikeness:
+    """A callable that returns the condition of one `moreLikeThis()`, apart from the exclusion of its source.
+
+    The call's source is a value, or `id() =` a value. Any thread may call this object.
+    """
+
+    def __init__(self, call: Call, analyzer: Callable[[str], Analyzer], read_json: ReadJson) -> None:
+        self._call = call
+        self._tokens = partial(tokens_of, analyzer)
+        self._read_json = read_json
+
+    def __call__(self, snapshot: IndexSnapshot, parameters: dict[str, Any]) -> Condition:
+        values = Values(parameters, _UNUSED_TIME)
+        given = self._call.arguments[0]
+        if snapshot.entry_count > INDEX_ENTRIES_MAX:
+            raise NotNative
+        if not isinstance(given, Comparison):
+            json = values.of(given)
+            if not isinstance(json, str) or len(json) > SOURCE_SIZE_BYTES_MAX:
+                raise NotNative
+        match = partial(_match_id, snapshot, values)
+        source, options, stop_words = read_call(self._call, values, snapshot, match, self._load)
+        if len(source.entries) > SOURCE_ENTRIES_MAX:
+            raise NotNative
+        fields = wanted_fields(snapshot, options)
+        for field in fields:
+            # The words of a field that a map has computed would be counted from their postings.
+            if field.text and not source.texts(field.name) and snapshot.exists(field.number, within=source.entries):
+                raise NotNative
+        words = telling_words(snapshot, fields, source, options, stop_words, self._tokens)
+        return Likeness(snapshot, words, source).condition()
+
+    def _load(self, id: str) -> dict[str, Any] | None:
+        json = self._read_json(id)
+        if json is None:
+            return None
+        if len(json) > SOURCE_SIZE_BYTES_MAX:
+            raise NotNative
+        document: dict[str, Any] = msgspec.json.decode(json)
+        return document
+
+
+def _match_id(snapshot: IndexSnapshot, values: Values, condition: Expression) -> Matches:
+    assert isinstance(condition, Comparison)
+    return ids.among(snapshot, [values.scalar(condition.right)])
