@@ -180,6 +180,8 @@ class ErrorAnswer(msgspec.Struct):
 
 decode_error = msgspec.json.Decoder(ErrorAnswer).decode
 ERROR_BEGIN = b'{"error":'
+# Half a surrogate pair in JSON, or an escaped backslash, after which no escape begins. See `readable` in prelude.js.
+HALF_PAIR = re.compile(rb"(\\\\)|\\ud[89a-f][0-9a-f]{2}")
 GIVEN_UP = b'{"given_up":true}'
 STACK_OVERFLOW = "RangeError: Maximum call stack size exceeded"
 
@@ -266,6 +268,8 @@ class ScriptContext:
             return self.call(operation, text, fetch)
         if answer == GIVEN_UP:
             raise ScriptTooSlow("the script takes too long for the event loop")
+        if b"\\ud" in answer:
+            answer = HALF_PAIR.sub(lambda escape: escape[1] or "\ufffd".encode(), answer)
         if answer.startswith(ERROR_BEGIN):
             raise self._failure(answer)
         return answer

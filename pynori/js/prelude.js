@@ -894,7 +894,7 @@ function run_line(args, are_args_exact) {
 }
 
 // A script that cuts an emoji in two has half a surrogate pair, which is no text: U+FFFD goes out in its place. JSON has it
-// as an escape; an escaped backslash is matched too, so that none is looked for behind it.
+// as an escape; an escaped backslash is matched too, so that none is looked for behind it. engine.py does this to results.
 const HALF = /\\(?:\\|ud[89a-f][0-9a-f]{2})/g;
 function readable(text) {
   return indexOf(text, '\\ud') >= 0 ? text.replace(HALF, found => found === '\\\\' ? found : '\ufffd') : text;
@@ -963,9 +963,9 @@ return function host(operation) {
   try {
     const answer = operation === 'define' ? define(native.text())
       : operation === 'run_many' ? run_many() : run(operation === 'run_fetching');
-    return given_up ? GIVEN_UP : readable(answer);
+    return given_up ? GIVEN_UP : answer;
   } catch (error) {
-    return given_up ? GIVEN_UP : readable(failure(error));
+    return given_up ? GIVEN_UP : failure(error);
   } finally {
     call = exact = null;
     is_partial = false;

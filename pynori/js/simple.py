@@ -28,7 +28,7 @@ _RESERVED = """
     args arguments async await break case catch class const continue debugger default delete do else enum eval export
     extends false finally for function get id if implements import in instanceof interface let Math new null of package
     private protected public return set static super switch this throw true try typeof undefined var void while with
-    yield __held __listed __nothing
+    yield Date load __held __listed __nothing
 """
 _INHERITED = """
     constructor hasOwnProperty isPrototypeOf propertyIsEnumerable toLocaleString toString valueOf __proto__
@@ -68,6 +68,16 @@ def steps_of(program: Program) -> ScriptSteps | None:
         return None
 
 
+def steps_for_writer(source: str) -> ScriptSteps | None:
+    """The steps of a patch that the writer applies, where it may also load documents; None when it is not simple."""
+    if len(source) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
+        return None
+    try:
+        return _LoadingCompiler(Program("patch", (source,))).compile()
+    except (NotSimple, RecursionError, UnicodeEncodeError):
+        return None
+
+
 def require(condition: object) -> None:
     if not condition:
         raise NotSimple
@@ -81,6 +91,7 @@ class _Compiler:
         self._tokens: list[tuple[str, str]] = _TOKEN.findall(program.sources[0])  # (space before, token)
         self._at = 0
         self._is_projection = program.kind == "project"
+        self._is_patch = program.kind == "patch"
         self._steps: list[tuple[str, bytes, tuple[int, ...]]] = []
         self._scope = self._step("scope")
         self._this = self._member(self._scope, "this")
@@ -132,6 +143,10 @@ class _Compiler:
     def _takes(self, *tokens: str) -> str:
         """The next token if it is one of these, else an empty text."""
         return self._take() if self._next in tokens else ""
+
+    def _expect(self, *tokens: str) -> None:
+        for token in tokens:
+            require(self._takes(token))
 
     def _step(self, operation: str, *operands: int, text: str = "") -> int:
         self._steps.append((operation, text.encode(), operands))
@@ -282,6 +297,8 @@ class _Compiler:
         if self._takes("id"):
             require(self._in_parentheses() == self._this)
             return self._member(self._scope, "id")
+        if self._next in ("new", "Date"):
+            return self._time()
         if self._takes("Math"):
             require(self._takes(".") and self._next in MATH)
             return self._step(self._take(), self._in_parentheses())
@@ -296,6 +313,20 @@ class _Compiler:
             return self._closed(self._step(method, owner, *bounds), ")")
         require(method in TEXT_METHODS or method == "filter")
         return self._closed(self._filter(owner) if method == "filter" else self._step(method, owner), ")")
+
+    def _time(self) -> int:
+        """`Date.now()` or `new Date()`, the latter perhaps with a conversion."""
+        require(self._is_patch)
+        if self._takes("Date"):
+            self._expect(".", "now", "(", ")")
+            return self._step("now", text="getTime")
+        self._expect("new", "Date", "(", ")")
+        if not self._takes("."):
+            return self._step("now")
+        conversion = self._takes("getTime", "toISOString")
+        require(conversion)
+        self._expect("(", ")")
+        return self._step("now", text=conversion)
 
     def _filter(self, array: int) -> int:
         """By `item => condition`, or by a function that only returns a condition, and so has no `this`."""
@@ -322,14 +353,7 @@ class _Compiler:
 
     def _chain(self) -> int:
         """A name, and the properties and items behind it."""
-        name = self._take()
-        if name[0] == "$" and _NAME.fullmatch(name[1:]):
-            read = self._member(self._arguments, name[1:])
-        elif name == "args" and self._next == ".":
-            read = self._arguments
-        else:
-            require(name in self._names)
-            read = self._names[name]
+        read = self._head()
         while access := self._takes(".", "["):
             if access == ".":
                 read = self._member(read, self._name())
@@ -339,9 +363,56 @@ class _Compiler:
                 read = self._closed(self._step("[", read, self._expression()), "]")
         return read
 
+    def _head(self) -> int:
+        name = self._take()
+        if name[0] == "$" and _NAME.fullmatch(name[1:]):
+            return self._member(self._arguments, name[1:])
+        if name == "args" and self._next == ".":
+            return self._arguments
+        require(name in self._names)
+        return self._names[name]
+
     def _name(self) -> str:
         require(_NAME.fullmatch(self._next))
         return self._take()
+
+
+class _LoadingCompiler(_Compiler):
+    """A patch that reads properties of loaded documents.
+
+    It must not get at their metadata, which is not final if the same transaction has written them. So a loaded document
+    may only be tested, be asked for another property, or be held by a variable that is used in these ways.
+    """
+
+    def __init__(self, program: Program) -> None:
+        super().__init__(program)
+        self._documents: set[int] = set()  # the steps that give a loaded document
+
+    def _head(self) -> int:
+        if not self._takes("load"):
+            return super()._head()
+        document = self._step("load", self._in_parentheses())
+        self._documents.add(document)
+        return document
+
+    def _declaration(self) -> int:
+        assignment = super()._declaration()
+        _, name, (_, value) = self._steps[assignment]
+        if value in self._documents:
+            self._documents.add(self._names[name.decode()])
+        return assignment
+
+    def _end(self, done: int) -> int:
+        variables = {self._steps[step][1] for step in self._documents if self._steps[step][0] == "."}
+        for operation, text, operands in self._steps:
+            for position, operand in enumerate(operands):
+                if operand not in self._documents:
+                    continue
+                is_read = operation == "." and text != b"@metadata"
+                is_tested = operation in ("!", "==", "===") or (operation in ("if", "&&") and position == 0)
+                is_held = operation == "=" and operands[0] == self._scope and text in variables
+                require(is_read or is_tested or is_held)
+        return done
 
 
 class _FunctionCompiler(_Compiler):

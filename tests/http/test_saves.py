@@ -21,6 +21,10 @@ SCRIPTS = [
     "this.list.push(this.n, args.v, args.v);", "this.list.splice(args.v, 1);",
     "this.list = this.list.filter(function(item){return !(item===args.v);});",
     "this.n = args.missing;", "this.o = { gone: undefined, list: [undefined] };",
+    "this.t = load('B').n;", "this.t = load(args.v).n;", "var b = load('b'); if (b) this.t = b.list; else this.t = 0",
+    "this.t = load('é').s + load('missing').s;", "this.n++; this.t = [load('a').n, load('big').n];",
+    "load('b').list.push(1); this.t = load('B').list;", "const b = load('b'); b.o.p = 1; this.t = b && b.o;",
+    "this.t = load('b')['@metadata']['@change-vector'];", "this.t = load('b');", "this.t = load(this.list[0]) == null",
 ]  # fmt: skip
 PATHS = [
     "/n", "/new", "/list/0", "/list/-", "/list/2", "/list/01", "/list/9", "/list/1/k/0", "/o/", "/o/a~1b", "/s/x", "",

@@ -15,7 +15,7 @@ from pynori.js.bridge import call_all, document_input, load_nothing
 from pynori.js.engine import Program, ScriptEngine
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
-from pynori.js.simple import MATH, PRECEDENCE, SUBSTRING_METHODS, TEXT_METHODS, steps_of
+from pynori.js.simple import MATH, PRECEDENCE, SUBSTRING_METHODS, TEXT_METHODS, steps_for_writer, steps_of
 
 NUMBERS = ["0", "1", "2", "7", "0.1", "1.0", "2.50", "0.5", "0.49999999999999994", "4503599627370497", "0.00001"]
 STORED_NUMBERS = [*NUMBERS, "-0", "-0.0", "-1", "-2.5", "-0.5", "1e2", "1E-7", "-2147483648", "0.30000000000000004"]
@@ -172,3 +172,42 @@ def test_children_make_the_plain_calls_alone(scripts: Scripts, kind: str, source
     dice, program = Dice(4), Program(kind, (source,), ("d",))
     documents = [dice.document() for _ in range(900)]
     assert count_equal(program, documents, PlainCalls(scripts, program, ARGUMENTS).run(documents)) == count
+
+
+@pytest.mark.parametrize("source", [
+    "this.a = new Date()", "var d = new Date(); this.a = {at: d}", "this.list.push(new Date())",
+    "this.a = this.n ? new Date() : null", "this.a = new Date().toISOString() + '!'",
+    "this.a = Date.now() + 1", "this.a = new Date().getTime()",
+])  # fmt: skip
+def test_steps_write_the_time_as_the_engine_does(source: str) -> None:
+    program, document = Program("patch", (source,)), b'{"n":1,"list":[]}'
+    (before,) = by_engine(program, [document])
+    result = steps_of(program).run(document, b"{}")
+    (after,) = by_engine(program, [document])
+    assert len(result) == len(before)
+    assert before <= result <= after
+
+
+@pytest.mark.parametrize("use", [
+    "d + ''", "'' + d", "d - 1", "1 < d", "d === d", "d.length", "d.substring(1)", "d.toLowerCase()", "held[0] + ''",
+    "held[d]", "held.filter(x => x == 1)",
+])  # fmt: skip
+def test_steps_only_store_a_date(use: str) -> None:
+    steps = steps_of(Program("patch", (f"var d = new Date(); var held = [d]; this.a = {use}",)))
+    assert steps.run(b'{"list":[]}', b"{}") == b""
+
+
+@pytest.mark.parametrize("source", [
+    "this.a = load('b')", "this.a = load('b') || 1", "this.a = 1 && load('b')", "this.a = [load('b')]",
+    "this.a = load('b')['@metadata']", "var b = load('b'); var c = b; this.a = c", "load('b').n = 1",
+    "var b; b = load('b'); this.a = b", "var b = 1; b = load('b'); this.a = b", "this.a = load('b', 'C').n",
+    "var b = load('b'); if (b) return; this.a = this.n ? b : 1",
+])  # fmt: skip
+def test_the_writer_takes_no_script_that_may_see_the_metadata_of_a_loaded_document(source: str) -> None:
+    assert steps_for_writer(source) is None
+
+
+def test_only_the_writer_takes_a_script_that_loads() -> None:
+    source = "var b = load(this.b); if (b && b.n !== null) this.a = b.n + load('c').n"
+    assert steps_for_writer(source) is not None
+    assert steps_of(Program("patch", (source,))) is None

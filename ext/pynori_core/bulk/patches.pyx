@@ -39,7 +39,7 @@ cdef int patch_apply(const void* given, const void* tables, const void* item, vo
             command.header.expected == EXPECT_ANY
             or spells(Span(command.expected_text, command.header.expected_text_size), vector, vector_size)):
         change.before = Span(before.data, before.size)
-        patch_run(command, change.item, change.before, &after)
+        patch_run(command, &change, &after)
         change.after = Span(after.data, after.size)
         if after.size and after.failure == OK:
             outcome = patch_put(&change, <Output*>records)
@@ -48,8 +48,10 @@ cdef int patch_apply(const void* given, const void* tables, const void* item, vo
     return outcome
 
 
-cdef void patch_run(const Command* command, const Item* item, Span document, Output* output) noexcept nogil:
+cdef void patch_run(const Command* command, const Change* change, Output* output) noexcept nogil:
     """Writes the patched document, or nothing."""
+    cdef const Item* item = change.item
+    cdef Span document = change.before
     cdef const uint8_t* stored_steps = command.body + sizeof(PatchOrder)
     cdef const uint8_t* json
     cdef const Step* root
@@ -62,6 +64,7 @@ cdef void patch_run(const Command* command, const Item* item, Span document, Out
     json = stored_steps + order.step_count * sizeof(StoredStep) + order.texts_size
     given = Span(json, command.body + command.header.body_size - json)
     memset(&run, 0, sizeof(Run))
+    run.tables = <DocumentTables*>change.tables
     arena_init(&run.arena, PATCH_VALUES_BYTES_MAX)
     if order.step_count == 0:
         if has_plain_strings(document) and has_plain_strings(given):

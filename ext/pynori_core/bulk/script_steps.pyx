@@ -18,14 +18,14 @@ cdef enum:
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
 cdef enum Operation:
-    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_FILTER
-    OP_SUBSTRING, OP_SUBSTR, OP_NOT, OP_MEMBER, OP_DELETE, OP_UPPER, OP_LOWER
+    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_NOW, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_FILTER
+    OP_SUBSTRING, OP_SUBSTR, OP_NOT, OP_MEMBER, OP_LOAD, OP_DELETE, OP_UPPER, OP_LOWER
     OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
     OP_ASSIGN, OP_PUSH, OP_SPLICE, OP_ITEM, OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY
     OP_DIVIDE, OP_REMAINDER
 
 OPERATIONS = (
-    "undefined scope json return ; if && || ?? filter substring substr ! . delete toUpperCase toLowerCase "
+    "undefined scope json now return ; if && || ?? filter substring substr ! . load delete toUpperCase toLowerCase "
     "round floor ceil abs = push splice [ === == + < <= - * / %"
 ).split()
 
@@ -86,6 +86,7 @@ cdef class ScriptSteps:
         cdef Output output
         cdef Run run
         run.is_projection, run.keeps_undefined = self.is_projection, self.keeps_undefined
+        run.tables = NULL
         arena_init(&run.arena, RUN_BYTES_MAX)
         output_init(&output, 2 * documents.size + RUN_BYTES_MAX)
         output_expect(&output, 2 * documents.size + 1)
@@ -143,6 +144,7 @@ cdef void document_run(Run* run, const Step* root, Span document, Span arguments
     cdef Value result
     run.given_up = run.has_returned = False
     run.work = 0
+    run.loaded_count = 0
     run.scope = Value(OBJECT, 0, Span(NULL, 0), &scope)
     member_add(run, &scope, Span(<const uint8_t*>b"this", 4), document)
     member_add(run, &scope, Span(<const uint8_t*>b"args", 4), arguments)
@@ -163,7 +165,11 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return run.scope
     if operation == OP_JSON:
         return value_of(run, step.text)
+    if operation == OP_NOW:
+        return time_now(run, step.text)
     first = counted(run, evaluate(run, step.operands[0]))
+    if is_date(first):
+        return give_up(run)
     if operation >= OP_ASSIGN:
         return of_two(run, step, first, counted(run, evaluate(run, step.operands[1])))
     if operation >= OP_NOT:
@@ -248,6 +254,8 @@ cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
         return scalar(BOOLEAN, not is_true(value))
     if step.operation == OP_MEMBER:
         return property_of(run, value, step.text)
+    if step.operation == OP_LOAD:
+        return document_load(run, value)
     if step.operation == OP_DELETE and value.kind == OBJECT:
         member = member_find(opened(run, value), step.text)
         if member != NULL:
@@ -341,6 +349,8 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
     cdef int order
     if operation == OP_ASSIGN or operation == OP_PUSH:
         return with_member(run, operation, step.text, left, right)
+    if is_date(right):
+        return give_up(run)
     if operation == OP_SPLICE:
         return without_item(run, left, right)
     if operation == OP_ITEM:

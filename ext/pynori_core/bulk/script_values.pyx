@@ -5,9 +5,10 @@ unique in the texts that `is_plain_json` lets in. Whatever might differ from the
 """
 
 from libc.math cimport fabs, floor, signbit
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint64_t
 
 from pynori_core.base cimport Arena, arena_take
+from pynori_core.documents cimport DocumentTables
 
 cdef extern from "pynori_number.h":
     size_t put_integer "pyn_put_integer"(int64_t value, uint8_t* target) noexcept nogil
@@ -20,6 +21,7 @@ cdef enum:
     SHORT_NUMBER_MAX = 15          # characters; a double holds the digits of such a number
     WRITE_DEPTH_MAX = 32           # of containers that a script has looked into; a circle ends here
     MEMBERS_FIRST = 8
+    LOADS_MAX = 8                  # documents that one run may load
 
 cdef double GREAT = 9007199254740992.0  # from here on the engine keeps a number's text wherever the number goes
 
@@ -36,7 +38,7 @@ cdef enum Kind:
 
 cdef struct Value:
     Kind kind
-    double number                  # 0 or 1 of a boolean
+    double number                  # 0 or 1 of a boolean; 1 of a string that is the JSON of a Date
     Span text                      # of a string, without its quotes
     Container* container
 
@@ -59,6 +61,9 @@ cdef struct Run:                   # of a script over one document
     bint keeps_undefined           # a property that is undefined is written as null
     bint has_returned
     bint given_up
+    DocumentTables* tables         # from which documents are loaded; NULL: a load gives the run up
+    uint64_t loaded_etags[LOADS_MAX]
+    size_t loaded_count
 
 
 cdef inline Value scalar(Kind kind, double number) noexcept nogil:

@@ -11,7 +11,6 @@ from functools import lru_cache
 from pynori_core.bulk import Save, ScriptSteps, add_commands, write_results
 
 from pynori.documents.database import Batch, CommandResult
-from pynori.documents.patch import PatchScript
 from pynori.http.core.response import Response
 from pynori.limits import SCRIPT_SHORT_SOURCE_SIZE_MAX, SIMPLE_SCRIPTS_MAX
 from pynori.runtime.scheduling.gil import in_steps
@@ -36,7 +35,9 @@ def _steps_of(source: bytes) -> ScriptSteps | None:
 
 @lru_cache(SIMPLE_SCRIPTS_MAX)
 def _short_steps_of(source: bytes) -> ScriptSteps | None:
-    return None if source.isspace() else PatchScript(source.decode()).steps()
+    from pynori.js.simple import steps_for_writer
+
+    return None if source.isspace() else steps_for_writer(source.decode())
 
 
 def plain_batch(body: bytes) -> Batch | None:
