@@ -575,7 +575,10 @@ cdef int remove_later(Recovery* recovery, ErrorDetail* error) noexcept nogil:
 
 
 cdef void keep_spares(Recovery* recovery, uint64_t current) noexcept nogil:
-    """Journals that are needed no more: of use again unless they are too large, or hold records of a lost future."""
+    """Journals that are needed no more: of use again unless they are too large, or hold records of a lost future.
+
+    A journal after the current one is deleted. As a spare it would keep a name that a live journal is about to get.
+    """
     cdef Env* env = recovery.env
     cdef JournalReader reader
     cdef ErrorDetail ignored
@@ -587,7 +590,8 @@ cdef void keep_spares(Recovery* recovery, uint64_t current) noexcept nogil:
             continue
         error_clear(&ignored)
         size_bytes = 0
-        if reader_open(&reader, env.disk, recovery.listing.numbers[i], &ignored) == OK:
+        if recovery.listing.numbers[i] < current \
+                and reader_open(&reader, env.disk, recovery.listing.numbers[i], &ignored) == OK:
             size_bytes = reader.size_bytes
             reader_close(&reader)
         if recovery.limit_txn == UINT64_MAX and JOURNAL_BYTES_FIRST <= size_bytes <= journal_bytes_max():
