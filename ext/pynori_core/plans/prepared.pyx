@@ -391,6 +391,7 @@ cdef int run_begin(Run run, Form form) except -1:
     answer.form = form
     answer.is_reduced = query.is_reduced
     answer.is_distinct = query.is_distinct
+    answer.is_scan = query.access == OF_COLLECTION
     answer.score = Text(query.score, len(query.score))
     answer.size_bytes_max = query.size_bytes_max
     if ends_in_python(query, form):

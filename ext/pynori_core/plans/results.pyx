@@ -41,6 +41,7 @@ cdef struct Answering:
     Text score                         # of results that nothing ranks; empty: they have none
     bint is_reduced
     bint is_distinct
+    bint is_scan                       # of a collection, whose documents are not worth a search among the kept texts
     bint is_explained                  # `explained` gets a row for each result
     bint is_once                       # a document counts once, by its first entry
     size_t size_bytes_max              # of the output, and of what is read for it
@@ -77,19 +78,25 @@ cdef inline int answer_grow(Answering* answer, size_t read_bytes) noexcept nogil
     return E_BUSY if answer.read_bytes > answer.size_bytes_max or answer.output.size > answer.size_bytes_max else OK
 
 
-cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
-    """As result_write, for a document of which nothing but its text is needed. E_NOT_FOUND: it is gone."""
+cdef int kept_text_write(Answering* answer, Text id) noexcept nogil:
+    """Write the JSON of a document, which is only copied if the document is read often. E_NOT_FOUND: it is gone."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef char vector_text[VECTOR_TEXT_MAX]
     cdef size_t vector_size
+    if not 0 < id.size <= ID_SIZE_MAX:
+        return E_NOT_FOUND
+    return snapshot_write(&answer.documents, key, identifier_key(id.data, id.size, key), answer.size_bytes_max,
+                          answer.output, vector_text, &vector_size)
+
+
+cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
+    """As result_write, for a document of which nothing but its text is needed. E_NOT_FOUND: it is gone."""
     cdef Output* output = answer.output
     cdef size_t start = output.size
-    cdef int code = E_NOT_FOUND
+    cdef int code
     if start > answer.start and answer.form == AS_RESULTS:
         output_byte(output, c',')
-    if 0 < id.size <= ID_SIZE_MAX:
-        code = snapshot_write(&answer.documents, key, identifier_key(id.data, id.size, key), answer.size_bytes_max,
-                              output, vector_text, &vector_size)
+    code = kept_text_write(answer, id)
     if code != OK:
         output.size = start
         return code
@@ -129,8 +136,10 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         group_write(stored, output)
     elif item == NULL:
         code = selection_write(answer.fields, stored, stored, True, output)
-    elif answer.fields == NULL:
+    elif answer.fields == NULL and answer.is_scan:
         code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
+    elif answer.fields == NULL:
+        code = kept_text_write(answer, Text(item.id, item.header.id_size))
     else:
         output_clear(&answer.whole)
         code = part_write(answer, item) or selection_write(
@@ -292,7 +301,7 @@ cdef int includes_write(Answering* answer) noexcept nogil:
                 output_byte(output, c',')
             json_write_string(output, item.id, item.header.id_size)
             output_byte(output, c':')
-            code = item_write(&answer.documents.tables, &item, FORM_FULL, output, NULL, NULL)
+            code = kept_text_write(answer, Text(item.id, item.header.id_size))
         if code != OK and code != E_NOT_FOUND:
             return code
     output_byte(output, c'}')
