@@ -2,9 +2,12 @@
 
 import random
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
-from pynori_core.storage import Env, FaultHandle
+import pytest
+from pynori_core.index import IndexStore
+from pynori_core.storage import MODES, Env, FaultHandle, SimDisk, share_disk
 
 from tests.core.page_model import PLAIN
 
@@ -54,3 +57,108 @@ def test_an_unused_journal_does_not_take_a_live_one_away_after_a_restart(tmp_pat
         for _ in range(200):
             writer.commit(env)
         assert read_after_kill(writer, directory) == writer.content
+
+
+@pytest.fixture
+def small_steps() -> Iterator[None]:
+    """Long writes take small steps, whatever the time between two commits."""
+    share_disk(600_000)
+    yield
+    share_disk(0)
+
+
+def commit_until_a_draft(writer: Writer, env: Env, directory: Path) -> None:
+    """Commit until the journal that follows the one of 2 MB has its first zeros."""
+    while journal_sizes(directory)[-2:-1] != [2 * MIB]:
+        writer.commit(env)
+
+
+@pytest.mark.usefixtures("small_steps")
+def test_no_commit_fills_a_whole_journal(tmp_path: Path) -> None:
+    directory = tmp_path / "env"
+    with Env.create(directory) as env:
+        writer = Writer(env, 10)
+        commit_until_a_draft(writer, env, directory)
+        while len(sizes := journal_sizes(directory)) < 8:
+            writer.commit(env)
+            assert sum(journal_sizes(directory)) - sum(sizes) <= MIB // 2
+        assert sizes[2:7] == [MIB, 2 * MIB, 4 * MIB, 8 * MIB, 8 * MIB]
+        assert read_after_kill(writer, directory) == writer.content
+
+
+@pytest.mark.usefixtures("small_steps")
+def test_a_large_commit_replaces_a_draft(tmp_path: Path) -> None:
+    directory = tmp_path / "env"
+    with Env.create(directory) as env:
+        small = Writer(env, 10)
+        commit_until_a_draft(small, env, directory)
+        large = Writer(env, 800)
+        for writer in (small, large, small, large, small):
+            writer.commit(env)
+        copy = shutil.copytree(directory, tmp_path / "copy")
+    with Env.open(copy) as env:
+        assert (small.read(env), large.read(env)) == (small.content, large.content)
+
+
+@pytest.mark.usefixtures("small_steps")
+def test_a_draft_is_deleted_at_the_next_opening(tmp_path: Path) -> None:
+    directory = tmp_path / "env"
+    with Env.create(directory) as env:
+        writer = Writer(env, 10)
+        commit_until_a_draft(writer, env, directory)
+    with Env.open(directory) as env:
+        assert journal_sizes(directory) == [2 * MIB]
+        for _ in range(80):
+            writer.commit(env)
+        assert read_after_kill(writer, directory) == writer.content
+
+
+@pytest.mark.usefixtures("small_steps")
+@pytest.mark.parametrize("operation", ["open", "sync_dir"])
+def test_a_failed_draft_fails_no_commit(tmp_path: Path, operation: str) -> None:
+    directory = tmp_path / "env"
+    directory.mkdir()
+    disk = FaultHandle(directory)
+    with Env.create(disk) as env:
+        writer = Writer(env, 10)
+        commit_until_a_draft(writer, env, directory)
+        disk.fail(operation, lasting=False)  # type: ignore[arg-type]
+        for _ in range(80):
+            writer.commit(env)
+        assert disk.failed == 1
+        assert read_after_kill(writer, directory) == writer.content
+
+
+@pytest.mark.usefixtures("small_steps")
+@pytest.mark.parametrize("has_durable_writes", [True, False])
+def test_a_power_cut_beside_a_draft_loses_nothing(has_durable_writes: bool) -> None:
+    """The power fails at each call while the journal of 2 MB is filled, and during its first records."""
+    dice = random.Random(1)
+    disk = SimDisk(1, has_durable_writes)
+    commits = []  # the first call, the last call, and the content before and after
+    with Env.create(disk) as env:
+        writer = Writer(env, 16)
+        for _ in range(30):
+            first_call, before = disk.calls, writer.content
+            writer.commit(env)
+            commits.append((first_call, disk.calls, before, writer.content))
+    for first_call, last_call, before, after in commits[10:]:
+        for point in range(first_call + 1, last_call + 1):
+            mode = MODES.index(dice.choice(("none", "all", "random")))
+            with Env.open(disk.crash(point, mode, names=dice.choice((-1, 0)), seed=point)) as env:
+                assert writer.read(env) in ([after] if point == last_call else [before, after]), point
+
+
+@pytest.mark.usefixtures("small_steps")
+def test_a_record_of_an_index_that_was_written_in_steps_is_recovered(tmp_path: Path) -> None:
+    dice = random.Random(1)
+    names = [dice.randbytes(100).hex() for _ in range(5_000)]
+    with IndexStore.create(tmp_path / "index") as store:
+        with store.write() as writer:
+            for number, name in enumerate(names):
+                writer.put(f"goods/{number}", [{writer.field("Name"): name}])
+        assert store.statistics()["journal_bytes"] > MIB
+        copy = shutil.copytree(tmp_path / "index", tmp_path / "copy")
+    with IndexStore.open(copy) as store, store.read() as snapshot:
+        (field,) = snapshot.fields()
+        assert list(snapshot.values(snapshot.all(), field.number)) == [[name] for name in names]

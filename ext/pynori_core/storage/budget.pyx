@@ -22,6 +22,11 @@ cdef enum:
     GROWTH_BYTES = 33554432            # of new pages in memory, from which they alone call for a checkpoint,
     GROWTH_PER_CHANGED_PAGE = 4        # if they are so many times the pages of the file that were changed beside them
 
+cdef struct JournalDraft:          # the next journal while it is being filled (`next_journal.pyx`)
+    uint64_t number                # 0: none was begun
+    uint64_t size_bytes            # of zeros that are on the disk
+    bint has_ended                 # it is complete or was given up; its file is no longer the draft's
+
 cdef struct Member:                # how every Env is allocated; other modules know the Env alone
     Env env
     Member* next                   # in the list of open environments
@@ -30,6 +35,7 @@ cdef struct Member:                # how every Env is allocated; other modules k
     uint64_t unused_from           # no transaction has used this page or one behind it, bitmaps aside (`placing.pyx`)
     uint64_t placed_bytes          # that commits have written to such pages; atomic
     uint64_t logged_bytes          # these and journal_plain_bytes at the last call of release_quiet_memory
+    JournalDraft draft             # of the writer
     # Of the journal step, counted since the checkpoint that began behind the transaction `counted_since`:
     uint64_t counted_since
     uint64_t pages_new

@@ -5,7 +5,7 @@
 3. write the newest version <= L of every dirty page, in page order; sync; read back the catalog and the roots;
 4. write both copies of the header, one after the other; sync and read back each;
 5. let slots point to the map again, retire the versions, recycle journals.
-Only after 4 may anything be forgotten. While commits go on, step 3 syncs every few megabytes, so that they wait less.
+Only after 4 may anything be forgotten. While commits go on, step 3 syncs in steps, so that they wait less (`pace.pyx`).
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
@@ -19,7 +19,7 @@ from pynori_core.base cimport (
 
 cdef enum:
     READER_POLL_US = 500           # readers take no lock, so nobody tells when the last old one leaves
-    SYNC_STEP_PAGES = 1024         # between two syncs beside commits; smaller steps slow these and spare them no wait
+    SYNC_STEP_PAGES = 1024         # between two syncs beside large commits, which smaller steps would slow
     BYTES_PER_CHECKPOINTED_BYTE = 4  # journal bytes before the next checkpoint, per byte that the last one wrote
 
 cdef struct PageBatch:             # versions on their way to the data file
@@ -102,7 +102,9 @@ cdef bint batch_add(Env* env, PageBatch* batch, PageVersion* version) noexcept n
                                 header.run_pages if page_traits(header.type).run else 1)
     batch.versions[batch.count] = version
     batch.count += 1
-    return batch.count == PAGER_WRITE_PAGES_MAX or (batch.count * PAGE_SIZE == SHARED_STEP_BYTES and disk_is_shared())
+    if batch.count * PAGE_SIZE == SHARED_STEP_BYTES and takes_small_steps(env.disk):
+        return True
+    return batch.count == PAGER_WRITE_PAGES_MAX
 
 
 cdef int batch_write(Env* env, PageBatch* batch, ErrorDetail* error) noexcept nogil:
@@ -139,7 +141,7 @@ cdef int flush_versions(Env* env, uint64_t limit, uint64_t* pages, ErrorDetail* 
                 and batch_add(env, &batch, version):
             result = batch_write(env, &batch, error)
             # A commit would wait behind all that one large sync gives to the disk.
-            if result == OK and (disk_is_shared() or (
+            if result == OK and (takes_small_steps(env.disk) or (
                     batch.written - synced >= SYNC_STEP_PAGES and atomic_load64(&env.commits) != commits)):
                 synced = batch.written
                 result = sync_step(env, error)

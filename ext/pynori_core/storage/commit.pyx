@@ -176,6 +176,8 @@ cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
         result = env_flush(env, &txn.error)
         if result == OK:
             result = journal_prepare(&env.journal, sealed.bound_bytes, &txn.error)
+    if result == OK and sealed.log_size == 0:
+        draft_advance(&env.journal, &(<Member*>env).draft)
     return result
 
 

@@ -83,9 +83,9 @@ cdef void journal_close(Journal* journal) noexcept nogil:
 
 # Making journals.
 
-cdef int write_zeros(DiskFile* file, uint64_t size_bytes) noexcept nogil:
+cdef int write_zeros(DiskFile* file, uint64_t offset, uint64_t size_bytes) noexcept nogil:
+    """Fill the file from the offset up to this size."""
     cdef void* zeros = NULL
-    cdef uint64_t offset = 0
     cdef uint64_t step = size_bytes if size_bytes < ZERO_STEP_BYTES else ZERO_STEP_BYTES
     cdef int result = posix_memalign(&zeros, SECTOR_SIZE, step)
     if result != 0:
@@ -114,7 +114,7 @@ cdef int fill_new(Journal* journal, const char* name, uint64_t size_bytes) noexc
         return result
     result = journal.disk.allocate(file, size_bytes)
     if result == 0 and journal.disk.lasting and not (journal.allocates_only and size_bytes > ZERO_STEP_BYTES):
-        result = write_zeros(file, size_bytes)
+        result = write_zeros(file, 0, size_bytes)
     if result == 0:
         result = journal.disk.sync(file, DISK_SYNC_FULL)
     closed = journal.disk.close(file)
@@ -315,6 +315,20 @@ cdef void journal_unreserve(Journal* journal, uint64_t bytes_max) noexcept nogil
     mutex_unlock(&journal.mutex)
 
 
+cdef int write_in_steps(DiskFile* file, const uint8_t* record, uint64_t size_bytes, uint64_t offset) noexcept nogil:
+    """Write to a file whose writes are durable. A crash between two steps leaves an ordinary torn record."""
+    cdef uint64_t written = 0
+    cdef uint64_t step
+    cdef int result = 0
+    while written < size_bytes and result == 0:
+        step = size_bytes - written
+        if step > SHARED_STEP_BYTES and takes_small_steps(file.disk):
+            step = SHARED_STEP_BYTES
+        result = disk_write(file, record + written, step, offset + written)
+        written += step
+    return result
+
+
 cdef int append_bytes(Journal* journal, RecordHeader* header, uint8_t* record, ErrorDetail* error) noexcept nogil:
     cdef DiskFile* file = journal.current.file
     cdef uint64_t size_bytes, began_us
@@ -330,12 +344,17 @@ cdef int append_bytes(Journal* journal, RecordHeader* header, uint8_t* record, E
     header.header_hash = record_header_hash(header)
     memcpy(record, header, sizeof(RecordHeader))
     began_us = timing_now_us()
-    result = disk_write(file, record, size_bytes, journal.offset)
+    if journal.allocates_only and file.durable:
+        result = write_in_steps(file, record, size_bytes, journal.offset)
+    else:
+        result = disk_write(file, record, size_bytes, journal.offset)
     if result == 0 and not file.durable:
         result = journal.disk.sync(file, DISK_SYNC_DATA)
     if result != 0:
         return disk_error(error, result, b"write a record", file.name, journal.offset)
     timing_add(TIMED_SYNC if size_bytes < TIMED_LARGE_BYTES else TIMED_LARGE_SYNC, began_us)
+    if not journal.allocates_only and is_real_disk(journal.disk):
+        note_commit(size_bytes)
     atomic_add64(&journal.syncs, 1)
     atomic_add64(&journal.bytes_written, size_bytes)
     journal.chain = header.header_hash

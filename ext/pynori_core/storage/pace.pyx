@@ -1,8 +1,10 @@
-"""Says whether long writes leave room on the disk for the commits of other databases.
+"""Says whether long writes leave room on the disk for commits.
 
 A commit waits for everything that the disk has been given before it. So while the disk is shared, checkpoints, placed
 pages and new journals sync in small steps, and a large record takes no second processor. That takes longer, and a
 database that is alone does not pay for it.
+
+Checkpoints and the records of indexes also take small steps beside a stream of small commits, from any database.
 """
 
 from libc.stdint cimport uint64_t
@@ -11,8 +13,11 @@ from pynori_core.base cimport atomic_load64, atomic_store64, now_ms
 
 cdef enum:
     SHARED_STEP_BYTES = 524288     # written between two syncs
+    SMALL_RECORD_BYTES = 1048576   # a larger commit takes long by itself, and gains little from small steps
+    STREAM_GAP_MS = 50             # a stream of small commits has ended after so long without one
 
 cdef uint64_t shared_until_ms = 0  # atomic
+cdef uint64_t stream_until_ms = 0  # atomic
 
 
 def share_disk(uint64_t time_ms):
@@ -22,3 +27,19 @@ def share_disk(uint64_t time_ms):
 
 cdef bint disk_is_shared() noexcept nogil:
     return now_ms() < atomic_load64(&shared_until_ms)
+
+
+cdef void note_commit(uint64_t record_bytes) noexcept nogil:
+    """Note a commit to a real disk that a client may have waited for."""
+    if record_bytes < SMALL_RECORD_BYTES:
+        atomic_store64(&stream_until_ms, now_ms() + STREAM_GAP_MS)
+
+
+cdef bint takes_small_steps(const Disk* disk) noexcept nogil:
+    """Whether a long write that no request waits for has to leave room for commits."""
+    return disk_is_shared() or (is_real_disk(disk) and now_ms() < atomic_load64(&stream_until_ms))
+
+
+cdef inline bint is_real_disk(const Disk* disk) noexcept nogil:
+    """Whether writes reach a device. The calls that a simulated disk gets must not depend on the time."""
+    return disk.write == file_write and disk.lasting
