@@ -3,7 +3,7 @@
 All databases share a small pool of threads for batches, with a lower priority than the threads that serve. After a
 commit that nobody has waited for, the next one comes a little later. So a steady stream of writes costs some syncs of
 the index a second, not one for each write. While a heavy stream lasts, commits are further apart still, since each
-rewrites most of the pages that the next one will.
+rewrites most of the pages that the next one will, and batches take turns where they would occupy all processors.
 
 A batch that fails is tried again later; when the engine no longer writes to the files, they are opened anew first. An
 index stops, and says why, when too many of its documents fail or its files are damaged.
@@ -34,6 +34,7 @@ from pynori.indexes.progress import IndexingError
 from pynori.indexes.settings import WorkSettings
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.background import background_of
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.threads import stand_back
@@ -64,6 +65,12 @@ class IndexThreads:
     def for_scripts(self, owner: str) -> IndexThreads:
         """The threads of one database's indexes whose batches may wait for child processes or a model for minutes."""
         return self._for_scripts.setdefault(owner, IndexThreads(self._script_executor))
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether one more batch would leave no processor to the threads that serve."""
+        running = limits.INDEX_THREADS - self._free
+        return running >= max(1, processors() - 1)
 
     async def run(
         self, call: Callable[[], BatchOutcome], priority: str, job: Job | None = None, database_id: str = ""
@@ -204,16 +211,21 @@ class IndexWorker:
 
     async def _let_writes_gather(self) -> None:
         """During a stream of writes, wait longer for as long as writes keep coming and nobody waits for the index."""
-        index, end_ms = self._index, self._last_commit_ms + limits.INDEX_BATCH_INTERVAL_LOW_MS
+        index = self._index
         if not self._is_streaming or index.definition.priority == "High":
             return
         with suppress(DatabaseClosed, Corrupt):
             first = seen = self._database.last_etag
-            while not (self._stopping or index.hurry) and self._clock.monotonic_ms() < end_ms:
+            while not (self._stopping or index.hurry) and not self._is_due():
                 await asyncio.sleep(limits.INDEX_STREAM_STEP_MS / 1_000)
                 before, seen = seen, self._database.last_etag
                 if seen == before or seen - first >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
                     return
+
+    def _is_due(self) -> bool:
+        """Whether the next batch of a stream should begin. It waits for other batches for one more interval at most."""
+        intervals = 2 if self._threads.is_crowded else 1
+        return self._clock.monotonic_ms() >= self._last_commit_ms + intervals * limits.INDEX_BATCH_INTERVAL_LOW_MS
 
     async def _keep_rate(self) -> None:
         """Wait until the database's limit on background I/O has paid for what the index has written."""
