@@ -25,7 +25,7 @@ from pynori.api.records import ReceivedResult
 from pynori.client.http import database_path
 from pynori.client.node import Call, Node
 from pynori.client.router import Router
-from pynori.documents.wire import counts_of, covers
+from pynori.documents.wire import counts_of, covers, merged
 from pynori.errors import ClusterTransactionConcurrency, OutcomeNotKnown, PynoriError, RequestTimeout, TimeoutExpired
 from pynori.runtime.clock import SystemClock, wire_time
 from pynori.runtime.rand import SystemRand
@@ -63,8 +63,10 @@ def write_unique(
         others = {key: each for key, each in earlier.items() if each.change_vector and folded(each.id) not in rewritten}
         node = None
         if others:
-            reply, node = router.send(Call("GET", database_path(database, "/stats")))
-            has = counts_of(reply.json()["DatabaseChangeVector"] or "")
+            reply, node = router.send(Call("GET", database_path(database, "/stats", {"clusterWide": "true"})))
+            statistics = reply.json()
+            has = counts_of(statistics["DatabaseChangeVector"] or "")
+            has = merged(has, counts_of(statistics.get("ClusterWideChangeVector", "")))  # An older node has none.
             for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
                 backend.require_versions(transaction)
                 raise unique.duplicate(values[key], claims[values[key]], others[key].id)

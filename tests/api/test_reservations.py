@@ -1,4 +1,4 @@
-"""A client whose check of unique values outlasts its lease does not write without a reservation."""
+"""The reservation of a unique value lasts until its write, and no longer than its document has the value."""
 
 from contextlib import nullcontext
 from datetime import timedelta
@@ -47,5 +47,27 @@ def test_a_lease_that_has_ended_is_renewed_unless_a_rival_has_taken_the_value(lo
         with pytest.raises(errors.RequestTimeout, match="another client has reserved") if has_rival else nullcontext():
             users.put({"email": "ada@example.com", "by": "first"})
         assert [user["by"] for user in users] == ["rival" if has_rival else "first"]
+        with pytest.raises(errors.DuplicateValue):
+            users.put({"email": "ada@example.com"})
+
+
+@pytest.mark.parametrize("is_taker_cluster_wide", [False, True])
+@pytest.mark.parametrize("release", ["delete", "update"])
+def test_a_value_of_a_cluster_wide_write_can_be_given_up(local_server, is_taker_cluster_wide, release):
+    with (
+        local_server.database() as name,
+        pynori.open(f"{local_server.url}/{name}", cluster_wide=True) as db,
+        pynori.open(f"{local_server.url}/{name}", cluster_wide=is_taker_cluster_wide) as other,
+    ):
+        users = db.collection("Users", unique=["email"])
+        takers = other.collection("Users", unique=["email"])
+        id = users.put({"email": "ada@example.com"})
+        with pytest.raises(errors.DuplicateValue):
+            takers.put({"email": "ada@example.com"})
+        if release == "delete":
+            users.delete(id)
+        else:
+            users.update(id, email="lovelace@example.com")
+        assert takers.put({"email": "ada@example.com"}) != id
         with pytest.raises(errors.DuplicateValue):
             users.put({"email": "ada@example.com"})

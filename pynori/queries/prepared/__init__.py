@@ -12,8 +12,9 @@ computed     makes parameters of `now()`, `today()` and `cmpxchg()` in those con
 matching     finds the page in Python where no native plan can
 highlights   tells the engine which words to mark in which fields
 members      counters and the like that are included, and timings, after results that the engine has written
-results      facets, suggestions and simple scripts, which Python computes for the engine
-rows         all other results that the engine cannot write, such as those with `load`
+results      facets and suggestions, which Python computes for the engine
+projections  scripts that give whole results, over documents that the engine writes
+rows         all other results that the engine cannot write, such as fields of loaded documents
 entries      the terms of index entries, for `debug=entries`
 series       time series in `select`, for `rows`
 deadline     limits the time of all this Python on the event loop

@@ -140,6 +140,11 @@ class ClusterTransactions(Part):
         left = self._state.transactions.oldest(self._name, 1, self._applied)
         return left[0].first if left else self._state.transactions.command_count(self._name) + 1
 
+    @property
+    def applied_vector(self) -> str:
+        """A change vector that covers those of all applied transactions. The database's own vector leaves them out."""
+        return f"RAFT:{self.first_command - 1}-{group_id(self._record)}, TRXN:{self._applied}-{self._trxn_id}"
+
     def own_from(self, first: int) -> str:
         return f"RAFT:{first}-{group_id(self._record)}, TRXN:1-{self._trxn_id}"
 
