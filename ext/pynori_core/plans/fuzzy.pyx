@@ -90,7 +90,7 @@ cdef int fuzzy_edits_max(const Fuzzy* fuzzy) noexcept nogil:
 
 
 cdef int fuzzy_offer(Fuzzy* fuzzy, Text term, int edits_max) noexcept nogil:
-    """Keep a term if it is near the word. Its boost is its likeness for now."""
+    """Keep a term if it is near the word. Its boost is its likeness until all terms are sorted."""
     cdef uint8_t text[TERM_ROOM]
     cdef ScoredField* near = fuzzy.near
     cdef const QueryToken* last
