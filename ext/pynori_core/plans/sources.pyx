@@ -6,7 +6,7 @@ Nothing here needs the GIL. The codes are those of results.pyx.
 from libc.stddef cimport size_t
 from libc.stdint cimport uint32_t, uint64_t
 
-from pynori_core.base cimport E_BUSY, E_CLOSED, E_INVALID, E_NOT_FOUND, OK, output_byte
+from pynori_core.base cimport E_BUSY, E_CLOSED, E_NOT_FOUND, OK, output_byte
 from pynori_core.documents cimport (
     ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, monotonic_ns,
     snapshot_find, walk_collection, walk_next, walk_prefix,
