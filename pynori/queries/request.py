@@ -117,7 +117,7 @@ def parameters_from_text(text: str) -> tuple[dict[str, Any], bytes]:
     return value, b'{"QueryParameters":%b}' % json
 
 
-def names_passed_on(text: str) -> set[str]:
+def _names_passed_on(text: str) -> set[str]:
     """The parameters that a projection or a patch may use."""
     clause = _PASSES_ON.search(text)
     return set() if clause is None else set(_PARAMETER.findall(text, clause.end()))
@@ -131,7 +131,7 @@ def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bo
     names = [name for name, value in parameters.items() if isinstance(value, float | list | dict)]
     if not names or not json:
         return {}
-    passed_on = set(_PARAMETER.findall(text)) if is_exact else names_passed_on(text)
+    passed_on = set(_PARAMETER.findall(text)) if is_exact else _names_passed_on(text)
     if not (names := [name for name in names if name.removeprefix("$") in passed_on]):
         return {}
     texts = fields_of(bytes(fields_of(json)["QueryParameters"]))

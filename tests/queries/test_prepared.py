@@ -492,3 +492,23 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
         writer.close()
 
     desk(test)
+
+
+@pytest.mark.parametrize("select", ["f(u, $given)", "f(u, $given) as Result, u.Age"])
+def test_a_query_with_a_function_is_prepared_whatever_its_conditions_get(desk, select):
+    """Only a value that can reach a result may have lost digits when it was decoded."""
+    text = (
+        "declare function f(u, given) { return { Given: given, Own: $own }; } "
+        f"from Users as u where u.Age in ($ages) and u.Age < $most select {select}"
+    )
+    parameters = {"ages": [1, 2], "most": 2.5, "given": 1, "own": "a"}
+
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        general = await desk.ask(text, p=parameters)
+        await settled(desk)
+        assert run_prepared(desk, text, **parameters)["Results"] == general["Results"]
+        assert run_prepared(desk, text, **parameters | {"given": 1.5}) is None
+        assert run_prepared(desk, text, **parameters | {"own": [1.5]}) is None
+
+    desk(test)

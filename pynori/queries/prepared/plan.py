@@ -230,7 +230,7 @@ class PreparedPlan:
                 prepared.project_by(SimpleProjection(query, script, score))
                 return
         require(not (request.reads_series or NEEDS_WHOLE_REQUEST.search(request.text)))
-        prepared.project_with_snapshot_by(ScriptProjection(query, request.text, script, database, score))
+        prepared.project_with_snapshot_by(ScriptProjection(query, script, database, score))
 
     def _configure_engine_results(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
         """Let the engine write the results and includes. If that raises NotNative, `prepared` is unchanged."""

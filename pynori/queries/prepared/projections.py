@@ -22,8 +22,7 @@ from pynori.queries.match.loads import load_documents
 from pynori.queries.match.native import require
 from pynori.queries.match.rows import Row
 from pynori.queries.prepared.deadline import run_within_deadline
-from pynori.queries.request import names_passed_on
-from pynori.queries.results.projection import metadata_end
+from pynori.queries.results.projection import metadata_end, projected_parameters
 from pynori.queries.scripts import UNNAMED, QueryScripts
 
 if TYPE_CHECKING:
@@ -66,13 +65,13 @@ class SimpleProjection:
 class ScriptProjection:
     """Projects by any script, which may call declared functions and load documents. Any thread may call it."""
 
-    def __init__(self, query: Query, text: str, script: str, database: Database, default_score: float | None) -> None:
-        """`text` is the whole query, and `script` the expression that gives a result."""
+    def __init__(self, query: Query, script: str, database: Database, default_score: float | None) -> None:
+        """`script` is the expression that gives a result."""
         self._query = query
         self._script = script
         self._database = database
         self._default_score = default_score
-        self._parameter_names = names_passed_on(text)
+        self._parameter_names = projected_parameters(query)
 
     def __call__(
         self, lines: bytes, scores: list[float] | None, snapshot: DocumentSnapshot, values: Values
@@ -94,9 +93,8 @@ class ScriptProjection:
     def _run_script(self, rows: list[Row], snapshot: DocumentSnapshot, values: Values) -> list[bytes]:
         database = self._database
         load_documents(rows, self._query, values)
-        scripts = QueryScripts(
-            self._query, values.parameters, snapshot, database.scripts, {}, database.value_of, database.id
-        )
+        parameters = {name: value for name, value in values.parameters.items() if name in self._parameter_names}
+        scripts = QueryScripts(self._query, parameters, snapshot, database.scripts, {}, database.value_of, database.id)
         return scripts.runner(self._script).run_plain(rows)
 
 

@@ -19,11 +19,18 @@ from pynori.queries.match.native import Compiler, require
 from pynori.queries.match.rows import Row
 from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
-from pynori.queries.request import QueryRequest, names_passed_on
+from pynori.queries.request import QueryRequest
 from pynori.queries.results.execution import explanations_of, reason_for
 from pynori.queries.results.includes import IncludeClause, Includes
 from pynori.queries.results.names import omits_missing
-from pynori.queries.results.projection import MetadataOnly, Projector, Sources, WholeDocuments, projector_of
+from pynori.queries.results.projection import (
+    MetadataOnly,
+    Projector,
+    Sources,
+    WholeDocuments,
+    projected_parameters,
+    projector_of,
+)
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.service import FROM_DOCUMENTS, is_volatile, unranked_score
 from pynori.queries.timings import Timings, span
@@ -86,7 +93,7 @@ class RowResults:
         self._reads_stored = index is not None and not index.is_auto and request.projection not in FROM_DOCUMENTS
         self._omits_missing = index is not None and self._reads_stored and omits_missing(query, index.stores)
         self._default_score = unranked_score(query, index)
-        self._projected_parameters = names_passed_on(request.text)  # those whose values may appear in results
+        self._projected_parameters = projected_parameters(query)
         self._is_timed = bool(included(query, "timings"))
         self._is_explained = bool(included(query, "explanations"))
         fields = () if query.select is None else query.select.fields

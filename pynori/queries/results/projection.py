@@ -6,6 +6,7 @@ metadata, beside the metadata of its document. Rows come in batches, since scrip
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import compress
 from typing import Final, Protocol
@@ -41,6 +42,7 @@ from pynori.rql.ast import (
     as_path,
     declared_functions,
     is_id,
+    walk,
 )
 from pynori.rql.functions import misused
 
@@ -152,6 +154,16 @@ def result_script(query: Query) -> str | None:
     expression = select.fields[0].expression
     is_declared = isinstance(expression, Call) and expression.name in declared_functions(query)
     return script_text(expression, query) if is_declared else None
+
+
+def projected_parameters(query: Query) -> set[str]:
+    """Return the names of the parameters whose values may appear in results."""
+    scripts = [declaration.script for declaration in query.declarations]
+    fields = () if query.select is None else query.select.fields
+    if query.select is not None and query.select.script is not None:
+        scripts.append(query.select.script.text)
+    selected = {node.name for field in fields for node in walk(field.expression) if isinstance(node, Parameter)}
+    return selected.union(re.findall(r"\$(\w+)", " ".join(scripts)))
 
 
 def _single(selected: SelectField, query: Query, sources: Sources) -> Projector | None:
