@@ -101,16 +101,20 @@ def test_a_large_commit_replaces_a_draft(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("small_steps")
-def test_a_draft_is_deleted_at_the_next_opening(tmp_path: Path) -> None:
+def test_a_draft_is_deleted_by_closing_or_the_next_opening(tmp_path: Path) -> None:
     directory = tmp_path / "env"
     with Env.create(directory) as env:
         writer = Writer(env, 10)
         commit_until_a_draft(writer, env, directory)
-    with Env.open(directory) as env:
-        assert journal_sizes(directory) == [2 * MIB]
+        env.checkpoint()
+        killed = shutil.copytree(directory, tmp_path / "killed")
+    assert journal_sizes(directory) == [2 * MIB]
+    assert len(journal_sizes(killed)) == 2
+    with Env.open(killed) as env:
+        assert journal_sizes(killed) == [2 * MIB]
         for _ in range(80):
             writer.commit(env)
-        assert read_after_kill(writer, directory) == writer.content
+        assert read_after_kill(writer, killed) == writer.content
 
 
 @pytest.mark.usefixtures("small_steps")

@@ -292,6 +292,8 @@ cdef int env_close(Env* env, ErrorDetail* error) noexcept nogil:
         result = checkpoint_run(env, 0, &closing)
         if result != OK:
             error[0] = closing
+    if env.poison.code == OK:      # After a failure, the current journal may already name the next one.
+        draft_delete(&env.journal, &(<Member*>env).draft)
     release(env)
     return result
 

@@ -4,7 +4,7 @@ The file is a *draft* until it is complete and becomes `journal.following`. No r
 writer begins it when a quarter of the current journal is taken, and completes it at three quarters.
 
 Nothing depends on a draft. If it is late or fails, `journal_prepare` replaces its file, as it replaces one that a crash
-has left. The next opening deletes it.
+has left. Closing deletes it, and so does an opening after a crash.
 """
 
 from libc.stdint cimport uint64_t
@@ -87,3 +87,12 @@ cdef void draft_complete(Journal* journal, JournalDraft* draft, uint64_t size_by
     mutex_lock(&journal.mutex)
     journal.following = entry
     mutex_unlock(&journal.mutex)
+
+
+cdef void draft_delete(Journal* journal, const JournalDraft* draft) noexcept nogil:
+    """Delete the draft's file, complete or not, unless records have reached it. For closing, after the last write."""
+    cdef char name[DISK_NAME_MAX]
+    if draft.number == 0 or draft.number != journal.current.number + 1:
+        return
+    journal_name(draft.number, name)
+    journal.disk.unlink(journal.disk, name)
