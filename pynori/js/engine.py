@@ -141,11 +141,13 @@ class ProgramCall(msgspec.Struct):
     """One call of a program: the operation, and the text that goes in, which may be UTF-8.
 
     fetch: gives a call in this process the documents that it loads. A call in a child process asks for them.
+    loader: what `ScriptLoads` gives. It takes the place of `fetch` for ordinary documents.
     """
 
     operation: str
     text: str | bytes
     fetch: Fetch | None = None
+    loader: object = None
 
     def encoded(self) -> bytes:
         return self.text.encode() if isinstance(self.text, str) else self.text
@@ -256,16 +258,16 @@ class ScriptContext:
         self._limits = limits
         self._interpreter.limit(limits.time_ms, min(limits.memory_size_bytes, self._memory_max))
 
-    def call(self, operation: str, text: bytes, fetch: Fetch | None = None) -> bytes:
+    def call(self, operation: str, text: bytes, fetch: Fetch | None = None, loader: object = None) -> bytes:
         """One operation of the prelude. Raises JavaScriptError, and what `fetch` raises."""
         try:
-            answer = self._interpreter.call(operation, text, fetch)
+            answer = self._interpreter.call(operation, text, fetch, loader)
         except ScriptStopped as error:
             self.spoilt = True
             raise self._limit_error(str(error)) from None
         if self._interpreter.lacks:
             self._restart_with_whole_documents()
-            return self.call(operation, text, fetch)
+            return self.call(operation, text, fetch, loader)
         if answer == GIVEN_UP:
             raise ScriptTooSlow("the script takes too long for the event loop")
         if b"\\ud" in answer:
@@ -385,10 +387,10 @@ class ScriptEngine(Locked):
     def _call(self, script: ScriptContext, call: ProgramCall) -> bytes:
         limits = self.limits.for_input(len(call.text))
         if limits is self.limits:
-            return script.call(call.operation, call.encoded(), call.fetch)
+            return script.call(call.operation, call.encoded(), call.fetch, call.loader)
         script.allow(limits)
         try:
-            return script.call(call.operation, call.encoded(), call.fetch)
+            return script.call(call.operation, call.encoded(), call.fetch, call.loader)
         finally:
             script.allow(self.limits)
 

@@ -14,10 +14,13 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate
+from typing import TYPE_CHECKING
+
+from pynori_core.bulk import ScriptLoads
 
 from pynori.errors import JavaScriptError
 from pynori.js.bridge import Load
-from pynori.js.engine import RUN_MANY, Program, ProgramCall
+from pynori.js.engine import RUN_MANY, Program, ProgramCall, ProgramRunner
 from pynori.js.scripts import Scripts
 from pynori.limits import (
     SCRIPT_AHEAD_SIZE_BYTES_MAX,
@@ -31,20 +34,34 @@ from pynori.limits import (
 )
 from pynori.runtime.scheduling import jobs
 
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+
 Answers = Callable[[], Sequence[bytes | JavaScriptError]]  # waits for the calls of some parts
 
 
 class PlainCalls:
     """The calls of one program with the same arguments, batch after batch."""
 
-    def __init__(self, scripts: Scripts, program: Program, arguments: bytes, load: Load | None = None) -> None:
-        """load: reads from a snapshot that no call changes. Without it, a call that loads is not plain."""
+    def __init__(
+        self,
+        scripts: Scripts,
+        program: Program,
+        arguments: bytes,
+        load: Load | None = None,
+        snapshot: DocumentSnapshot | None = None,
+    ) -> None:
+        """load: reads from a snapshot that no call changes. Without it, a call that loads is not plain.
+
+        snapshot: the one that `load` reads. The engine then reads ordinary documents from it without Python.
+        """
         from pynori.js.simple import steps_of
 
         self._scripts = scripts
         self._program = program
         self._arguments = arguments
         self._load = load
+        self._snapshot = snapshot
         self._loaded_bytes = 0  # by the calls of the current part
         self._steps = steps_of(program)
         self._is_proven = False  # the last calls in children were all plain
@@ -141,18 +158,27 @@ class PlainCalls:
         if self._load is None or len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX or not self.is_short:
             return [b""]
         self._scripts.workers.check()
-        self._loaded_bytes = 0
-        return _results([[line]], partial(self._scripts.engine.run, self._program, [call]))
+        return self._run_loading(self._scripts.engine, [line], call)
 
     def _run_few(self, documents: Sequence[bytes]) -> list[bytes]:
         """Run part after part while all calls are plain, in this process if the program is short."""
         results: list[bytes] = []
         for part in parts_of(documents):
-            self._loaded_bytes = 0
-            results += _results([part], partial(self._scripts.run, self._program, [self._call(part)]))
+            results += self._run_loading(self._scripts, part, self._call(part))
             if not all(results):
                 break
         return results + [b""] * (len(documents) - len(results))
+
+    def _run_loading(self, runner: ProgramRunner, part: Sequence[bytes], call: ProgramCall) -> list[bytes]:
+        """Make the call of a part, which may load documents up to the limits of one part."""
+        self._loaded_bytes = 0
+        run = partial(runner.run, self._program, [call])
+        if self._snapshot is None:
+            return _results([part], run)
+        limits = (SCRIPT_SHORT_INPUT_SIZE_MAX, SCRIPT_MANY_LOADS_SIZE_BYTES, SCRIPT_FETCH_COST_BYTES)
+        with ScriptLoads(self._snapshot, *limits) as loader:
+            call.loader = loader
+            return _results([part], run)
 
     def _fetch(self, part: str, id: str) -> bytes | None:
         """Return a document that a call loads, or None to make the call not plain. No such call fetches values."""

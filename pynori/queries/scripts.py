@@ -73,7 +73,8 @@ class QueryScripts:
         """An expression to run over rows. further: the name of a value that comes with each row."""
         program = Program("project", (text, *self._declared), (*self._names, *further), self._realm)
         arguments = encode(self._parameters)
-        return Expression(program, arguments, self, PlainCalls(self._process, program, arguments, self.load))
+        plain = PlainCalls(self._process, program, arguments, self.load, self._documents)
+        return Expression(program, arguments, self, plain)
 
     def find(self, pattern: str, texts: Sequence[str]) -> Sequence[bool]:
         """Tells of each text whether the regular expression is found in it. Raises JavaScriptError."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -29,7 +29,7 @@ from pynori.queries.results.by_terms import RawEntries, through_terms
 from pynori.queries.results.execution import Execution, Facts, etag_number
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.names import omits_missing
-from pynori.queries.results.projection import Fields, Projector, Sources, projector_of
+from pynori.queries.results.projection import Fields, Projector, Sources, projected_parameters, projector_of
 from pynori.queries.results.selection import CutFields
 from pynori.queries.running import RunningQueries, RunningQuery
 from pynori.queries.scripts import QueryScripts
@@ -117,7 +117,8 @@ class PlannedQuery:
         self.plan = query_plan
         self.request = request
         self.values = values
-        seed = etag_seed(database, index, request, sorters, raft_index_seen, time_read_by(request.text, values.now))
+        timestamp = time_read_by(request.text, values.now)
+        seed = etag_seed(database, index, _for_etag(request, query_plan.query), sorters, raft_index_seen, timestamp)
         self.result_etag = result_etag(
             seed,
             0 if index is None else index.txn_id,
@@ -289,6 +290,14 @@ def unranked_score(query: Query, index: OpenIndex | None) -> float | None:
     if index is None:
         return None if query.select is None else 0
     return 1 if index.always_scores else None
+
+
+def _for_etag(request: QueryRequest, query: Query) -> QueryRequest:
+    """Drop the original digits of parameters that no result shows, since a prepared query does not have them."""
+    if not request.written or request.exact_numbers:
+        return request
+    projected = projected_parameters(query)
+    return replace(request, written={name: json for name, json in request.written.items() if name in projected})
 
 
 def etag_seed(

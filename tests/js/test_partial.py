@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+import pynori
 from pynori.errors import JavaScriptError
 from pynori.js.bridge import call_all, document_input
 from pynori.js.engine import RUN, RUN_MANY, Program, ProgramCall, ScriptEngine, ScriptLimits
@@ -178,3 +179,23 @@ def test_a_patch_runs_in_a_batch():
     program = Program("patch", ("for (const step of [1]) this.n += step",), ("o",))
     (answer,) = ScriptEngine().run(program, [ProgramCall(RUN_MANY, b'{}\n{"n":1,%b}' % METADATA.encode())])
     assert json.loads(answer)["n"] == 2
+
+
+def test_loads_without_python_give_what_python_gives(tmp_path):
+    """A document that is too large, and those beyond the limit of a part, leave their calls to be made one by one."""
+    with pynori.open(tmp_path / "db") as db:
+        for number, id in enumerate(["a/1", "É/ü", 'q"\\x']):
+            db.put(id, {"n": number})
+        db.put("large", {"n": -1, "text": "x" * 70_000})
+        db.put("gone", {"n": -2})
+        db.delete("gone")
+        ids = ["A/1", "é/Ü", 'q"\\x', "gone", "none", "x" * 600, "large"]
+        for number, id in enumerate(ids):
+            db.put(f"links/{number}", {"to": id}, collection="Links")
+        results = db.query("from Links as link select { n: [link.to].flatMap(id => load(id).n)[0] }")
+        assert [result["n"] for result in results] == [0, 1, 2, None, None, None, -1]
+        many = "Array.from({ length: 1500 }, (_, number) => load('none/' + number)).length + load(link.to).n"
+        assert [result["n"] for result in db.query(f"from Links as link select {{ n: {many} }} limit 2")] == [
+            1500,
+            1501,
+        ]

@@ -48,6 +48,14 @@ def read_segment_bits(
 def write_segment(table: bytes, width: int, tags: list[bytes | None], start: int) -> tuple[bytes, int]: ...
 
 @final
+class ScriptLoads:
+    def __init__(
+        self, documents: DocumentSnapshot, document_bytes_max: int, total_bytes_max: int, load_cost_bytes: int
+    ) -> None: ...
+    def __enter__(self) -> object: ...
+    def __exit__(self, *failure: object) -> None: ...
+
+@final
 class ScriptSteps:
     def __init__(
         self, steps: list[tuple[str, bytes, tuple[int, ...]]], is_projection: bool, keeps_undefined: bool = False

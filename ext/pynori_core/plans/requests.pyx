@@ -28,6 +28,7 @@ cdef enum:
     RETRY_TIME_DIVISOR = 5             # a run that has timed out is tried once more, with a fifth of the time
     FADING_CALLS = 4096                # the mean of a slow shape fades over about this many calls that do not run it
     PYTHON_TIME_DIVISOR = 5            # Python's results hold the GIL, so a thread helps only a much slower run
+    SCRIPT_TIME_DIVISOR = 2            # after a worker, a script runs on the loop; in a thread, it needs no GIL
     MATCHING_TIME_DIVISOR = 2          # Python's matching holds it for a part of its time
     VECTOR_BODY_SIZE_BYTES_MAX = 49152     # of a search for a vector, whose 1,536 numbers may take 32 KB
     # So many timeouts in a row make a shape slow. It may be waiting for the disk, which takes no CPU time.
@@ -239,6 +240,8 @@ cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Worker
         return False
     if entry.query.form == AS_MATCHES or entry.query.needed_match or is_mostly_python(entry.query):
         return False                   # Python takes most of their time
+    if entry.query.projects_with_snapshot and entry.mean_ms > requests.brief_ms_max / SCRIPT_TIME_DIVISOR:
+        return False
     cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
     if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
         return False

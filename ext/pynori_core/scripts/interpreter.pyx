@@ -18,8 +18,11 @@ these functions, which scripts cannot reach. They work on the *current text*, wh
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
+from cpython.pycapsule cimport PyCapsule_GetPointer
 from cpython.ref cimport PyObject
-from libc.string cimport memchr, strlen
+from libc.string cimport memchr, strchr, strcmp, strlen
+
+from pynori_core.script_loader cimport LOAD_DONE, LOAD_LEFT, LoadOutcome, ScriptLoader
 
 import json
 
@@ -105,17 +108,35 @@ cdef Value native_same_line(Context context, Value this, int count, Value* argum
     return native_next_line(context, this, count, arguments)
 
 
+cdef LoadOutcome load_natively(CallState* state, const char* part, const char* name_json) noexcept nogil:
+    """Make a document current through the loader. A name with an escape, as each question has, is left to Python."""
+    cdef LoadOutcome outcome
+    if state.loader == NULL or strcmp(part, "loaded") != 0 or name_json[0] != c'"' or strchr(name_json, c'\\') != NULL:
+        return LOAD_LEFT
+    outcome = state.loader.load(state.loader, name_json + 1, strlen(name_json) - 2)
+    state.current = ""
+    state.current_size = 0
+    if outcome == LOAD_DONE:
+        state.current = state.loader.json
+        state.current_size = state.loader.json_size
+    return outcome
+
+
 cdef Value native_fetch(Context context, Value this, int count, Value* arguments) noexcept nogil:
     cdef CallState* state = state_of(context)
     cdef const char* part
     cdef const char* name = NULL
     cdef bint is_fetched = False
+    cdef LoadOutcome outcome = LOAD_LEFT
     if not state.can_fetch or count != 2:
         return tagged(TAG_BOOL, False)
     part = js.ToCStringLen2(context, NULL, arguments[0], False)
     if part != NULL:
         name = js.ToCStringLen2(context, NULL, arguments[1], False)
     if name != NULL:
+        outcome = load_natively(state, part, name)
+        is_fetched = outcome == LOAD_DONE
+    if name != NULL and outcome == LOAD_LEFT:
         with gil:
             is_fetched = (<Interpreter>state.interpreter).fetch(part, name)
     js.FreeCString(context, part)
@@ -203,11 +224,11 @@ cdef class Interpreter:
         self.state.timer.allowed_ms = time_ms
         js.SetMemoryLimit(self.runtime, memory_size_bytes)
 
-    def call(self, str operation not None, bytes text not None, fetch=None):
+    def call(self, str operation not None, bytes text not None, fetch=None, loader=None):
         """Call the entry with the name of an operation and an input, and return its string in UTF-8.
 
         `fetch(part, name)` returns JSON or None. If it raises, the script gets nothing more from it, and the error is
-        raised here when the script has ended.
+        raised here when the script has ended. `loader` is the capsule of a ScriptLoader, which is asked first.
         """
         cdef bytes encoded_operation = operation.encode()
         cdef const char* operation_text = encoded_operation
@@ -215,6 +236,7 @@ cdef class Interpreter:
         cdef size_t result_size = 0
         if self.is_running:
             raise RuntimeError("an Interpreter runs one call at a time")
+        self.state.loader = NULL if loader is None else <ScriptLoader*>PyCapsule_GetPointer(loader, "ScriptLoader")
         self.is_running = True
         self.fetch_callback = fetch
         self.state.lacks = False
@@ -255,6 +277,7 @@ cdef class Interpreter:
         self.state.line = NULL
         self.state.next_line = NULL
         self.state.can_fetch = False
+        self.state.loader = NULL
         self.fetch_callback = None
         self.fetched = None
         self.fetch_error = None

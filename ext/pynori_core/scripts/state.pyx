@@ -2,6 +2,8 @@
 
 from cpython.ref cimport PyObject
 
+from pynori_core.script_loader cimport ScriptLoader
+
 cdef struct CallState:
     Timer timer
     Spellings spellings
@@ -11,12 +13,13 @@ cdef struct CallState:
     uint32_t partial_class
     Value wanted                # owned; the names that partial objects are read with, as in `Selection`
     bint lacks                  # the script has tried to use what a partial object may lack
-    const char* current         # the current text; it lies in a bytes object that lives as long as it is current
+    const char* current         # the current text; its bytes object or the loader keeps it while it is current
     size_t current_size
     const char* line            # the last one that `nextLine` has made current; NULL before the first
     const char* next_line       # within the input; NULL after the last line
     const char* input_end
     bint can_fetch
+    ScriptLoader* loader        # is asked for a document before Python is; or NULL
     PyObject* interpreter       # borrowed, since that owns this
 
 
