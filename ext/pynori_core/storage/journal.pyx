@@ -281,7 +281,7 @@ cdef int journal_prepare(Journal* journal, uint64_t bytes_max, ErrorDetail* erro
     number = journal.current.number + 1
     size_bytes = next_size(journal, reserved)
     mutex_unlock(&journal.mutex)
-    if made != NULL:               # too small for this record: it becomes a spare, the new one takes its number
+    if made != NULL:               # too small for this record: it is deleted, and the new one takes its number
         drop_file(journal, made)
     if size_bytes > size_limit:
         size_bytes = size_limit

@@ -21,7 +21,7 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Call, Comparison, Expression
 
 if TYPE_CHECKING:
-    from pynori_core.index import IndexSnapshot, Matches
+    from pynori_core.index import IndexField, IndexSnapshot, Matches
     from pynori_core.plans import Condition
 
     from pynori.text.analyzers import Analyzer
@@ -42,7 +42,7 @@ class PlannedLikeness:
 
     def __init__(self, call: Call, analyzer: Callable[[str], Analyzer], read_json: ReadJson) -> None:
         self._call = call
-        self._tokens = partial(tokens_of, analyzer)
+        self._analyzer = analyzer
         self._read_json = read_json
 
     def __call__(self, snapshot: IndexSnapshot, parameters: dict[str, Any]) -> Condition:
@@ -65,6 +65,11 @@ class PlannedLikeness:
                 raise NotNative
         words = telling_words(snapshot, fields, source, options, stop_words, self._tokens)
         return Likeness(snapshot, words, source).condition()
+
+    def _tokens(self, field: IndexField, text: str) -> list[str]:
+        if field.text and self._analyzer(field.name).native is None:  # In Python, a small source may take long too.
+            raise NotNative
+        return tokens_of(self._analyzer, field, text)
 
     def _load(self, id: str) -> dict[str, Any] | None:
         json = self._read_json(id)

@@ -143,7 +143,9 @@ class ClusterTransactions(Part):
     @property
     def applied_vector(self) -> str:
         """A change vector that covers those of all applied transactions. The database's own vector leaves them out."""
-        return f"RAFT:{self.first_command - 1}-{group_id(self._record)}, TRXN:{self._applied}-{self._trxn_id}"
+        left = self._state.transactions.oldest(self._name, 1, self._applied)
+        raft_index = left[0].index - 1 if left else self._state.raft_index
+        return f"RAFT:{self.first_command - 1}-{group_id(self._record)}, TRXN:{raft_index}-{self._trxn_id}"
 
     def own_from(self, first: int) -> str:
         return f"RAFT:{first}-{group_id(self._record)}, TRXN:1-{self._trxn_id}"
