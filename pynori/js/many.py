@@ -70,7 +70,7 @@ class PlainCalls:
 
     @property
     def is_simple(self) -> bool:
-        """Whether the script compiles to native steps. Such a script neither loads nor writes, and has no loops."""
+        """Whether the script compiles to native steps. Such a script neither loads nor writes."""
         return self._steps is not None
 
     @property

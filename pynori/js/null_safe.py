@@ -47,7 +47,7 @@ _BEFORE_GROUP = _ASSIGNMENTS | frozenset(
 _NOT_OPTIONAL = frozenset(["super", "import", "new"])
 _CLOSERS = {")": "(", "]": "[", "}": "{"}
 # What a missing list answers as an empty one does.
-_LIST_METHODS = frozenset(
+LIST_METHODS = frozenset(
     ["map", "flatMap", "filter", "reduce", "some", "every", "includes", "indexOf", "findIndex", "concat", "slice",
      "sort", "reverse"]
 )  # fmt: skip
@@ -81,7 +81,7 @@ class Chain:
         wrapped = []
         follows_method = False  # which gives undefined for null: that is no missing list
         for access in self.accesses:
-            is_of_list = access.name in _LIST_METHODS if access.is_called else access.name == "length"
+            is_of_list = access.name in LIST_METHODS if access.is_called else access.name == "length"
             if self.start is None or (follows_method if is_of_list else access.is_called):
                 found.append((access.position, access.optional))
             else:

@@ -1,8 +1,8 @@
 """Compiles simple patches, projections and ETL scripts to native steps (`pynori_core.bulk`), which need no engine.
 
-A simple script reads, sets and deletes properties, adds and removes items of arrays, computes, compares, and decides by
-`if`. This module accepts only texts that are valid JavaScript and whose meaning it knows. Everything else is left to
-the engine, which also words all errors.
+A simple script reads, sets and deletes properties, calls the common methods of arrays, computes, compares, decides by
+`if` and loops by `for`. This module accepts only texts that are valid JavaScript and whose meaning it knows. Everything
+else is left to the engine, which also words all errors.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from pynori_core.bulk import ScriptSteps
 
 from pynori.js.engine import NAMING_KINDS, Program
+from pynori.js.null_safe import LIST_METHODS
 from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_SOURCE_SIZE_MAX
 
 _TOKEN = re.compile(
@@ -41,6 +42,18 @@ PRECEDENCE: Final = {operator: level for level, each in enumerate(_LEVELS) for o
 MATH: Final = ("round", "floor", "ceil", "abs")
 TEXT_METHODS: Final = ("toUpperCase", "toLowerCase")
 SUBSTRING_METHODS: Final = ("substring", "substr")
+EXTREMES: Final = ("min", "max")
+CALLBACK_METHODS: Final = ("filter", "map", "find", "findIndex", "some", "every")
+REMOVING_METHODS: Final = ("shift", "pop")
+CHANGING_METHODS: Final = ("push", "unshift", "splice")  # accepted only as statements
+ARGUMENT_COUNTS: Final = {  # of the methods that take no function
+    **dict.fromkeys(TEXT_METHODS + REMOVING_METHODS, (0,)),
+    **dict.fromkeys(SUBSTRING_METHODS, (1, 2)),
+    **dict.fromkeys(("concat", "includes", "indexOf"), (1,)),
+    "slice": (0, 1, 2),
+}
+ERRORS: Final = ("Error", "RangeError", "TypeError")
+DECLARING: Final = ("var", "let", "const")
 END: Final = ""
 STEPS_MAX: Final = 512  # of a ScriptSteps
 BESIDE: Final = "@beside:"  # begins the properties of a document that hold the values of a projection's further names
@@ -98,6 +111,7 @@ class _Compiler:
         self._arguments = self._member(self._scope, "args")
         self._names = {"this": self._this}
         self._variables: set[int] = set()  # of the names, those that may be assigned to
+        self._hoisted: set[str] = set()  # the names that `var` has declared, also in blocks that have ended
         for place, name in enumerate(program.names):
             self._names[self._new_name(name)] = self._member(self._this, BESIDE + name) if place else self._this
 
@@ -162,24 +176,46 @@ class _Compiler:
         require(_NAME.fullmatch(name) and name not in RESERVED and name not in self._names)
         return name
 
+    def _new_variable(self, name: str) -> str:
+        """Declare a name, and return its property of the scope. No other variable of that name has the same one."""
+        slot = f"{name} {len(self._steps)}"
+        self._names = self._names | {self._new_name(name): self._member(self._scope, slot)}
+        return slot
+
+    def _removes_since(self, start: int) -> bool:
+        """Whether a step from this position on changes an array, so that the order of evaluation matters."""
+        return any(operation in REMOVING_METHODS for operation, _, _ in self._steps[start:])
+
     # ---- statements
 
     def _statements(self, end: str) -> int:
-        """Only the outermost ones may declare, so a variable has no scope to leave."""
+        """A variable is known from its declaration to the end of its block, also if `var` declares it."""
+        outer = self._names
         done = self._step("undefined")
         while self._next != end:
-            declares = end == END and self._next in ("var", "let", "const")
-            done = self._step(";", done, self._ended(self._declaration()) if declares else self._statement())
+            done = self._step(";", done, self._statement_of_block())
+        self._names = outer
         return done
 
-    def _declaration(self) -> int:
-        keyword, name = self._take(), self._new_name(self._take())
-        require(self._takes("="))
-        made = self._step("=", self._scope, self._expression(), text=name)
-        self._names[name] = self._member(self._scope, name)
+    def _statement_of_block(self) -> int:
+        return self._ended(self._declaration(*self._declared())) if self._next in DECLARING else self._statement()
+
+    def _declared(self) -> tuple[str, str]:
+        """The keyword and the name that begin a declaration."""
+        keyword, name = self._take(), self._take()
+        require(keyword in DECLARING)
+        if keyword == "var":
+            self._hoisted.add(name)
+        require(keyword == "var" or name not in self._hoisted)
+        return keyword, name
+
+    def _declaration(self, keyword: str, name: str) -> int:
+        self._expect("=")
+        value = self._expression()
+        slot = self._new_variable(name)
         if keyword != "const":
             self._variables.add(self._names[name])
-        return made
+        return self._step("=", self._scope, value, text=slot)
 
     def _statement(self) -> int:
         if self._takes(";"):
@@ -189,7 +225,12 @@ class _Compiler:
         if self._takes("if"):
             condition, then = self._in_parentheses(), self._statement()
             return self._step("if", condition, then, *([self._statement()] if self._takes("else") else []))
+        if self._takes("for"):
+            return self._loop()
+        if self._takes("throw"):
+            return self._ended(self._throw())
         if self._takes("return"):
+            require(not self._is_projection)
             return self._ended(self._step(";", self._end(self._step("undefined")), self._step("return")))
         if self._takes("delete"):
             owner, name = self._target(self._chain())
@@ -197,13 +238,47 @@ class _Compiler:
             return self._ended(self._step("delete", owner, text=name))
         return self._ended(self._change())
 
+    def _loop(self) -> int:
+        """`for (const item of array)`, or `for (let name = value; condition; change)`."""
+        outer = self._names
+        self._expect("(")
+        keyword, name = self._declared()
+        if self._takes("of"):
+            array = self._closed(self._expression(), ")")
+            slot = self._new_variable(name)
+            loop = self._step("of", array, self._statement(), text=slot)
+        else:
+            start = self._closed(self._declaration(keyword, name), ";")
+            condition = self._closed(self._expression(), ";")
+            change = self._closed(self._change(), ")")
+            turn = self._step(";", self._statement(), change)
+            loop = self._step(";", start, self._step("while", condition, turn))
+        self._names = outer
+        return loop
+
+    def _throw(self) -> int:
+        """The value is only checked for its syntax: the step gives the run up, and the engine throws."""
+        require(not self._begins_line)
+        if self._takes("new"):
+            require(self._takes(*ERRORS))
+            self._call_arguments()
+        else:
+            self._expression()
+        return self._step("throw")
+
     def _ended(self, statement: int) -> int:
         require(self._takes(";") or self._next in ("}", END) or (self._begins_line and _NAME.fullmatch(self._next)))
         return statement
 
     def _change(self) -> int:
+        start = len(self._steps)
         read = self._chain()
+        if self._steps[read][0] in REMOVING_METHODS:
+            return read
+        require(not self._removes_since(start))  # `+=` evaluates the owner twice
         owner, name = self._target(read)
+        if name == "unshift" and self._next == "(":
+            return self._step("unshift", owner, self._in_parentheses())
         if name == "push" and self._next == "(":
             return self._pushes(owner)
         if name == "splice" and self._takes("("):
@@ -230,7 +305,7 @@ class _Compiler:
         return self._closed(made, ")")
 
     def _target(self, read: int) -> tuple[int, str]:
-        """The owner and the name of the property that a step reads."""
+        """The owner and the name of the property that a step reads, and a statement is about to change."""
         operation, name, operands = self._steps[read]
         require(operation == "." and (operands[0] not in (self._scope, self._arguments) or read in self._variables))
         return operands[0], name.decode()
@@ -245,6 +320,14 @@ class _Compiler:
         require(self._takes("("))
         return self._closed(self._expression(), ")")
 
+    def _call_arguments(self) -> list[int]:
+        self._expect("(")
+        values = []
+        while not self._takes(")"):
+            values.append(self._expression())
+            require(self._takes(",") or self._next == ")")
+        return values
+
     def _expression(self) -> int:
         value = self._binary(0)
         if self._takes("?"):
@@ -252,11 +335,13 @@ class _Compiler:
         return value
 
     def _binary(self, level: int) -> int:
+        start = len(self._steps)
         left = self._operand()
         while PRECEDENCE.get(self._next, -1) >= level:
             operator = self._take()
             right = self._binary(PRECEDENCE[operator] + 1)
             if operator[0] == ">":
+                require(not self._removes_since(start))  # the operands change places
                 left = self._step("<" + operator[1:], right, left)
             elif operator[0] == "!":
                 left = self._step("!", self._step("=" + operator[1:], left, right))
@@ -270,9 +355,11 @@ class _Compiler:
         if self._takes("-"):
             return self._step("*", self._operand(), self._json("-1"))
         if self._next == "(":
-            return self._in_parentheses()
-        if bracket := self._takes("{", "["):
-            return self._container("{}" if bracket == "{" else "[]")
+            return self._accesses(self._in_parentheses(), begins_at_name=False)
+        if self._takes("["):
+            return self._accesses(self._container("[]"), begins_at_name=False)
+        if self._takes("{"):
+            return self._container("{}")
         if self._next in ("true", "false", "null") or _NUMBER.fullmatch(self._next):
             return self._json(self._take())
         if _is_string(self._next):
@@ -300,19 +387,20 @@ class _Compiler:
         if self._next in ("new", "Date"):
             return self._time()
         if self._takes("Math"):
-            require(self._takes(".") and self._next in MATH)
-            return self._step(self._take(), self._in_parentheses())
-        read = self._chain()
-        if not self._takes("("):
-            return read
-        owner, method = self._target(read)
-        if method in SUBSTRING_METHODS:
-            bounds = [self._expression()]
-            if self._takes(","):
-                bounds.append(self._expression())
-            return self._closed(self._step(method, owner, *bounds), ")")
-        require(method in TEXT_METHODS or method == "filter")
-        return self._closed(self._filter(owner) if method == "filter" else self._step(method, owner), ")")
+            return self._math()
+        return self._chain()
+
+    def _math(self) -> int:
+        self._expect(".")
+        if function := self._takes(*MATH):
+            return self._step(function, self._in_parentheses())
+        require(function := self._takes(*EXTREMES))
+        values = self._call_arguments()
+        require(len(values) >= 2)
+        extreme = values[0]
+        for value in values[1:]:
+            extreme = self._step(function, extreme, value)
+        return extreme
 
     def _time(self) -> int:
         """`Date.now()` or `new Date()`, the latter perhaps with a conversion."""
@@ -328,40 +416,76 @@ class _Compiler:
         self._expect("(", ")")
         return self._step("now", text=conversion)
 
-    def _filter(self, array: int) -> int:
-        """By `item => condition`, or by a function that only returns a condition, and so has no `this`."""
-        outer, is_function = self._names, bool(self._takes("function"))
+    def _chain(self) -> int:
+        """A name, and the properties, items and calls behind it."""
+        return self._accesses(self._head(), begins_at_name=True)
+
+    def _accesses(self, read: int, *, begins_at_name: bool) -> int:
+        """Where a projection reads through null by other rules than its usual ones (null_safe.py), null gives up."""
+        follows_call = False
+        while access := self._takes(".", "["):
+            name = self._name() if access == "." else ""
+            is_call = access == "." and self._next == "(" and name not in CHANGING_METHODS
+            if self._is_projection:
+                if not begins_at_name or (follows_call and name == "length"):
+                    read = self._step("present", read)
+                elif is_call and name in LIST_METHODS and not follows_call:
+                    read = self._step("listed", read)
+            if is_call:
+                read = self._method(read, name)
+            elif name:
+                read = self._member(read, name)
+            elif _is_string(self._next):
+                read = self._closed(self._member(read, _inside(self._take())), "]")
+            else:
+                read = self._closed(self._step("[", read, self._expression()), "]")
+            follows_call = is_call
+        return read
+
+    def _method(self, owner: int, method: str) -> int:
+        if method in CALLBACK_METHODS:
+            self._expect("(")
+            (item,), body = self._callback(1)
+            return self._closed(self._step(method, owner, body, text=item), ")")
+        if method == "reduce":
+            self._expect("(")
+            (accumulator, item), body = self._callback(2)
+            self._expect(",")
+            initial = self._step(";", self._step("undefined"), self._expression(), text=accumulator)
+            return self._closed(self._step(method, owner, body, initial, text=item), ")")
+        values = self._call_arguments()
+        require(len(values) in ARGUMENT_COUNTS.get(method, ()))
+        require(self._is_patch or method not in REMOVING_METHODS)
+        if method == "includes":
+            return self._step("<", self._json("-1"), self._step("indexOf", owner, *values))
+        return self._step(method, owner, *values)
+
+    def _callback(self, parameter_count: int) -> tuple[list[str], int]:
+        """The variables and the body of `item => value`, or of a function that only returns, and so has no `this`."""
+        outer, start = self._names, len(self._steps)
+        is_function = bool(self._takes("function"))
         if is_function or self._next == "(":
-            require(self._takes("("))
-            name = self._new_name(self._take())
-            require(self._takes(")"))
+            self._expect("(")
+            slots = [self._new_variable(self._take())]
+            while self._takes(","):
+                slots.append(self._new_variable(self._take()))
+            self._expect(")")
         else:
-            name = self._new_name(self._take())
-        self._names = outer | {name: self._member(self._scope, name)}
+            slots = [self._new_variable(self._take())]
+        require(len(slots) == parameter_count)
         if is_function:
             self._names.pop("this", None)
             require(self._takes("{") and self._takes("return") and not self._begins_line)
-            condition = self._expression()
+            body = self._expression()
             self._takes(";")
             require(self._takes("}"))
         else:
             require(not self._begins_line and self._takes("=") and self._tokens[self._at] == ("", ">"))
             require(self._take() and self._next != "{")
-            condition = self._expression()
+            body = self._expression()
+        require(not self._removes_since(start))
         self._names = outer
-        return self._step("filter", array, condition, text=name)
-
-    def _chain(self) -> int:
-        """A name, and the properties and items behind it."""
-        read = self._head()
-        while access := self._takes(".", "["):
-            if access == ".":
-                read = self._member(read, self._name())
-            elif _is_string(self._next):
-                read = self._closed(self._member(read, _inside(self._take())), "]")
-            else:
-                read = self._closed(self._step("[", read, self._expression()), "]")
-        return read
+        return slots, body
 
     def _head(self) -> int:
         name = self._take()
@@ -395,11 +519,11 @@ class _LoadingCompiler(_Compiler):
         self._documents.add(document)
         return document
 
-    def _declaration(self) -> int:
-        assignment = super()._declaration()
-        _, name, (_, value) = self._steps[assignment]
+    def _declaration(self, keyword: str, name: str) -> int:
+        assignment = super()._declaration(keyword, name)
+        _, _, (_, value) = self._steps[assignment]
         if value in self._documents:
-            self._documents.add(self._names[name.decode()])
+            self._documents.add(self._names[name])
         return assignment
 
     def _end(self, done: int) -> int:
@@ -416,7 +540,10 @@ class _LoadingCompiler(_Compiler):
 
 
 class _FunctionCompiler(_Compiler):
-    """A projection as LINQ writes it: one call of a function that gets all names, declares variables and returns."""
+    """A projection as LINQ writes it: one call of a function that gets all names, and returns only at its end.
+
+    Calls may share the documents that they get. So it changes only variables, and containers that it has declared.
+    """
 
     def __init__(self, program: Program) -> None:
         call, function = program.sources
@@ -425,14 +552,29 @@ class _FunctionCompiler(_Compiler):
         super().__init__(replace(program, sources=(function.removeprefix(f"function {call}"),)))
         self._new_name(name)
         del self._names["this"]
+        self._own: set[int] = set()  # the variables that were declared with a literal, and keep it
 
     def _body(self) -> int:
         require(self._takes("{"))
         done = self._step("undefined")
-        while self._next in ("var", "let", "const"):
-            done = self._step(";", done, self._ended(self._declaration()))
+        while self._next != "return":
+            done = self._step(";", done, self._statement_of_block())
         require(self._takes("return") and not self._begins_line)
         return self._closed(self._step(";", done, self._ended(self._expression())), "}")
+
+    def _declaration(self, keyword: str, name: str) -> int:
+        assignment = super()._declaration(keyword, name)
+        _, _, (_, value) = self._steps[assignment]
+        operation, text, _ = self._steps[value]
+        if operation in ("=", "push") or (operation == "json" and text in (b"[]", b"{}")):
+            self._own.add(self._names[name])
+            self._variables.discard(self._names[name])
+        return assignment
+
+    def _target(self, read: int) -> tuple[int, str]:
+        owner, name = super()._target(read)
+        require(owner == self._scope or owner in self._own)
+        return owner, name
 
 
 class _EtlCompiler(_Compiler):
@@ -443,6 +585,7 @@ class _EtlCompiler(_Compiler):
         super().__init__(replace(program, names=()))
         self._loads = self._member(self._scope, "@loads")
         self._has_loaded = False
+        self._change_count = 0  # of the statements so far that change an object or an array
 
     def _begin(self) -> int:
         return self._step("=", self._scope, self._json("[]"), text="@loads")
@@ -469,9 +612,19 @@ class _EtlCompiler(_Compiler):
         return self._ended(self._closed(self._step("push", self._loads, load), ")"))
 
     def _target(self, read: int) -> tuple[int, str]:
-        """A loaded object is written at the end, so nothing may change after a load."""
-        require(not self._has_loaded or (self._steps[read][1].decode() in TEXT_METHODS and self._next == ")"))
-        return super()._target(read)
+        """A loaded object is written at the end, so only variables may change after a load."""
+        owner, name = super()._target(read)
+        if owner != self._scope:
+            require(not self._has_loaded)
+            self._change_count += 1
+        return owner, name
+
+    def _loop(self) -> int:
+        """A change that stands before a load in a loop also runs after it."""
+        count_before = self._change_count
+        loop = super()._loop()
+        require(not self._has_loaded or self._change_count == count_before)
+        return loop
 
 
 def _is_string(token: str) -> bool:

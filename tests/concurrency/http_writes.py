@@ -43,10 +43,10 @@ def single_documents(caller):
 
 def patches(caller):
     id = own_name()
-    looping = "this.Sum = 0; for (var n of this.Numbers) this.Sum += n * load('readings/2').Position[0]"
+    looping = "this.Sum = 0; for (var n of Array.from(this.Numbers)) this.Sum += n * load('readings/2').Position[0]"
     caller.save(put(id, note(Count=1, Numbers=[1, 2, 3])))
     caller.save({"Type": "PATCH", "Id": id, "Patch": {"Script": "this.Count += args.n", "Values": {"n": 2}}})
-    caller.call("PATCH", "docs", {"Patch": {"Script": "this.Twice = this.Numbers.map(n => 2 * n)"}}, id=id)
+    caller.call("PATCH", "docs", {"Patch": {"Script": "this.Twice = this.Numbers.flatMap(n => 2 * n)"}}, id=id)
     caller.call("PATCH", "docs", {"Patch": {"Script": looping}}, id=id)
     caller.call("PATCH", "json-patch", {"Operations": [{"op": "add", "path": "/Numbers/-", "value": 4}]}, id=id)
     stored = caller.get("docs", id=id)

@@ -183,7 +183,7 @@ def test_a_write_before_the_turn_of_a_patch_does_not_repeat_its_request(monkeypa
             return await call(*arguments)
 
         monkeypatch.setattr(Patcher, "_call", call_beside_a_writer)
-        script = PatchScript("for (const step of [1]) this.Total += step")
+        script = PatchScript("for (const step of Array.of(1)) this.Total += step")
         await database.prepare([PatchCommand("orders/1", script), PatchCommand("busy", script)])
         assert (json.loads(database.get("busy").json)["Total"], database.patches.repeated) == (6, 0)
         await database.close()

@@ -111,6 +111,10 @@ def scripts():
         ("var row = { a: 1 }; loadToT(row); row.a = 2; loadToT(row)", False),
         ("const p = load(this.Next); if (p) p.N++; loadToT({ a: this.A, p, q: load([p.Next]) })", False),
         ("if (this.A === 1) throw new Error('no'); for (const x of this.List) loadToT({ x, a: this.A })", False),
+        ("var n = 0; for (const x of this.List) { loadToT({ x: x, n: n }); n++ }", True),
+        ("if (this.A === 1) throw new Error('no'); loadToT({ a: this.List.map(x => this.A).slice(1) })", True),
+        ("var row = { a: 1 }; for (const x of this.List) { row.a++; loadToT(row) }", False),
+        ("loadToT({ a: this.List }); this.List.pop()", False),
         ("loadToT(this); delete this.A; loadToT(this)", False),
     ],
 )  # fmt: skip

@@ -71,7 +71,7 @@ def test_too_many_values_are_refused(run, open_api, path: str, opening: str, clo
 def test_documents_do_not_count(run, open_api, monkeypatch) -> None:
     monkeypatch.setattr(body_values, "BODY_VALUES_MAX", 50)
     put = {"Type": "PUT", "Id": "a", "Document": {"n": list(range(100))}}
-    script = "this.n = $n.map(each => each)"  # the values of a simple script never become Python objects
+    script = "this.n = $n.flatMap(each => each)"  # the values of a simple script never become Python objects
     patch = {"Type": "PATCH", "Id": "a", "Patch": {"Script": script, "Values": {"n": list(range(200))}}}
 
     async def main() -> None:

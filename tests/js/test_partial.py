@@ -176,7 +176,7 @@ def test_calls_at_the_same_time_keep_a_context_each():
 
 
 def test_a_patch_runs_in_a_batch():
-    program = Program("patch", ("for (const step of [1]) this.n += step",), ("o",))
+    program = Program("patch", ("for (const step of Array.of(1)) this.n += step",), ("o",))
     (answer,) = ScriptEngine().run(program, [ProgramCall(RUN_MANY, b'{}\n{"n":1,%b}' % METADATA.encode())])
     assert json.loads(answer)["n"] == 2
 

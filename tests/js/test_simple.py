@@ -15,7 +15,17 @@ from pynori.js.bridge import call_all, document_input, load_nothing
 from pynori.js.engine import Program, ScriptEngine
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
-from pynori.js.simple import MATH, PRECEDENCE, SUBSTRING_METHODS, TEXT_METHODS, steps_for_writer, steps_of
+from pynori.js.simple import (
+    CALLBACK_METHODS,
+    EXTREMES,
+    MATH,
+    PRECEDENCE,
+    REMOVING_METHODS,
+    SUBSTRING_METHODS,
+    TEXT_METHODS,
+    steps_for_writer,
+    steps_of,
+)
 
 NUMBERS = ["0", "1", "2", "7", "0.1", "1.0", "2.50", "0.5", "0.49999999999999994", "4503599627370497", "0.00001"]
 STORED_NUMBERS = [*NUMBERS, "-0", "-0.0", "-1", "-2.5", "-0.5", "1e2", "1E-7", "-2147483648", "0.30000000000000004"]
@@ -79,11 +89,93 @@ class Dice(random.Random):
     def program(self) -> Program:
         kind = self.choice(["patch", "project"])
         text = self.statement() + self.statement() if kind == "patch" else f"{{a: {self.expression(3)}}}"
-        if self.random() < 0.3:  # a slip of the hand
-            tokens = re.findall(r"\w+|\W", text)
-            tokens[self.randrange(len(tokens))] = self.choice(["", "\n", self.choice(tokens)])
-            text = "".join(tokens)
-        return Program(kind, (text,), ("d",))
+        return Program(kind, (self.with_slip(text),), ("d",))
+
+    def with_slip(self, text: str) -> str:
+        """The text, perhaps with a slip of the hand."""
+        if self.random() >= 0.3:
+            return text
+        tokens = re.findall(r"\w+|\W", text)
+        tokens[self.randrange(len(tokens))] = self.choice(["", "\n", self.choice(tokens)])
+        return "".join(tokens)
+
+
+class ArrayDice(Dice):
+    """Makes scripts that call the methods of arrays, loop and throw."""
+
+    may_remove = False
+
+    def document(self) -> bytes:
+        numbers = self.choices(STORED_NUMBERS if self.random() < 0.3 else "0127", k=self.randrange(5))
+        rows = [f'{{"n":{self.choice(NUMBERS)},"list":[{self.stored()}]}}' for _ in range(self.randrange(4))]
+        arrays = f'{{"numbers":[{",".join(numbers)}],"rows":[{",".join(rows)}],"word":"abcab","empty":null,'
+        return arrays.encode() + super().document()[1:]
+
+    def value(self, depth: int, names: tuple[str, ...] = ()) -> str:
+        if depth <= 0:
+            variables = [name + access for name in names for access in ("", "", ".n")]
+            others = ["0", "1", "2", "-1", "-0", "'ab'", "''", "null", "undefined", "0 / 0", "d.n", "d.part", "$n"]
+            return self.choice([*others, "d.numbers.length", "d.rows[0]", *variables * 3])
+        array = self.array(depth - 1, names)
+        one, two = self.value(self.randrange(depth), names), self.value(0, names)
+        item, total = f"x{len(names)}", f"sum{len(names)}"
+        body = self.value(depth - 1, (*names, item))
+        access = self.choice(["", "", "", ".n", ".length", ".list.length", "['length']", ".list.slice(0)", ".slice(1)"])
+        forms = [
+            array, f"{array}.length", f"{array}[{two}]", f"{array}.find({item} => {body}){access}",
+            f"{array}.{self.choice(CALLBACK_METHODS)}({item} => {body})",
+            f"{array}.{self.choice(CALLBACK_METHODS)}(function ({item}) {{ return {body}; }})",
+            f"{array}.reduce(({total}, {item}) => {self.choice([total + ' + ', ''])}{body}, {one})",
+            f"{self.choice([array, array, 'd.word', 'd.s'])}.{self.choice(['includes', 'indexOf'])}({one})",
+            f"{self.choice(['d.word', 'd.s'])}.slice({two}, {one}).toUpperCase()", f"({one}){access}",
+            f"Math.{self.choice(EXTREMES)}({one}, {two})", f"1 / Math.{self.choice(EXTREMES)}(0, {two}, -0) < 0",
+            f"({one} {self.choice(list(PRECEDENCE))} {self.value(depth - 1, names)})",
+        ]  # fmt: skip
+        removals = [f"{array}.{method}(){access}" for method in REMOVING_METHODS] * 2
+        return self.choice(forms + removals if self.may_remove else forms)
+
+    def array(self, depth: int, names: tuple[str, ...]) -> str:
+        if depth <= 0:
+            stored = ["d.numbers", "d.rows", "d.list"] * 4
+            return self.choice([*stored, "$list", "d.none", "d.empty", "(d.none || [])", "[1, d.part, 'ab']"])
+        array, item = self.array(depth - 1, names), f"x{len(names)}"
+        bounds = self.sample(["0", "1", "-1", "-2", "9", "-9", "undefined", "d.n"], self.randrange(3))
+        return self.choice([
+            array, f"{array}.slice({', '.join(bounds)})", f"{array}.concat({self.value(depth - 1, names)})",
+            f"{array}.concat({self.array(0, names)})",
+            f"{array}.{self.choice(['filter', 'map'])}({item} => {self.value(depth - 1, (*names, item))})",
+        ])  # fmt: skip
+
+    def action(self, depth: int, names: tuple[str, ...]) -> str:
+        """A statement that may use the variables `total` and `made`."""
+        value, array = self.value(self.randrange(3), names), self.array(self.randrange(2), names)
+        forms = [f"total += {value}", f"total = {value}", f"made.push({value})", f"made.unshift({value})"]
+        if self.may_remove:
+            forms += [
+                f"d.a = {value}", f"d.n += {value}", f"d.numbers = {array}", f"{array}.unshift({value})",
+                f"{array}.{self.choice(REMOVING_METHODS)}()", f"d.rows.find(row => {value}).n++", f"{array}[0].n = 3",
+                f"if ({value}) return", f"{array}.pop().n += 1",
+            ]  # fmt: skip
+        if depth == 0 or self.random() < 0.5:
+            return self.choice(forms) + self.choice(";\n")
+        keyword, name = self.choice(["var", "let", "const"]), f"v{len(names)}"
+        inner = self.action(depth - 1, (*names, name))
+        return self.choice([
+            f"for ({keyword} {name} of {array}) {inner}", f"{{ {keyword} {name} = {value}; {inner} }}",
+            f"for ({keyword} {name} = 0; {name} < 3; {name}++) {{ made.push({array}[{name}]); {inner} }}",
+            f"for (let {name} = d.rows.length - 1; {name} >= 0; {name}--) {inner}",
+            f"if ({value}) throw {self.choice(['new Error(d.s)', 'new TypeError()', 'd.n'])};",
+        ])  # fmt: skip
+
+    def program(self) -> Program:
+        form = self.choice(["patch", "patch", "project", "function"])
+        self.may_remove = form == "patch"
+        if form == "project":
+            return Program(form, (self.with_slip(f"{{a: {self.value(3)}}}"),), ("d",))
+        body = self.with_slip(f"var total = 0; var made = []; {self.action(2, ())} {self.action(1, ())}")
+        if form == "patch":
+            return Program(form, (body + " d.made = [total, made]",), ("d",))
+        return Program("project", ("f(d)", f"function f(d) {{ {body} return {{total: total, made: made}}; }}"), ("d",))
 
 
 def by_engine(program: Program, documents: list[bytes]) -> list[object]:
@@ -93,19 +185,37 @@ def by_engine(program: Program, documents: list[bytes]) -> list[object]:
 
 def count_equal(program: Program, documents: list[bytes], results: list[bytes]) -> int:
     for document, result, expected in zip(documents, results, by_engine(program, documents), strict=True):
-        assert result in (b"", expected), (program.sources[0], document)
+        assert result in (b"", expected), (program.sources, document)
     return sum(map(bool, results))
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_random_scripts_give_the_results_of_the_engine(seed: int) -> None:
-    dice = Dice(seed)
+@pytest.mark.parametrize("dice_class", [Dice, ArrayDice])
+def test_random_scripts_give_the_results_of_the_engine(dice_class: type[Dice], seed: int) -> None:
+    dice = dice_class(seed)
     compared = 0
-    for _ in range(200):
+    for _ in range(300):
         program, documents = dice.program(), [dice.document() for _ in range(12)]
         if (steps := steps_of(program)) is not None:
-            compared += count_equal(program, documents, steps.run(b"\n".join(documents), ARGUMENTS).split(b"\n"))
+            results = steps.run(b"\n".join(documents), ARGUMENTS).split(b"\n")
+            finished = [document for document, result in zip(documents, results, strict=True) if result]
+            compared += count_equal(program, finished, [result for result in results if result])
     assert compared > 400
+
+
+@pytest.mark.parametrize("source", [
+    "if (this.n < 0) throw new Error('Too little: ' + this.n); this.n += args.n",
+    "this.n += this.rows.shift().n; this.rows.push(args.part)",
+    "this.rows = this.rows.filter(row => row.n !== 2).concat([args.part]).slice(-5)",
+    "if (!this.tags.includes(args.s)) this.tags.unshift(args.s)",
+    "this.n = Math.max(0, this.rows.map(row => row.n).reduce((sum, n) => sum + n, 0))",
+    "for (const row of this.rows) { const n = row.n; row.n = n * 2 } for (const row of this.rows) this.n += row.n",
+    "for (let i = 0; i < this.rows.length; i++) if (this.rows[i].n == 2) this.rows.splice(i, 1)",
+])  # fmt: skip
+def test_everyday_patches_need_no_engine(source: str) -> None:
+    program, document = Program("patch", (source,)), b'{"n":1,"rows":[{"n":1.0},{"n":2}],"tags":["a"]}'
+    assert steps_for_writer(source) is not None
+    assert [steps_of(program).run(document, ARGUMENTS)] == by_engine(program, [document])
 
 
 @pytest.mark.parametrize("method", SUBSTRING_METHODS)
@@ -139,6 +249,10 @@ def test_computed_numbers_are_spelt_as_the_engine_spells_them() -> None:
 @pytest.mark.parametrize("source", [
     "this.a = this", "this.a = [this.s, 1]; " + "this.a = [this.a, this.a];" * 30, "this.s += this.s;" * 60,
     f"var a = {[1] * 9}; this.b = " + "".join(f"a.filter({x} => " for x in "cdefghijkl") + "1" + ")" * 10,
+    f"var a = {[1] * 9}; this.b = " + "".join(f"a.every({x} => " for x in "cdefghijkl") + "1" + ")" * 10,
+    "for (let i = 0; true; i++);", "var a = [1]; for (const x of a) a.push(x)",
+    "var a = [1];" + "a = a.concat(a);" * 40,
+    "this.s += this.s;" * 8 + "this.n = this.s.indexOf(this.s.slice(99999) + 'y')",
 ])  # fmt: skip
 def test_steps_give_up_what_grows_without_end(source: str) -> None:
     document = b'{"s":"%b"}' % (b"x" * 1_000)
@@ -150,6 +264,9 @@ def test_steps_give_up_what_grows_without_end(source: str) -> None:
     "var id = 1", "if (1) var a = 1", "this.a = 1 ?? 2 || 3", "this.a = {1: 2}", "this.a = " + "(" * 2_000,
     "this.a = '\ud800'", "this.a++;" * 200, "this.a = this.a.filter(x => {})", "this.a.splice(0, 2)",
     "this.a = this.a.filter(function (x) { return this.b })", "this.a = this.a.filter(x = > x)",
+    "throw\n1", "throw new Error(", "for (var i of this.a); let i = 1", "for (const x of this.a); this.b = x",
+    "this.b = this.a.pop() > this.a.pop()", "this.a.pop().n++", "this.b = this.a.map(x => this.a.pop())",
+    "this.b = this.a.reduce((x, x) => x, 0)", "this.b = this.a.push(1)", "this.b = this.a.map((x, i) => i)",
 ], ids=lambda source: ascii(source[:24]))  # fmt: skip
 def test_a_doubtful_script_is_left_to_the_engine(source: str) -> None:
     assert steps_of(Program("patch", (source,))) is None
@@ -162,8 +279,8 @@ def scripts() -> Iterator[Scripts]:
 
 
 @pytest.mark.parametrize(("kind", "source", "count"), [
-    ("patch", "for (const each of [1, 2]) args.list.push(each); d.made = [args.list, id(d), d.s.slice(0, 1)]", 900),
-    ("project", "{a: d.none.map(x => x), b: d.any, c: d.n / 0}", 900),
+    ("patch", "[1, 2].forEach(each => args.list.push(each)); d.made = [args.list, id(d), d.s.slice(0, 1)]", 900),
+    ("project", "{a: d.none.flatMap(x => x), b: d.any, c: d.n / 0}", 900),
     ("patch", "try { put('b', {}) } catch {}", 0),
     ("project", "{a: load('b')}", 0),
     ("patch", "throw 1", 0),
@@ -190,7 +307,7 @@ def test_steps_write_the_time_as_the_engine_does(source: str) -> None:
 
 @pytest.mark.parametrize("use", [
     "d + ''", "'' + d", "d - 1", "1 < d", "d === d", "d.length", "d.substring(1)", "d.toLowerCase()", "held[0] + ''",
-    "held[d]", "held.filter(x => x == 1)",
+    "held[d]", "held.filter(x => x == 1)", "held.includes(d)", "d.slice(1)", "held.pop() + ''", "Math.max(1, d)",
 ])  # fmt: skip
 def test_steps_only_store_a_date(use: str) -> None:
     steps = steps_of(Program("patch", (f"var d = new Date(); var held = [d]; this.a = {use}",)))
@@ -201,7 +318,9 @@ def test_steps_only_store_a_date(use: str) -> None:
     "this.a = load('b')", "this.a = load('b') || 1", "this.a = 1 && load('b')", "this.a = [load('b')]",
     "this.a = load('b')['@metadata']", "var b = load('b'); var c = b; this.a = c", "load('b').n = 1",
     "var b; b = load('b'); this.a = b", "var b = 1; b = load('b'); this.a = b", "this.a = load('b', 'C').n",
-    "var b = load('b'); if (b) return; this.a = this.n ? b : 1",
+    "var b = load('b'); if (b) return; this.a = this.n ? b : 1", "this.a = this.a.map(x => load(x))",
+    "this.a = this.a.reduce((b, x) => b, load('b')); var b = load('c')", "this.a = this.a.concat(load('b'))",
+    "{ let b = load('b') } let b = 1; b = load('c'); this.a = b",
 ])  # fmt: skip
 def test_the_writer_takes_no_script_that_may_see_the_metadata_of_a_loaded_document(source: str) -> None:
     assert steps_for_writer(source) is None

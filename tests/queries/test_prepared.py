@@ -117,8 +117,8 @@ TEXTS = [
     "from index 'Copied' as u where u.A != $a select { Old: u.Age > 4, Home: u.Home } limit $skip, $take",
     "from index 'Copied' as u where u.A != $a select { Words: u.Words.split(' ').map(w => w + u.Age) } limit 9",
     "from index 'Copied' as u where u.A != $a select { Keys: Object.keys(u), Peer: load('users/' + u.Age).A } limit 9",
-    "from index 'Shadowed' as u where u.Age > 6 or u.A = $a select { Ages: [1].map(x => u.Age) } limit 9",
-    "declare function f(u, given) { let n = 0; for (const w of u.Words) n++; return { N: n, Given: given }; } "
+    "from index 'Shadowed' as u where u.Age > 6 or u.A = $a select { Ages: Array.of(1).map(x => u.Age) } limit 9",
+    "declare function f(u, given) { let n = 0; for (const w in u.Words) n++; return { N: n, Given: given }; } "
     "from Users as u where search(u.Words, 'red') and u.A != $a select f(u, $b) limit $skip, $take",
     "from Users as u where u.A != $a select { Rare: u.Age == 8 ? [counter(u, 'c')] : u.Words.split(' ') } limit 20",
     "from Users select suggest(Words, 'gren'), suggest(A, 'adda') as Other limit $take",

@@ -1,32 +1,40 @@
 """Runs a simple script as a tree of steps, which `pynori/js/simple.py` makes of its text.
 
 A step knows the common kinds of its operands. For all others, and wherever JavaScript throws, it gives the document up,
-and the caller hands that to the script engine. The only loop is that of `filter`, whose work is counted.
+and the caller hands that to the script engine. The work of loops is counted, and limited.
 """
 
 cimport cython
-from libc.math cimport ceil, copysign, fmod
+from libc.math cimport NAN, ceil, copysign, fmod, isnan, signbit
 from libc.stdint cimport int16_t
-from libc.string cimport memchr, memmove
+from libc.string cimport memchr
 
 from pynori_core.base cimport arena_init, arena_release, arena_reset
 
 cdef enum:
     STEPS_MAX = 512                # of one script, and so the depth of `evaluate`
-    RUN_BYTES_MAX = 8388608        # of the values of one call, which bounds its time; by as much its results may grow
-    FILTER_WORK_MAX = 262144       # of `Run.work`, beyond which no filter goes on
+    RUN_BYTES_MAX = 8388608        # of the values and the work of one call; by as much its results may grow
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
 cdef enum Operation:
-    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_NOW, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_FILTER
-    OP_SUBSTRING, OP_SUBSTR, OP_NOT, OP_MEMBER, OP_LOAD, OP_DELETE, OP_UPPER, OP_LOWER
+    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_NOW, OP_RETURN, OP_THROW, OP_WHILE
+    OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE
+    OP_FOR_OF, OP_FILTER, OP_MAP, OP_REDUCE, OP_FIND, OP_FIND_INDEX, OP_SOME, OP_EVERY
+    OP_SUBSTRING, OP_SUBSTR, OP_SLICE
+    OP_NOT, OP_MEMBER, OP_PRESENT, OP_LISTED, OP_LOAD, OP_DELETE, OP_SHIFT, OP_POP, OP_UPPER, OP_LOWER
     OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
-    OP_ASSIGN, OP_PUSH, OP_SPLICE, OP_ITEM, OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY
-    OP_DIVIDE, OP_REMAINDER
+    OP_ASSIGN, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_INDEX_OF, OP_ITEM
+    OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE, OP_REMAINDER, OP_MIN, OP_MAX
 
 OPERATIONS = (
-    "undefined scope json now return ; if && || ?? filter substring substr ! . load delete toUpperCase toLowerCase "
-    "round floor ceil abs = push splice [ === == + < <= - * / %"
+    "undefined scope json now return throw while "
+    "; if && || ?? "
+    "of filter map reduce find findIndex some every "
+    "substring substr slice "
+    "! . present listed load delete shift pop toUpperCase toLowerCase "
+    "round floor ceil abs "
+    "= push unshift splice concat indexOf [ "
+    "=== == + < <= - * / % min max"
 ).split()
 
 cdef struct Step:
@@ -106,14 +114,14 @@ cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, Outp
     cdef bint are_plain = is_plain_json(arguments)
     cdef const uint8_t* end
     cdef Span line
-    cdef size_t taken_bytes = 0
+    cdef size_t cost = 0
     while output.failure == OK:
         end = <const uint8_t*>memchr(lines.data, c'\n', lines.size)
         line = lines if end == NULL else Span(lines.data, end - lines.data)
-        if are_plain and taken_bytes < RUN_BYTES_MAX and is_plain_json(line):
+        if are_plain and cost < RUN_BYTES_MAX and is_plain_json(line):
             arena_reset(&run.arena)
             document_run(run, root, line, arguments, output)
-            taken_bytes += run.arena.taken_bytes
+            cost += run.arena.taken_bytes + run.work
         if end == NULL:
             return
         output_byte(output, c'\n')
@@ -167,6 +175,10 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return value_of(run, step.text)
     if operation == OP_NOW:
         return time_now(run, step.text)
+    if operation == OP_THROW:
+        return give_up(run)
+    if operation == OP_WHILE:
+        return repeat(run, step)
     first = counted(run, evaluate(run, step.operands[0]))
     if is_date(first):
         return give_up(run)
@@ -174,10 +186,10 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return of_two(run, step, first, counted(run, evaluate(run, step.operands[1])))
     if operation >= OP_NOT:
         return of_one(run, step, first)
-    if operation == OP_FILTER:
-        return filtered(run, step, first)
-    if operation == OP_SUBSTRING or operation == OP_SUBSTR:
-        return substring_of(run, step, first)
+    if operation >= OP_SUBSTRING:
+        return part_of(run, step, first)
+    if operation >= OP_FOR_OF:
+        return over_items(run, step, first)
     if operation == OP_IF:
         return evaluate(run, step.operands[1 if is_true(first) else 2])
     if operation == OP_OTHERWISE and first.kind > NULL_VALUE:
@@ -192,59 +204,61 @@ cdef inline Value counted(Run* run, Value operand) noexcept nogil:
     return operand
 
 
-cdef Value filtered(Run* run, const Step* step, Value array) noexcept nogil:
-    """The items for which the second operand is true. It finds each in the variable that the step names."""
-    cdef Container* items = movable_items(run, array)
-    cdef Value kept = value_of(run, Span(<const uint8_t*>b"[]", 2))
-    cdef Value item
-    cdef size_t index
-    if run.given_up:
-        return kept
-    for index in range(items.count):
+cdef Value repeat(Run* run, const Step* step) noexcept nogil:
+    """Evaluate the second operand while the first one is true."""
+    while is_true(evaluate(run, step.operands[0])) and may_go_on(run):
+        evaluate(run, step.operands[1])
+        run.work += 1
+    return scalar(UNDEFINED, 0)
+
+
+cdef Value over_items(Run* run, const Step* step, Value array) noexcept nogil:
+    """Evaluate the second operand for each item, which it finds in the variable that the step names.
+
+    The third operand of `reduce` gives the initial value, and names the variable of the accumulator.
+    """
+    cdef Operation operation = step.operation
+    cdef Value result = result_without_items(run, step)
+    cdef Value item, outcome
+    cdef Container* items
+    cdef size_t index = 0
+    if array.kind != ARRAY:
+        return give_up(run)
+    items = opened(run, array)
+    while index < items.count and may_go_on(run):  # The body of a `for` may change the array.
         item = member_value(run, &items.members[index])
         with_member(run, OP_ASSIGN, step.text, run.scope, item)
-        if is_true(evaluate(run, step.operands[1])):
-            with_member(run, OP_PUSH, Span(NULL, 0), kept, item)
-        if run.given_up or run.work > FILTER_WORK_MAX:
-            return give_up(run)
-    return kept
+        if operation == OP_REDUCE:
+            with_member(run, OP_ASSIGN, step.operands[2].text, run.scope, result)
+        outcome = evaluate(run, step.operands[1])
+        run.work += run.scope.container.count
+        if operation == OP_REDUCE:
+            result = outcome
+        elif operation == OP_MAP:
+            item_append(run, result, outcome)
+        elif not is_true(outcome):
+            if operation == OP_EVERY:
+                return scalar(BOOLEAN, False)
+        elif operation == OP_FILTER:
+            item_append(run, result, item)
+        elif operation == OP_FIND:
+            return item
+        elif operation == OP_FIND_INDEX:
+            return scalar(NUMBER, index)
+        elif operation == OP_SOME:
+            return scalar(BOOLEAN, True)
+        index += 1
+    return result
 
 
-cdef Value without_item(Run* run, Value array, Value position) noexcept nogil:
-    cdef Container* items = movable_items(run, array)
-    cdef Member* member
-    if run.given_up or position.kind != NUMBER or not 0 <= position.number < items.count:
-        return give_up(run)
-    member = items.members + <size_t>position.number
-    items.count -= 1
-    memmove(member, member + 1, (items.members + items.count - member) * sizeof(Member))
-    return array
-
-
-cdef Container* movable_items(Run* run, Value array) noexcept nogil:
-    """Gives up unless it is an array whose numbers have their usual spelling: another would stay at its position."""
-    cdef Container* items
-    cdef Member* member
-    cdef size_t index
-    if array.kind != ARRAY:
-        give_up(run)
-        return NULL
-    items = opened(run, array)
-    for index in range(items.count):
-        member = &items.members[index]
-        if member.text.size and member_value(run, member).kind == NUMBER:
-            run.given_up |= not spells(spelling(run, member.value), <const char*>member.text.data, member.text.size)
-    return items
-
-
-cdef bint is_true(Value value) noexcept nogil:
-    return value.kind >= ARRAY or value.text.size != 0 or fabs(value.number) > 0
-
-
-cdef bint is_ascii(Span text) noexcept nogil:
-    """Whether each byte is a character: none is beyond ASCII or escaped."""
-    cdef uint32_t high = 0
-    return scan_plain(text.data, text.data + text.size, &high) == text.size and high == 0
+cdef Value result_without_items(Run* run, const Step* step) noexcept nogil:
+    if step.operation in (OP_FILTER, OP_MAP):
+        return array_new(run)
+    if step.operation in (OP_SOME, OP_EVERY):
+        return scalar(BOOLEAN, step.operation == OP_EVERY)
+    if step.operation == OP_FIND_INDEX:
+        return scalar(NUMBER, -1)
+    return evaluate(run, step.operands[2])
 
 
 cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
@@ -254,6 +268,12 @@ cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
         return scalar(BOOLEAN, not is_true(value))
     if step.operation == OP_MEMBER:
         return property_of(run, value, step.text)
+    if step.operation == OP_PRESENT:
+        return give_up(run) if value.kind <= NULL_VALUE else value
+    if step.operation == OP_LISTED:
+        return array_new(run) if value.kind == UNDEFINED else value
+    if step.operation in (OP_SHIFT, OP_POP):
+        return end_remove(run, value, step.operation == OP_SHIFT)
     if step.operation == OP_LOAD:
         return document_load(run, value)
     if step.operation == OP_DELETE and value.kind == OBJECT:
@@ -297,10 +317,16 @@ cdef size_t utf16_length(Span text) noexcept nogil:
     return length
 
 
-cdef Value substring_of(Run* run, const Step* step, Value value) noexcept nogil:
-    """Return a part of a string. The second operand is its start, and the third its end or, for `substr`, its size."""
+cdef Value part_of(Run* run, const Step* step, Value value) noexcept nogil:
     cdef Value first = evaluate(run, step.operands[1])
     cdef Value second = evaluate(run, step.operands[2])
+    if step.operation == OP_SLICE:
+        return sliced(run, value, first, second)
+    return substring_of(run, step, value, first, second)
+
+
+cdef Value substring_of(Run* run, const Step* step, Value value, Value first, Value second) noexcept nogil:
+    """Return a part of a string. `first` is its start, and `second` its end or, for `substr`, its size."""
     cdef double start = first.number
     cdef double end = second.number
     cdef size_t start_offset, end_offset
@@ -351,6 +377,12 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
         return with_member(run, operation, step.text, left, right)
     if is_date(right):
         return give_up(run)
+    if operation == OP_UNSHIFT:
+        return with_first_item(run, left, right)
+    if operation == OP_CONCAT:
+        return concatenated(run, left, right)
+    if operation == OP_INDEX_OF:
+        return scalar(NUMBER, index_of(run, left, right))
     if operation == OP_SPLICE:
         return without_item(run, left, right)
     if operation == OP_ITEM:
@@ -364,9 +396,7 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
             return give_up(run)
         return scalar(BOOLEAN, left.kind <= NULL_VALUE and right.kind <= NULL_VALUE)
     if operation == OP_EQUAL or operation == OP_SAME:
-        return scalar(BOOLEAN, left.kind == right.kind and left.number == right.number
-                      and left.container == right.container
-                      and spells(left.text, <const char*>right.text.data, right.text.size))
+        return scalar(BOOLEAN, is_same(left, right))
     if operation == OP_ADD and (left.kind == STRING or right.kind == STRING):
         return joined(run, spelling(run, left), spelling(run, right))
     if operation <= OP_AT_MOST and left.kind == right.kind == STRING and is_ascii(left.text) and is_ascii(right.text):
@@ -408,4 +438,13 @@ cdef Value of_numbers(Operation operation, double left, double right) noexcept n
         return scalar(NUMBER, left + right if operation == OP_ADD else left - right)
     if operation == OP_MULTIPLY or operation == OP_DIVIDE:
         return scalar(NUMBER, left * right if operation == OP_MULTIPLY else left / right)
-    return scalar(NUMBER, fmod(left, right))
+    if operation == OP_REMAINDER:
+        return scalar(NUMBER, fmod(left, right))
+    if isnan(left) or isnan(right):
+        return scalar(NUMBER, NAN)
+    return scalar(NUMBER, left if is_below(left, right) == (operation == OP_MIN) else right)
+
+
+cdef inline bint is_below(double left, double right) noexcept nogil:
+    """For `Math.min` and `Math.max`, -0 is below 0."""
+    return left < right or (left == right and signbit(left) != 0)

@@ -22,6 +22,7 @@ cdef enum:
     WRITE_DEPTH_MAX = 32           # of containers that a script has looked into; a circle ends here
     MEMBERS_FIRST = 8
     LOADS_MAX = 8                  # documents that one run may load
+    LOOP_WORK_MAX = 262144         # of `Run.work`, beyond which no loop goes on
 
 cdef double GREAT = 9007199254740992.0  # from here on the engine keeps a number's text wherever the number goes
 
@@ -83,6 +84,29 @@ cdef void* take(Run* run, size_t size) noexcept nogil:
     cdef void* piece = arena_take(&run.arena, size, 8)
     run.given_up |= piece == NULL
     return piece
+
+
+cdef inline bint may_go_on(Run* run) noexcept nogil:
+    """Return whether a loop may take another turn. Too much work gives the run up."""
+    run.given_up |= run.work > LOOP_WORK_MAX
+    return not (run.given_up or run.has_returned)
+
+
+cdef bint is_true(Value value) noexcept nogil:
+    return value.kind >= ARRAY or value.text.size != 0 or fabs(value.number) > 0
+
+
+cdef bint is_ascii(Span text) noexcept nogil:
+    """Whether each byte is a character: none is beyond ASCII or escaped."""
+    cdef uint32_t high = 0
+    return scan_plain(text.data, text.data + text.size, &high) == text.size and high == 0
+
+
+cdef bint is_same(Value left, Value right) noexcept nogil:
+    """Return `left === right`."""
+    if left.kind != right.kind or left.number != right.number or left.container != right.container:
+        return False
+    return spells(left.text, <const char*>right.text.data, right.text.size)
 
 
 # ---- reading
