@@ -122,6 +122,25 @@ TEXTS = [
     "from Users as u where search(u.Words, 'red') and u.A != $a select f(u, $b) limit $skip, $take",
     "from Users as u where u.A != $a select { Rare: u.Age == 8 ? [counter(u, 'c')] : u.Words.split(' ') } limit 20",
     "from Users select suggest(Words, 'gren'), suggest(A, 'adda') as Other limit $take",
+    "from Users where A != $a select facet(Kind, avg(Age)), facet(Age < 2, Age >= 2 and Age < 7.50, Age > 99)",
+    "from Users select facet(A < $a, A between $a and $b, A = $a, A != $b, sum(Age), min(B), max(B), avg(B)) as Odd",
+    "from Users u where u.A = $a select facet(sum(u.Age), max(u.Kind)), facet(u.Age > $take, min(u.Age) as Least)",
+    "from index 'Fanned' where Word != $a select facet(Text = 'red', Text >= 'g'), facet(Word)",
+    "from index 'Counted' select facet(Count < 9, Count >= $take, sum(Age)), facet(avg(Count))",
+    "from index 'Befriended' where Age != $a include Friend, Age limit $skip, $take",
+    "from index 'Befriended' as g where g.Age != $a filter g.Count > 0 include g.Homes[].Town, g.Homes.Zip[].Town",
+    "from index 'Befriended' where Age != $a select Count, Friend include Friend, Homes.Town limit $take",
+    "from index 'Befriended' where Age != $a select Friend as Other include Other limit 9",
+    "from Users group by Friend, Home.Town where Friend != $a include Friend, Home.Town limit $skip, $take",
+    "from index 'Befriended' as g where g.Age != $a order by g.Count desc load g.Friend as f "
+    "select { Words: f.Words, Half: (f.Age === 1 ? g.Count : -g.Count) / 2, Given: $b } limit $skip, $take",
+    "from index 'Befriended' as g where g.Age != $a select { Id: id(g), Whole: g, Lacking: g.Lacking } limit 9",
+    "from index 'Befriended' as g where g.Age != $a load g.Friend as f select { Id: id(g), Other: id(f) } limit 9",
+    "from index 'Befriended' as g where g.Age != $a select { Keys: Object.keys(g), Id: id(g), Peer: load('2').A }",
+    "from index 'Befriended' as g where g.Age != $a load g.Friend as f "
+    "select { Share: (g.Count / 7).toFixed(2), Homes: g.Homes.map(h => h && h.Town), Age: f.Age } limit 20",
+    "from index 'Befriended' as g where g.Age != $a select { Metadata: getMetadata(g), Keys: Object.keys(g) } limit 4",
+    "from Users as u group by u.Age where u.Age != $a select { Age: key(), Twice: count() * 2 } limit $take",
 ]
 # Merging this into two responses hides the fields that differ from run to run.
 TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
@@ -212,6 +231,11 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
         await desk.define(
             "Counted", "from u in docs.Users select new { u.Age, Count = 1 }",
             Reduce="from r in results group r by r.Age into g select new { Age = g.Key, Count = g.Sum(x => x.Count) }",
+        )  # fmt: skip
+        await desk.define(
+            "Befriended", "from u in docs.Users select new { u.Friend, u.Age, Homes = new[] { u.Home }, Count = 1 }",
+            Reduce="from r in results group r by new { r.Friend, r.Age } into g select new { g.Key.Friend, g.Key.Age, "
+            "Homes = g.SelectMany(x => x.Homes), Count = g.Sum(x => x.Count) }",
         )  # fmt: skip
         await desk.define(
             "Fanned", "from u in docs.Users from w in u.Words.Split(' ') select new { Word = w, Text = w }",

@@ -37,8 +37,12 @@ Condition = tuple[object, ...]
 # The arguments of `pynori_core.scoring.nearest` but the snapshot and `within`. It is made of a snapshot and parameters.
 Question = tuple[int, VectorSpace, bytes, bytes, int, float, int]
 
-# A field whose terms are counted, and its aggregations: a name as JSON, a field, and a byte for each kind of number.
-PlainFacet = tuple[int, tuple[tuple[bytes, int, bytes], ...]]
+# The name of a range in UTF-8, or a function that gives it for some parameters, and the plan of its condition.
+PlainRange = tuple[bytes | Callable[[dict[str, Any]], bytes], Plan]
+# A name as JSON, a field, and a byte for each kind of number.
+PlainAggregation = tuple[bytes, int, bytes]
+# Either a field whose terms are counted or some ranges, and the aggregations.
+PlainFacet = tuple[int | None, tuple[PlainRange, ...], tuple[PlainAggregation, ...]]
 
 class NotNative(Exception):
     """The query needs the general path, which answers it or says what is wrong with it."""
@@ -225,7 +229,7 @@ class PreparedQuery:
     ) -> None:
         """Let a function compute facets from all matches, unless the engine can.
 
-        The engine can if all facets only count terms. `plain_names` then has their names, as JSON.
+        The engine can if all facets are plain. `plain_names` then has their names, as JSON.
         """
     def suggest_by(self, suggest: Callable[[IndexSnapshot, Any], list[bytes]]) -> None:
         """Let a function make all results from the index and the values. Nothing is matched."""

@@ -1,6 +1,7 @@
 """Writes plain facets: every term of a field with the number of its matches, in the order of the terms' texts.
 
-A plain facet may also have sums, averages, minima and maxima of other fields, over the matches of each term.
+A plain facet may count the matches in some ranges instead. Both kinds may also have sums, averages, minima and maxima
+of other fields, over the matches of each term or range.
 
 They equal those of pynori/queries/results/facets.py. Nothing here needs the GIL. The codes are those of results.pyx.
 """
@@ -48,8 +49,14 @@ cdef struct Aggregation:               # of one field, under one name
     uint64_t* slots                    # of the field's array of numbers, or NULL
     uint64_t slot_count
 
+cdef struct FacetRange:
+    Text name
+    Node* condition
+
 cdef struct PlainFacet:
-    uint32_t field
+    uint32_t field                     # unused if it has ranges
+    FacetRange* ranges
+    size_t range_count
     Aggregation* aggregations
     size_t aggregation_count
 
@@ -60,6 +67,7 @@ cdef int facets_write(Answering* answer, const void* names, const PlainFacet* fa
     cdef EntrySet found
     cdef EntrySet candidates           # the same matches, as bits if they are many
     cdef const EntrySet* within = NULL if finding.root == NULL else &candidates
+    cdef const PlainFacet* facet
     cdef size_t index
     cdef int code
     if answer.skip or answer.take < tuple_size(names):
@@ -69,18 +77,41 @@ cdef int facets_write(Answering* answer, const void* names, const PlainFacet* fa
     code = OK if finding.root == NULL else matches_find(finding, NULL, &found)
     answer.match_count = finding.trees.state.entries if finding.root == NULL else found.count
     for index in range(tuple_size(names)):
-        if code == OK and facets[index].aggregation_count and candidates.count == 0:
+        facet = &facets[index]
+        if code == OK and (facet.aggregation_count or facet.range_count) and candidates.count == 0:
             code = set_fill(finding.trees, &candidates, found.list.ids, found.list.count)
         append(answer.output, b',{"Name":' if index else b'{"Name":')
         append_text(answer.output, text_at(names, index))
         append(answer.output, b',"Values":[')
-        output_clear(&answer.whole)
-        code = code or terms_count(finding, facets[index].field, &found.list, &answer.whole)
-        code = code or counts_write(answer, &facets[index], within)
+        if facet.range_count:
+            code = code or ranges_write(answer, facet, within)
+        else:
+            output_clear(&answer.whole)
+            code = code or terms_count(finding, facet.field, &found.list, &answer.whole)
+            code = code or counts_write(answer, facet, within)
         append(answer.output, b'],"RemainingTerms":[],"RemainingTermsCount":0,"RemainingHits":0}')
     set_clear(&candidates)
     set_clear(&found)
     finding.total = tuple_size(names)
+    return code
+
+
+cdef int ranges_write(Answering* answer, const PlainFacet* facet, const EntrySet* matches) noexcept nogil:
+    """Write the values of a facet of ranges. matches NULL: all entries."""
+    cdef IndexTrees* trees = answer.finding.trees
+    cdef Node* condition
+    cdef EntrySet bucket
+    cdef size_t index
+    cdef int code = OK
+    set_init(&bucket, trees)
+    for index in range(facet.range_count):
+        if index:
+            output_byte(answer.output, c',')
+        condition = facet.ranges[index].condition
+        code = code or trees_in_time(trees) or node_arrange(trees, condition, False)
+        code = code or node_match(trees, condition, matches, &bucket)
+        code = code or bucket_write(answer, facet, facet.ranges[index].name, bucket.count, &bucket)
+        set_clear(&bucket)
     return code
 
 
@@ -156,37 +187,48 @@ cdef int counts_write(Answering* answer, const PlainFacet* facet, const EntrySet
 
 cdef int term_write(Answering* answer, const PlainFacet* facet, const Counted* counted,
                     const EntrySet* matches) noexcept nogil:
-    """Write the values of one term: one for each aggregation, or one without a name."""
+    """Write the values of one term. Its entries are looked up only for aggregations."""
     cdef IndexTrees* trees = answer.finding.trees
     cdef EntrySet bucket
     cdef TermTest test
+    cdef int code = OK
+    set_init(&bucket, trees)
+    if facet.aggregation_count:
+        test_begin(&test, facet.field)
+        interval_equal(&test.interval, counted.term.data, counted.term.size)
+        code = trees_in_time(trees) or terms_match(trees, &test, matches, &bucket)
+    code = code or bucket_write(answer, facet, counted.text, counted.count, &bucket)
+    set_clear(&bucket)
+    return code
+
+
+cdef int bucket_write(Answering* answer, const PlainFacet* facet, Text range_text, uint64_t count,
+                      EntrySet* bucket) noexcept nogil:
+    """Write the values of one term or range: one for each aggregation, or one without a name."""
+    cdef IndexTrees* trees = answer.finding.trees
     cdef size_t index
     cdef int code
     if facet.aggregation_count == 0:
-        value_begin(answer.output, Text(<const uint8_t*>b"null", 4), counted)
+        value_begin(answer.output, Text(<const uint8_t*>b"null", 4), range_text, count)
         output_byte(answer.output, c'}')
         return OK
-    test_begin(&test, facet.field)
-    interval_equal(&test.interval, counted.term.data, counted.term.size)
-    set_init(&bucket, trees)
-    code = trees_in_time(trees) or terms_match(trees, &test, matches, &bucket) or set_to_list(trees, &bucket)
+    code = set_to_list(trees, bucket)
     for index in range(facet.aggregation_count):
         if index:
             output_byte(answer.output, c',')
-        value_begin(answer.output, facet.aggregations[index].name, counted)
+        value_begin(answer.output, facet.aggregations[index].name, range_text, count)
         code = code or aggregation_write(trees, &facet.aggregations[index], &bucket.list, answer.output)
         output_byte(answer.output, c'}')
-    set_clear(&bucket)
     return code or answer_grow(answer, 0)
 
 
-cdef void value_begin(Output* output, Text name, const Counted* counted) noexcept nogil:
+cdef void value_begin(Output* output, Text name, Text range_text, uint64_t count) noexcept nogil:
     append(output, b'{"Name":')
     append_text(output, name)
     append(output, b',"Range":')
-    json_write_string(output, counted.text.data, counted.text.size)
+    json_write_string(output, range_text.data, range_text.size)
     append(output, b',"Count":')
-    output_decimal(output, counted.count)
+    output_decimal(output, count)
 
 
 cdef int aggregation_write(IndexTrees* trees, const Aggregation* aggregation, const IdList* ids,

@@ -139,9 +139,7 @@ cdef int filtering_open(Filtering* filtering, DocumentFilter condition) except -
 cdef void filtering_close(Filtering* filtering) noexcept nogil:
     evaluation_close(&filtering.evaluation)
     output_release(&filtering.json)
-    if filtering.builder != NULL:
-        builder_release(filtering.builder)
-        free(filtering.builder)
+    builder_free(filtering.builder)
 
 
 cdef int body_test(Filtering* filtering, Snapshot* documents, Text id, Text body, bint* passes) noexcept nogil:
@@ -160,16 +158,28 @@ cdef int body_test(Filtering* filtering, Snapshot* documents, Text id, Text body
     return OK
 
 
+cdef Builder* builder_provide(Builder** kept) noexcept nogil:
+    """Return the kept builder, which is made at its first use. Return NULL if there is no memory."""
+    if kept[0] == NULL:
+        kept[0] = <Builder*>malloc(sizeof(Builder))
+        if kept[0] != NULL and builder_init(kept[0]) != OK:
+            free(kept[0])
+            kept[0] = NULL
+    return kept[0]
+
+
+cdef void builder_free(Builder* builder) noexcept nogil:
+    if builder != NULL:
+        builder_release(builder)
+        free(builder)
+
+
 cdef int json_test(Filtering* filtering, Snapshot* documents, Text id, Text json, bint* passes) noexcept nogil:
     """Evaluate the condition over a JSON object."""
-    cdef Builder* builder = filtering.builder
+    cdef Builder* builder = builder_provide(&filtering.builder)
     cdef int code
     if builder == NULL:
-        builder = <Builder*>malloc(sizeof(Builder))
-        if builder == NULL or builder_init(builder) != OK:
-            free(builder)
-            return E_NO_MEMORY
-        filtering.builder = builder
+        return E_NO_MEMORY
     code = json_parse(builder, json.data, json.size, 0, NULL, &filtering.evaluation.work.error)
     return code or body_test(filtering, documents, id, Text(builder.data, builder.size), passes)
 

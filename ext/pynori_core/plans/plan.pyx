@@ -24,7 +24,7 @@ cdef class Plan:
     cdef tuple distance
     cdef object seed                   # the slot of the seed of a random order, or None
     cdef object written_as
-    cdef tuple facets                  # for a query with plain facets: the field and the aggregations of each
+    cdef tuple facets                  # for a query with plain facets: the field, ranges and aggregations of each
 
     def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None,
                   bint by_score=False, seed=None):
@@ -111,11 +111,16 @@ cdef int view_leave(IndexSnapshot snapshot, View* view, int code) except -1:
     return 0
 
 
-cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict parameters, Finding* finding,
-                   bint is_unscored) except -1:
+cdef Binder binder_new(Plan plan, IndexSnapshot snapshot, dict parameters, Finding* finding, bint is_unscored):
     cdef Binder binder = Binder.__new__(Binder)
     binder.finding, binder.snapshot, binder.parameters = finding, snapshot, parameters
     binder.written_as, binder.factor = plan.written_as, 0 if is_unscored else 1
+    return binder
+
+
+cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict parameters, Finding* finding,
+                   bint is_unscored) except -1:
+    cdef Binder binder = binder_new(plan, snapshot, parameters, finding, is_unscored)
     finding.trees, finding.snapshot = trees, <void*>snapshot
     finding.order, finding.values_first, finding.key_count = plan.order, plan.values_first, len(plan.keys)
     sort_keys_read(snapshot, plan.keys, finding.keys)

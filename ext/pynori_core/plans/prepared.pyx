@@ -517,8 +517,8 @@ cdef int run_bind_plan(Run run, Plan plan) except -1:
         run.work.code = E_INVALID          # the index lacks the field of a facet
     elif is_facets:
         run.facet_owners = [plan]
-        for position, (field, aggregations) in enumerate(plan.facets):
-            run_bind_facet(run, &run.facets[position], field, aggregations)
+        for position, (field, ranges, aggregations) in enumerate(plan.facets):
+            run_bind_facet(run, &run.facets[position], field, ranges, aggregations)
         run.work.source.facet_names = <void*>query.facet_names
         run.work.source.facets = run.facets
     if query.highlights_for is not None and run.work.answer.form == AS_RESULTS:
@@ -528,14 +528,18 @@ cdef int run_bind_plan(Run run, Plan plan) except -1:
     return 0
 
 
-cdef int run_bind_facet(Run run, PlainFacet* facet, uint32_t field, tuple aggregations) except -1:
+cdef int run_bind_facet(Run run, PlainFacet* facet, field, tuple ranges, tuple aggregations) except -1:
     """Fill in a plain facet, and fetch the arrays of the numbers that it aggregates."""
     cdef size_t size = (len(aggregations) + 1) * sizeof(Aggregation)
     cdef Aggregation* aggregation
     cdef ColumnArray numbers
     cdef bytes name, kinds
-    run.index.field_flags(field)       # raises unless the snapshot has this field
-    facet.field = field
+    facet.range_count = 0
+    if ranges:
+        run_bind_ranges(run, facet, ranges)
+    else:
+        run.index.field_flags(field)   # raises unless the snapshot has this field
+        facet.field = field
     facet.aggregation_count = 0
     facet.aggregations = <Aggregation*>arena_take(&run.work.answer.finding.arena, size, 8)
     if facet.aggregations == NULL:
@@ -550,6 +554,25 @@ cdef int run_bind_facet(Run run, PlainFacet* facet, uint32_t field, tuple aggreg
             aggregation.slot_count = numbers.count
             run.facet_owners.append(numbers)
         facet.aggregation_count += 1
+    return 0
+
+
+cdef int run_bind_ranges(Run run, PlainFacet* facet, tuple ranges) except -1:
+    """Put the call's parameters into the conditions and the names of a facet's ranges."""
+    cdef Finding* finding = &run.work.answer.finding
+    cdef dict parameters = run.call.parameters
+    cdef FacetRange* bound
+    cdef Binder binder
+    cdef Plan plan
+    facet.ranges = <FacetRange*>arena_take(&finding.arena, len(ranges) * sizeof(FacetRange), 8)
+    if facet.ranges == NULL:
+        raise NotNative("many ranges")
+    for name, plan in ranges:
+        binder = binder_new(plan, run.index, parameters, finding, True)
+        bound = &facet.ranges[facet.range_count]
+        bound.condition = node_bind(binder, <tuple?>plan.condition)
+        bound.name = text_copy(binder, name if type(name) is bytes else name(parameters))
+        facet.range_count += 1
     return 0
 
 
@@ -706,6 +729,7 @@ cdef void run_close(Run run) noexcept:
         output_release(&answer.whole)
         output_release(&answer.ids)
         include_set_release(&answer.included)
+        builder_free(answer.builder)
         free(answer.seen.slots)
         store_keep_output(query.documents, answer.output)
     if run.in_index:

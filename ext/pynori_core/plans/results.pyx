@@ -15,7 +15,8 @@ from pynori_core.documents cimport (
     Text, identifier_key, include_add, include_collect, include_parse, item_write, snapshot_find, snapshot_write,
 )
 from pynori_core.encoding cimport (
-    BlittableValue, blittable_get, blittable_root, json_write, json_write_double, json_write_string,
+    BlittableValue, Builder, blittable_get, blittable_root, json_parse, json_write, json_write_double,
+    json_write_string,
 )
 
 cdef enum:
@@ -55,6 +56,7 @@ cdef struct Answering:
     Output explained
     Seen seen
     IncludeSet included
+    Builder* builder                   # turns a group into a binary document; NULL until it is needed
     bint notes_ids                     # Python will add includes for the documents of the results
     Output ids                         # of those documents, as JSON strings with commas between them
     uint64_t matched_ns                # when the page was found, and the reading of its documents began
@@ -115,8 +117,8 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
     if answer.is_distinct:             # what is repeated makes no response larger
         answer.read_bytes = 0
     code = answer_grow(answer, stored.size + (item.body_size if item != NULL else 0))
-    if code == OK and item != NULL and answer.includes != NULL:
-        code = includes_note(answer, item)
+    if code == OK and answer.includes != NULL:
+        code = group_includes_note(answer, stored) if item == NULL else document_includes_note(answer, item)
     if code != OK:
         return code
     if answer.notes_ids and item != NULL:
@@ -125,7 +127,10 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         row_write(answer, Text(NULL, 0) if item == NULL else Text(item.id, item.header.id_size), stored, index, output)
         return OK
     if answer.form == AS_LINES:
-        code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
+        if item == NULL:
+            append_text(output, stored if stored.size else EMPTY_GROUP)
+        else:
+            code = item_write(&answer.documents.tables, item, FORM_FULL, output, NULL, NULL)
         output_byte(output, c'\n')
         return code
     if start > answer.start:
@@ -266,17 +271,29 @@ cdef void numbers_write(Answering* answer, size_t index) noexcept nogil:
     append(output, b"}}")
 
 
-cdef int includes_note(Answering* answer, const Item* item) noexcept nogil:
+cdef int document_includes_note(Answering* answer, const Item* item) noexcept nogil:
+    if answer.fields == NULL:
+        include_add(&answer.included, item.id, item.header.id_size, True)
+    return includes_note(answer, Text(item.body, item.body_size))
+
+
+cdef int group_includes_note(Answering* answer, Text json) noexcept nogil:
+    cdef Builder* builder = builder_provide(&answer.builder)
+    if builder == NULL or json.size == 0 or json_parse(builder, json.data, json.size, 0, NULL, NULL) != OK:
+        return E_BUSY
+    return includes_note(answer, Text(builder.data, builder.size))
+
+
+cdef int includes_note(Answering* answer, Text body) noexcept nogil:
+    """Note the ids at the paths of `include` in a binary document."""
     cdef IncludePath path
     cdef Text text
     cdef size_t index
-    if answer.fields == NULL:
-        include_add(&answer.included, item.id, item.header.id_size, True)
     for index in range(tuple_size(answer.includes)):
         text = text_at(answer.includes, index)
         if include_parse(text.data, text.size, &path) != OK:
             return E_BUSY
-        include_collect(&answer.included, item.body, item.body_size, &path)
+        include_collect(&answer.included, body.data, body.size, &path)
         if answer.included.failure != OK or answer.included.count > INCLUDES_MAX:
             return E_BUSY
     return OK

@@ -54,7 +54,7 @@ class IndexPlans:
             return None
         if self.facets is None:
             return plan
-        return plan.with_facets(self.facets.plain_facets_for(compiler.names))
+        return plan.with_facets(self.facets.plain_facets_for(compiler))
 
     def compiler_for(self, snapshot: IndexSnapshot) -> Compiler:
         """Return a compiler that knows the fields of this snapshot. Other threads may read other snapshots."""

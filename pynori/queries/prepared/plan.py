@@ -215,22 +215,22 @@ class PreparedPlan:
     def _configure_script(
         self, prepared: PreparedQuery, script: str, database: Database, plans: IndexPlans | None
     ) -> None:
-        """Let a script project the documents that the engine writes. If that raises NotNative, nothing has changed."""
-        from pynori.queries.prepared.projections import ScriptProjection, SimpleProjection
+        """Let a script project the engine's documents or groups. If that raises NotNative, nothing has changed."""
+        from pynori.queries.prepared.projections import ScriptProjection, SimpleProjection, join_documents, join_groups
 
         query = self._query
         request = self.request
         index = None if plans is None else plans.index
         require(not (query.includes or self._is_distinct or request.metadata_only or self.reads_series))
         require(request.projection in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
-        require(index is None or not index.is_reduced)
         score = unranked_score(query, index)
+        join = join_groups if index is not None and index.is_reduced else partial(join_documents, score)
         if not (query.declarations or query.loads):
             with contextlib.suppress(NotNative):
-                prepared.project_by(SimpleProjection(query, script, score))
+                prepared.project_by(SimpleProjection(query, script, join))
                 return
         require(not (request.reads_series or NEEDS_WHOLE_REQUEST.search(request.text)))
-        prepared.project_with_snapshot_by(ScriptProjection(query, script, database, score))
+        prepared.project_with_snapshot_by(ScriptProjection(query, script, database, join))
 
     def _configure_engine_results(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
         """Let the engine write the results and includes. If that raises NotNative, `prepared` is unchanged."""
@@ -261,7 +261,8 @@ class PreparedPlan:
         if highlights:
             require(index is not None and not is_reduced)
             require(not (self._is_distinct or self.is_volatile))
-        require(not (paths and (is_reduced or self._is_distinct)))
+        require(not (paths and self._is_distinct))
+        require(not (paths and query.group_by and select is not None))  # such results may name other ids than groups
         require(all(PLAIN_NAME.fullmatch(name) for path in self._include_paths for name in path.names))
         if select is not None:
             fields = selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)

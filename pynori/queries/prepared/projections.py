@@ -1,6 +1,6 @@
-"""Projects the documents of a prepared query by a script, without the rows of the general path.
+"""Projects the documents or groups of a prepared query by a script, without the rows of the general path.
 
-The engine writes one document on each line, in a worker if the event loop is busy. A line is empty if its document was
+The engine writes one of them on each line, in a worker if the event loop is busy. A line is empty if its document was
 deleted after it was indexed. Only the usual case is handled here: each call of the script gives an object and does
 nothing else. Otherwise the projection returns None, and later requests of the shape are left to rows.py.
 """
@@ -8,6 +8,7 @@ nothing else. Otherwise the projection returns None, and later requests of the s
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,17 +34,21 @@ if TYPE_CHECKING:
     from pynori.rql.ast import Query
 
 METADATA_KEY: Final = b'"@metadata":'
+GROUP_ENDING: Final = b',"@metadata":{"@projection":true}}'
+
+# Makes the results from the lines, their projections and their scores. It returns None where it cannot.
+Join = Callable[[list[bytes], list[bytes], list[float] | None], bytes | None]
 
 
 class SimpleProjection:
     """Projects by a `select { ... }` script that is simple enough to run without a JavaScript engine."""
 
-    def __init__(self, query: Query, script: str, default_score: float | None) -> None:
+    def __init__(self, query: Query, script: str, join: Join) -> None:
         steps = steps_of(Program("project", (script,), (query.source.alias or UNNAMED,)))
         if steps is None or re.search(r"\bargs\b", script):
             raise NotNative
         self._run_script = steps.run
-        self._default_score = default_score
+        self._join = join
         self._parameter_names = re.findall(r"\$(\w+)", script)
 
     def __call__(self, lines: bytes, scores: list[float] | None, parameters_json: bytes) -> bytes | None:
@@ -53,7 +58,7 @@ class SimpleProjection:
         else:
             parameters_json = b"{}"
         projections = self._run_script(lines, parameters_json).split(b"\n")
-        return _join_results(lines.split(b"\n"), projections, scores, self._default_score)
+        return self._join(lines.split(b"\n"), projections, scores)
 
     def _require_exact_parameters(self, parameters: dict[str, Any]) -> None:
         """Decline if a parameter is missing or may hold a float, which may have lost digits when it was decoded."""
@@ -65,12 +70,12 @@ class SimpleProjection:
 class ScriptProjection:
     """Projects by any script, which may call declared functions and load documents. Any thread may call it."""
 
-    def __init__(self, query: Query, script: str, database: Database, default_score: float | None) -> None:
+    def __init__(self, query: Query, script: str, database: Database, join: Join) -> None:
         """`script` is the expression that gives a result."""
         self._query = query
         self._script = script
         self._database = database
-        self._default_score = default_score
+        self._join = join
         self._parameter_names = projected_parameters(query)
 
     def __call__(
@@ -88,7 +93,7 @@ class ScriptProjection:
         except ScriptWouldBlock:
             return None
         projections = [document and next(results) for document in documents]
-        return _join_results(documents, projections, scores, self._default_score)
+        return self._join(documents, projections, scores)
 
     def _run_script(self, rows: list[Row], snapshot: DocumentSnapshot, values: Values) -> list[bytes]:
         database = self._database
@@ -98,8 +103,20 @@ class ScriptProjection:
         return scripts.runner(self._script).run_plain(rows)
 
 
-def _join_results(
-    documents: list[bytes], projections: list[bytes], scores: list[float] | None, default_score: float | None
+def join_groups(groups: list[bytes], projections: list[bytes], scores: list[float] | None) -> bytes | None:
+    """Mark each projection as one, without a score. Return None unless all groups and projections lack metadata."""
+    results = []
+    for group, projection in zip(groups, projections, strict=True):
+        if not group:
+            continue
+        if projection[:2] != b'{"' or METADATA_KEY in group or METADATA_KEY in projection:
+            return None
+        results.append(projection[:-1] + GROUP_ENDING)
+    return b",".join(results)
+
+
+def join_documents(
+    default_score: float | None, documents: list[bytes], projections: list[bytes], scores: list[float] | None
 ) -> bytes | None:
     """Give each projection the metadata of its document. Return None unless all are objects without metadata."""
     ending = metadata_end(default_score)

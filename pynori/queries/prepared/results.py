@@ -7,37 +7,50 @@ declines by raising `NotNative`.
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from pynori_core.plans import NotNative
 
-from pynori.errors import FieldNotIndexed
 from pynori.limits import LOOP_ITEMS_MAX
 from pynori.queries.json_text import encode
-from pynori.queries.match.native import Compiler, require
+from pynori.queries.match.native import DECLINED, Compiler, require
 from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.results import suggestions
-from pynori.queries.results.facets import Facet, FacetOptions, Facets, facets_of
+from pynori.queries.results.facets import (
+    ALL_RESULTS,
+    Aggregates,
+    Facet,
+    FacetOptions,
+    FacetRange,
+    Facets,
+    facets_of,
+    range_text,
+)
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Expression, Parameter, Query, walk
+from pynori.rql.ast import And, Between, Call, Comparison, Expression, Parameter, Path, Query, Select, children, walk
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from pynori_core.index import IndexSnapshot, Matches
-    from pynori_core.plans import PlainFacet, Plan
+    from pynori_core.plans import PlainAggregation, PlainFacet, PlainRange, Plan
 
     from pynori.queries.match.names import IndexNames
 
 UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # given as the present time to queries that never read it
 VOLATILE_FUNCTIONS: Final = ("now", "today", "cmpxchg")
 AGGREGATE_KINDS: Final = ("Sum", "Average", "Min", "Max")  # the engine knows each by its position
+PLAIN_RANGES_MAX: Final = 128  # of one query; the engine binds all their conditions at once
+RANGE_NODES: Final = (Comparison, And, Between)
+ALL_MATCHES: Final = FacetRange(And(()), ALL_RESULTS)  # the one range of a facet that has only aggregations
 
 
 class FacetResults:
     """Computes the facets that a query selects. Any thread may call it.
 
-    A plain facet has all terms of a field, in their order. If all facets are plain, the engine computes them by itself.
+    A plain facet has no options, and no parameters other than the ends of its ranges. If all facets are plain, the
+    engine computes them by itself.
     """
 
     def __init__(self, query: Query, compiler_for: Callable[[IndexSnapshot], Compiler]) -> None:
@@ -48,30 +61,41 @@ class FacetResults:
         self._compiler_for = compiler_for
         has_parameters = any(isinstance(node, Parameter) for node in nodes)
         self._constant_facets = [] if has_parameters else self._facets_for({})
-        are_all_plain = all(facet.path and facet.options == FacetOptions() for facet in self._constant_facets)
-        self.plain_facets = self._constant_facets if are_all_plain else []
+        self.plain_facets = self._find_plain_facets(query.select)
         # A compiler, and its plans for the ranges by the ids of their nodes. One tuple, so that threads replace both.
         self._range_plans: tuple[Compiler, dict[int, Plan]] | None = None
 
-    def plain_facets_for(self, names: IndexNames) -> tuple[PlainFacet, ...]:
-        """Return the plain facets as the engine takes them, or none at all if the index lacks one of their fields."""
-        facets = []
-        for facet in self.plain_facets:
-            field = None if facet.path is None else names.find(facet.path)
-            if field is None:
-                return ()
-            aggregations = []
-            for aggregates in facet.aggregates:
-                try:
-                    aggregated_field = names.find(aggregates.path)
-                except FieldNotIndexed:  # an error only for a query that has matches
-                    return ()
-                if aggregated_field is None:
-                    return ()
-                kinds = bytes(map(AGGREGATE_KINDS.index, aggregates.kinds))
-                aggregations.append((encode(aggregates.name), aggregated_field.number, kinds))
-            facets.append((field.number, tuple(aggregations)))
-        return tuple(facets)
+    def _find_plain_facets(self, select: Select) -> list[Facet]:
+        """Return the facets if all of them are plain. In the texts of their ranges, null stands for each parameter."""
+        arguments = [argument for field in select.fields for argument in children(field.expression)]
+        if any(_parameter_names(argument) for argument in arguments if not isinstance(argument, RANGE_NODES)):
+            return []
+        names = [name for argument in arguments for name in _parameter_names(argument)]
+        facets = self._constant_facets or self._facets_for(dict.fromkeys(names))
+        if sum(len(facet.ranges) for facet in facets) > PLAIN_RANGES_MAX:
+            return []
+        return facets if all(facet.options == FacetOptions() for facet in facets) else []
+
+    def plain_facets_for(self, compiler: Compiler) -> tuple[PlainFacet, ...]:
+        """Return the plain facets as the engine takes them, or none at all if it cannot take one of them."""
+        try:
+            return tuple(self._plain_facet(facet, compiler) for facet in self.plain_facets)
+        except DECLINED:  # a field that the index lacks may be an error only for a query that has matches
+            return ()
+
+    def _plain_facet(self, facet: Facet, compiler: Compiler) -> PlainFacet:
+        aggregations = tuple(_plain_aggregation(aggregates, compiler.names) for aggregates in facet.aggregates)
+        if facet.path is not None:
+            return _field_number(facet.path, compiler.names), (), aggregations
+        ranges = facet.ranges or (ALL_MATCHES,)
+        return None, tuple(self._plain_range(facet_range, compiler) for facet_range in ranges), aggregations
+
+    def _plain_range(self, facet_range: FacetRange, compiler: Compiler) -> PlainRange:
+        condition = facet_range.condition
+        plan = self._range_plan(compiler, condition)
+        if _parameter_names(condition):
+            return partial(_range_name, condition, self._query.source.alias), plan
+        return facet_range.text.encode(), plan
 
     def __call__(self, snapshot: IndexSnapshot, matches: Matches, parameters: dict[str, Any]) -> list[bytes]:
         """Return the JSON of each facet over the matches."""
@@ -115,6 +139,26 @@ class SuggestionResults:
         suggests = suggestions.suggests_of(self._query, values)
         require(all(suggest.options.page_size <= LOOP_ITEMS_MAX for suggest in suggests))
         return [encode(suggestions.answer(suggest, snapshot, find)) for suggest in suggests]
+
+
+def _parameter_names(expression: Expression) -> list[str]:
+    return [node.name for node in walk(expression) if isinstance(node, Parameter)]
+
+
+def _range_name(condition: Expression, alias: str | None, parameters: dict[str, Any]) -> bytes:
+    return range_text(condition, Values(parameters, UNUSED_TIME), alias).encode()
+
+
+def _field_number(path: Path, names: IndexNames) -> int:
+    field = names.find(path)
+    if field is None:
+        raise NotNative
+    return field.number
+
+
+def _plain_aggregation(aggregates: Aggregates, names: IndexNames) -> PlainAggregation:
+    kinds = bytes(map(AGGREGATE_KINDS.index, aggregates.kinds))
+    return encode(aggregates.name), _field_number(aggregates.path, names), kinds
 
 
 def _decline_setup_document(id: str) -> NoReturn:
