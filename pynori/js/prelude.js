@@ -885,7 +885,8 @@ function run_line(args, are_args_exact) {
   call.loaded = {};
   call.fetches = exact === null;
   try {
-    const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside, kept });
+    const metadata = is_alone ? self['@metadata'] : self['@metadata'] ?? {};   // the group of a query has none
+    const answer = program({ self, id: metadata['@id'], args: args === '{}' ? {} : read(args), beside, kept });
     return native.lacks() ? null : answer;
   } catch (error) {
     if (native.lacks()) return null;

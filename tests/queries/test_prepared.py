@@ -267,6 +267,41 @@ def test_both_ways_answer_alike(desk, monkeypatch, part):
     desk(test)
 
 
+def test_ranges_and_groups_need_no_rows_and_give_the_same_bytes(desk, monkeypatch):
+    texts = [
+        "from index Sums select facet(Sum < $end, Sum >= $end, sum(Sum), avg(Sum), min(Sum)), facet(max(Sum))",
+        "from index Sums where Sum < $end include Owner",
+        "from index Sums as g load g.Owner as o select { Name: o.Name, Half: g.Sum / 2 }",
+        "from index Sums as g select { Name: load(g.Owner).Name, Parts: g.Owner.split('/'), Id: id(g) }",
+    ]
+
+    async def check(desk, text, end):
+        body = json.dumps({"Query": text, "QueryParameters": {"end": end}}).encode()
+        general = await desk.api.call("POST", "/databases/db/queries?metadataOnly=false", body)
+        queries = desk.api.server.databases.find("db").prepared_queries
+        prepared = [queries.try_run(body) for _ in range(3)][-1]
+        results, _, _ = prepared.body.partition(b',"TotalResults":')
+        assert general.body.startswith(results), text
+
+    async def test(desk):
+        for number, amount in enumerate([0, 2.5, -7, 1e-7, 1e15, -1e16, 2.0**56, 3.3e16 + 4, 1e17]):
+            await desk.put(f"owners/{number}", "Owners", Name=f"É{number}")
+            await desk.put(f"bills/{number}", "Bills", Owner=f"owners/{number}", Sum=amount)
+        await desk.define(
+            "Sums", "from b in docs.Bills select new { b.Owner, b.Sum }",
+            Reduce="from r in results group r by r.Owner into g select new { Owner = g.Key, Sum = g.Sum(x => x.Sum) }",
+        )  # fmt: skip
+        await settled(desk)
+        with monkeypatch.context() as patched:
+            patched.setattr("pynori.queries.prepared.rows.RowResults.__call__", None)
+            patched.setattr("pynori.queries.prepared.results.FacetResults.__call__", None)
+            for text in texts:
+                for end in (-1e20, -100, 2.5, 3, 2e16, 5e16, 9e16, 'É"'):
+                    await check(desk, text, end)
+
+    desk(test)
+
+
 def test_plans_follow_what_documents_carry(desk):
     """After an attachment, counters, entries and archiving, which change metadata or indexes but no property."""
     count = {"Documents": [{"DocumentId": "a", "Operations": [{"Type": "Increment", "CounterName": "c", "Delta": 2}]}]}

@@ -10,6 +10,7 @@ from libc.math cimport NAN, fabs
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc, qsort
+from libc.string cimport memcpy
 
 from pynori_core.base cimport (
     E_BUSY, E_INVALID, E_NOT_FOUND, OK, Output, compare_bytes, load32, load64, output_append, output_byte,
@@ -29,6 +30,7 @@ cdef enum:
     FACET_TEXT_SIZE_MAX = 400          # a longer term may have been cut
     COUNT_HEAD_SIZE = 12               # before a term, as values_counts writes it: its size and its count
     WALKED_RATIO = 100                 # COUNTS_RATIO of index/values.pyx
+    WHOLE_DIGITS_MAX = 17              # that json_write_double writes without an exponent
 
 cdef struct Counted:
     size_t offset                      # of its text
@@ -237,6 +239,7 @@ cdef int aggregation_write(IndexTrees* trees, const Aggregation* aggregation, co
     cdef Aggregate total
     cdef size_t index
     cdef uint8_t kind
+    cdef double number
     cdef int code
     if aggregation.slots == NULL:
         code = values_aggregate(trees, aggregation.field, ids.ids, ids.count, &total)
@@ -249,17 +252,36 @@ cdef int aggregation_write(IndexTrees* trees, const Aggregation* aggregation, co
         kind = aggregation.kinds.data[index]
         if kind == AGGREGATE_SUM:
             append(output, b',"Sum":')
-            json_write_double(output, total.sum)
+            number = total.sum
         elif kind == AGGREGATE_AVERAGE:
             append(output, b',"Average":')
-            json_write_double(output, total.sum / total.count if total.count else NAN)
+            number = total.sum / total.count if total.count else NAN
         elif kind == AGGREGATE_MIN:
             append(output, b',"Min":')
-            json_write_double(output, total.low)
+            number = total.low
         else:
             append(output, b',"Max":')
-            json_write_double(output, total.high)
+            number = total.high
+        aggregate_write(output, number)
     return OK
+
+
+cdef void aggregate_write(Output* output, double number) noexcept nogil:
+    """Write a number as Python's encoder does, which uses an exponent from 1e16 on; the engine's own from 1e17 on."""
+    cdef uint8_t digits[WHOLE_DIGITS_MAX]
+    cdef size_t count = WHOLE_DIGITS_MAX
+    json_write_double(output, number)
+    if output.failure != OK or not 1e16 <= fabs(number) < 1e17:
+        return
+    output.size -= WHOLE_DIGITS_MAX + 2        # with ".0"
+    memcpy(digits, output.data + output.size, WHOLE_DIGITS_MAX)
+    while digits[count - 1] == c'0':
+        count -= 1
+    output_byte(output, digits[0])
+    if count > 1:
+        output_byte(output, c'.')
+        output_append(output, &digits[1], count - 1)
+    append(output, b"e16")
 
 
 cdef int range_name(const uint8_t* term, size_t size, Output* texts) noexcept nogil:

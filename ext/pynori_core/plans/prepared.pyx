@@ -17,7 +17,7 @@ it back in time, but it may hand step 2 to a worker (workers.pyx). In a thread, 
 """
 
 cimport cython
-from libc.stdint cimport INT32_MAX, UINT64_MAX, uint32_t, uint64_t
+from libc.stdint cimport INT32_MAX, UINT64_MAX, uint64_t
 from libc.stdlib cimport free
 
 from pynori_core.base cimport (
