@@ -276,7 +276,7 @@ def test_ranges_and_groups_need_no_rows_and_give_the_same_bytes(desk, monkeypatc
     ]
 
     async def check(desk, text, end):
-        body = json.dumps({"Query": text, "QueryParameters": {"end": end}}).encode()
+        body = json.dumps({"Query": text, "QueryParameters": {"end": end} if "$end" in text else {}}).encode()
         general = await desk.api.call("POST", "/databases/db/queries?metadataOnly=false", body)
         queries = desk.api.server.databases.find("db").prepared_queries
         prepared = [queries.try_run(body) for _ in range(3)][-1]
