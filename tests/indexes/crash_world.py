@@ -229,7 +229,8 @@ class IndexWorld(World):
             self.states[number].update(said(snapshot))
             assert IndexProgress.read(snapshot) == self.progress, "the index does not know how far it has come"
         state, before = self.states[number], self.states.get(self.last)
-        if isinstance(before, IndexState) and before is not state:
+        # A state of an earlier life is shared with other lives, and its range counts the references of its own.
+        if isinstance(before, IndexState) and before is not state and before.references is self.references.log:
             before.references_end = len(self.references.log)
         if isinstance(state, IndexState):
             state.references = self.references.log
