@@ -44,7 +44,6 @@ from pynori.limits import (
     DOCUMENTS_PER_REQUEST_MAX,
     LOOP_BODY_SIZE_BYTES_MAX,
     LOOP_EXTENSIONS_MAX,
-    STREAM_CHUNK_SIZE_BYTES,
 )
 from pynori.server.base.bodies import not_supported
 
@@ -207,7 +206,7 @@ def small_download(request: Request, database: Database, find: Finder) -> Respon
         response, span = planned(request, attachment)
         if span is not None:
             content, start, end = span
-            if content.size_bytes > STREAM_CHUNK_SIZE_BYTES:
+            if content.size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
                 return None
             response.body, response.is_encodable = read_content(snapshot, content)[start:end], False
     finally:
