@@ -846,7 +846,7 @@ function run_many() {
   const refuse = () => { is_plain = false; throw new Error('the call is not plain'); };
   call = {
     __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false, loaded: null, fetches: false,
-    written: new Map(), references: new Map(),
+    written: new Map(), references: new Map(), state: null,
   };
   try {
     let has_line = native.nextLine();
@@ -864,6 +864,7 @@ function run_many() {
       if (!is_plain) break;
       call.ids.clear();
       call.references.clear();
+      call.state = null;
       if (reached !== null) put_back();
     }
   } catch {

@@ -29,7 +29,7 @@ _RESERVED = """
     args arguments async await break case catch class const continue debugger default delete do else enum eval export
     extends false finally for function get id if implements import in instanceof interface let Math new null of package
     private protected public return set static super switch this throw true try typeof undefined var void while with
-    yield Date load __held __listed __nothing
+    yield Date Object load __held __listed __nothing
 """
 _INHERITED = """
     constructor hasOwnProperty isPrototypeOf propertyIsEnumerable toLocaleString toString valueOf __proto__
@@ -236,7 +236,17 @@ class _Compiler:
             owner, name = self._target(self._chain())
             require(owner != self._scope)
             return self._ended(self._step("delete", owner, text=name))
+        if self._takes("Object"):
+            return self._ended(self._merge())
         return self._ended(self._change())
+
+    def _merge(self) -> int:
+        """`Object.assign(target, source)` in a patch."""
+        require(self._is_patch)
+        self._expect(".", "assign")
+        arguments = self._call_arguments()
+        require(len(arguments) == 2)
+        return self._step("Object.assign", *arguments)
 
     def _loop(self) -> int:
         """`for (const item of array)`, or `for (let name = value; condition; change)`."""

@@ -84,6 +84,7 @@ class Dice(random.Random):
             f"{self.choice(['var', 'const'])} v = {path}; {self.choice(['v', 'v.n'])} = {value}; d.v = v",
             f"if ({value}) return", f"d.list.splice({self.choice([value, '0', '1', '$n'])}, 1)",
             "d.any = d.list.filter((x) => x); d.any[0].n = 5",
+            f"Object.assign({self.choice(['d', 'd.part', path])}, {self.choice(['args.part', 'd.any', 'd', value])})",
         ]) + self.choice([";", "\n", " // a\n"])  # fmt: skip
 
     def program(self) -> Program:

@@ -23,7 +23,7 @@ cdef enum Operation:
     OP_SUBSTRING, OP_SUBSTR, OP_SLICE
     OP_NOT, OP_MEMBER, OP_PRESENT, OP_LISTED, OP_LOAD, OP_DELETE, OP_SHIFT, OP_POP, OP_UPPER, OP_LOWER
     OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
-    OP_ASSIGN, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_INDEX_OF, OP_ITEM
+    OP_ASSIGN, OP_MERGE, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_INDEX_OF, OP_ITEM
     OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE, OP_REMAINDER, OP_MIN, OP_MAX
 
 OPERATIONS = (
@@ -33,7 +33,7 @@ OPERATIONS = (
     "substring substr slice "
     "! . present listed load delete shift pop toUpperCase toLowerCase "
     "round floor ceil abs "
-    "= push unshift splice concat indexOf [ "
+    "= Object.assign push unshift splice concat indexOf [ "
     "=== == + < <= - * / % min max"
 ).split()
 
@@ -377,6 +377,8 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
         return with_member(run, operation, step.text, left, right)
     if is_date(right):
         return give_up(run)
+    if operation == OP_MERGE:
+        return with_members_of(run, left, right)
     if operation == OP_UNSHIFT:
         return with_first_item(run, left, right)
     if operation == OP_CONCAT:
@@ -420,6 +422,24 @@ cdef Value with_member(Run* run, Operation operation, Span name, Value owner, Va
         return give_up(run)
     member.value = value
     return owner
+
+
+cdef Value with_members_of(Run* run, Value target, Value source) noexcept nogil:
+    """Set each property of one object in another, as `Object.assign` does, and give the target."""
+    cdef Container* members
+    cdef Member* member
+    cdef size_t index
+    if target.kind != OBJECT or source.kind != OBJECT:
+        return give_up(run)
+    members = opened(run, source)
+    for index in range(members.count):
+        member = &members.members[index]
+        run.work += 1 + target.container.count
+        if run.given_up or run.work > LOOP_WORK_MAX or spells(member.name, "__proto__", 9):
+            return give_up(run)
+        if member.value.kind != DELETED:
+            with_member(run, OP_ASSIGN, member.name, target, member_value(run, member))
+    return target
 
 
 cdef Value joined(Run* run, Span left, Span right) noexcept nogil:
