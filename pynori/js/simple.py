@@ -126,7 +126,6 @@ class _Compiler:
             )
         self._end(self._step(";", start, self._body()))
         require(self._next == END)
-        require(0 < len(self._steps) <= STEPS_MAX)
         return ScriptSteps(self._steps, self._is_projection, isinstance(self, _EtlCompiler))
 
     def _begin(self) -> int:
@@ -163,6 +162,7 @@ class _Compiler:
             require(self._takes(token))
 
     def _step(self, operation: str, *operands: int, text: str = "") -> int:
+        require(len(self._steps) < STEPS_MAX)
         self._steps.append((operation, text.encode(), operands))
         return len(self._steps) - 1
 

@@ -183,3 +183,13 @@ def test_both_ways_increment_time_series_alike(run, open_api, monkeypatch: pytes
             assert native_count > 30
 
     run(main())
+
+
+@pytest.mark.parametrize(("script", "count", "is_for_writer"), [
+    ("for (const x of this.list) this.n++", 32, True),
+    ("for (const x of this.list) this.n++", 33, False),
+    ("this.n++", 200, True),
+])  # fmt: skip
+def test_the_writer_takes_only_a_few_patches_with_loops_at_once(script, count, is_for_writer):
+    commands = [{"Type": "PATCH", "Id": f"a/{number}", "Patch": {"Script": script}} for number in range(count)]
+    assert (batches.read_save(json.dumps({"Commands": commands}).encode()) is not None) == is_for_writer

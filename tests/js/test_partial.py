@@ -199,3 +199,13 @@ def test_loads_without_python_give_what_python_gives(tmp_path):
             1500,
             1501,
         ]
+
+
+def test_projections_that_read_counters_run_in_one_call(monkeypatch):
+    with pynori.open("mem://") as db:
+        for number in range(5):
+            db.put(f"pages/{number}", {}, collection="Pages")
+            db.collection("Pages").counters(f"pages/{number}").increment("views", number + 1)
+        monkeypatch.delattr("pynori.queries.scripts.call_all")  # which makes the calls one by one
+        results = db.query("from Pages as page select { views: counter(page, 'views') }")
+        assert [result["views"] for result in results] == [1, 2, 3, 4, 5]

@@ -331,3 +331,11 @@ def test_only_the_writer_takes_a_script_that_loads() -> None:
     source = "var b = load(this.b); if (b && b.n !== null) this.a = b.n + load('c').n"
     assert steps_for_writer(source) is not None
     assert steps_of(Program("patch", (source,))) is None
+
+
+def test_the_loops_of_one_call_do_work_in_proportion_to_its_documents() -> None:
+    """The call may be on the event loop. The remaining documents are left to the engine, which has a deadline."""
+    steps = steps_of(Program("patch", ("for (let i = 0; i < 1000; i++) this.n++",)))
+    results = steps.run(b"\n".join([b'{"n":0}'] * 100), b"{}").split(b"\n")
+    assert results[0] == b'{"n":1000}'
+    assert results[20:] == [b""] * 80

@@ -17,6 +17,7 @@ from pynori_core.encoding cimport (
 from pynori_core.documents import pack_sent_entries
 
 cdef enum:
+    LOOPING_PATCHES_MAX = 32           # of one save; each may hold the writer for a millisecond
     CHANGE_BYTES_MAX = 65536           # of the JSON of one command that is neither put nor delete
     CHANGES_MAX = 1024                 # such commands in one save
     # Appends beyond these two bounds are left to the general path, which enforces the limits of pynori/limits.py.
@@ -46,6 +47,7 @@ cdef class Save:
     # For each command that is neither put nor delete, by position: its `Type`, or for counters (id, names).
     cdef dict changes
     cdef Py_ssize_t count              # of the commands that were read
+    cdef Py_ssize_t looping_count      # of the patches among them whose scripts have loops
 
     def __cinit__(self, steps_of):
         self.batch = Batch.__new__(Batch)
@@ -192,8 +194,9 @@ cdef bytes patch_read(Save save, const BlittableValue* command, Span kind, Comma
     if found not in (BLITTABLE_NULL, BLITTABLE_OBJECT) or source.size == 0:
         return None
     steps = save.steps_of(source.data[:source.size])
-    if steps is None:
+    if steps is None or (steps.has_loops and save.looping_count == LOOPING_PATCHES_MAX):
         return None
+    save.looping_count += steps.has_loops
     order.step_count = <uint32_t>len(steps.texts)
     order.texts_size = <uint32_t>(len(steps.stored) - order.step_count * sizeof(StoredStep))
     output_append(body, &order, sizeof(PatchOrder))

@@ -13,6 +13,7 @@ from pynori_core.base cimport arena_init, arena_release, arena_reset
 
 cdef enum:
     STEPS_MAX = 512                # of one script, and so the depth of `evaluate`
+    LOOP_WORK_PER_BYTE = 4         # of the documents of one call; their loops may do this much beyond LOOP_WORK_MAX
     RUN_BYTES_MAX = 8388608        # of the values and the work of one call; by as much its results may grow
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
@@ -61,6 +62,7 @@ cdef class ScriptSteps:
     cdef bytes stored                  # for a command of the writer, which may outlive this object
     cdef bint is_projection
     cdef bint keeps_undefined
+    cdef bint has_loops
 
     def __cinit__(self, list steps not None, bint is_projection, bint keeps_undefined=False):
         cdef Py_ssize_t index, place, operand
@@ -76,6 +78,7 @@ cdef class ScriptSteps:
             self.texts.append(text)
             self.steps[index].operation = <Operation><int>OPERATIONS.index(operation)
             self.steps[index].text = Span(text, len(text))
+            self.has_loops |= is_loop(self.steps[index].operation)
             for place in range(3):
                 operand = operands[place] if place < len(operands) else -1
                 if operand >= index:
@@ -91,8 +94,11 @@ cdef class ScriptSteps:
         cdef Span documents = Span(lines, len(lines))
         cdef Span given = Span(arguments, len(arguments))
         cdef const Step* root = &self.steps[len(self.texts) - 1]
+        cdef size_t work_max = RUN_BYTES_MAX
         cdef Output output
         cdef Run run
+        if self.has_loops:             # The call may be on the event loop, and a short document may loop for long.
+            work_max = LOOP_WORK_MAX + LOOP_WORK_PER_BYTE * documents.size
         run.is_projection, run.keeps_undefined = self.is_projection, self.keeps_undefined
         run.tables = NULL
         arena_init(&run.arena, RUN_BYTES_MAX)
@@ -100,28 +106,35 @@ cdef class ScriptSteps:
         output_expect(&output, 2 * documents.size + 1)
         try:
             if documents.size + given.size < NOGIL_BYTES:
-                lines_run(&run, root, documents, given, &output)
+                lines_run(&run, root, documents, given, work_max, &output)
             else:
                 with nogil:
-                    lines_run(&run, root, documents, given, &output)
+                    lines_run(&run, root, documents, given, work_max, &output)
             return output_bytes(&output) if output.failure == OK else b"\n" * lines.count(b"\n")
         finally:
             output_release(&output)
             arena_release(&run.arena)
 
 
-cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, Output* output) noexcept nogil:
+cdef inline bint is_loop(Operation operation) noexcept nogil:
+    return operation in (OP_WHILE, OP_INDEX_OF, OP_MERGE) or OP_FOR_OF <= operation <= OP_EVERY
+
+
+cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, size_t work_max,
+                    Output* output) noexcept nogil:
     cdef bint are_plain = is_plain_json(arguments)
     cdef const uint8_t* end
     cdef Span line
     cdef size_t cost = 0
+    cdef size_t work = 0
     while output.failure == OK:
         end = <const uint8_t*>memchr(lines.data, c'\n', lines.size)
         line = lines if end == NULL else Span(lines.data, end - lines.data)
-        if are_plain and cost < RUN_BYTES_MAX and is_plain_json(line):
+        if are_plain and cost < RUN_BYTES_MAX and work < work_max and is_plain_json(line):
             arena_reset(&run.arena)
             document_run(run, root, line, arguments, output)
             cost += run.arena.taken_bytes + run.work
+            work += run.work
         if end == NULL:
             return
         output_byte(output, c'\n')
@@ -172,6 +185,7 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
     if operation == OP_SCOPE:
         return run.scope
     if operation == OP_JSON:
+        run.work += step.text.size
         return value_of(run, step.text)
     if operation == OP_NOW:
         return time_now(run, step.text)
@@ -434,7 +448,7 @@ cdef Value with_members_of(Run* run, Value target, Value source) noexcept nogil:
     members = opened(run, source)
     for index in range(members.count):
         member = &members.members[index]
-        run.work += 1 + target.container.count
+        run.work += 1 + member.name.size + target.container.count
         if run.given_up or run.work > LOOP_WORK_MAX or spells(member.name, "__proto__", 9):
             return give_up(run)
         if member.value.kind != DELETED:

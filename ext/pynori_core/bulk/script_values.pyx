@@ -22,7 +22,7 @@ cdef enum:
     WRITE_DEPTH_MAX = 32           # of containers that a script has looked into; a circle ends here
     MEMBERS_FIRST = 8
     LOADS_MAX = 8                  # documents that one run may load
-    LOOP_WORK_MAX = 262144         # of `Run.work`, beyond which no loop goes on
+    LOOP_WORK_MAX = 65536          # of `Run.work`, beyond which no loop goes on; about a millisecond
 
 cdef double GREAT = 9007199254740992.0  # from here on the engine keeps a number's text wherever the number goes
 
