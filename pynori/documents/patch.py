@@ -174,12 +174,17 @@ class PatchResult:
 
 def with_metadata(document: bytes, written: CommandResult, lists: bytes | None) -> bytes:
     """Return the JSON of a document with the metadata that it got when it was written, and with these lists."""
+    return overlaid(document, written.id, written.change_vector, written.flags, written.last_modified, lists)
+
+
+def overlaid(
+    document: bytes, id: str, change_vector: str, flags: str, last_modified: str, lists: bytes | None
+) -> bytes:
+    """Return the JSON of a document with these fields in its metadata. An empty one is left out."""
     codec = JsonCodec()
     codec.parse(document, FLAGS["document"])
-    return codec.write_document(
-        codec.document(), written.id.encode(), written.change_vector.encode(), written.flags.encode() or None,
-        written.last_modified.encode(), lists,
-    )  # fmt: skip
+    fields = [field.encode() or None for field in (id, change_vector, flags, last_modified)]
+    return codec.write_document(codec.document(), fields[0], fields[1], fields[2], fields[3], lists)
 
 
 def is_modified(before: bytes, after: bytes) -> bool:

@@ -130,6 +130,8 @@ class Patcher:
         if script is None:
             return PatchResult(command.id, DOCUMENT_DOES_NOT_EXIST)
         before = EMPTY_DOCUMENT if current is None else current.json
+        if current is not None and current.lacks_metadata and isinstance(script, PatchScript):
+            before = await gil.run(len(before) > LOOP_BODY_SIZE_BYTES_MAX, partial(view.json_for_script, current))
         result = PatchResult(command.id if current is None else current.id, CREATED if current is None else PATCHED)
         result.original = None if current is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
@@ -310,6 +312,8 @@ def written(request: PatchRequest, view: PreparedView, command: PatchCommand, re
     if command.is_test:
         return result
     position = write(request, view, PutCommand(result.id, result.document))
+    if result.status == PATCHED and isinstance(command.patch, PatchScript):
+        view.change(result.id, result.document, has_metadata=True)
     request.written.append((result, position))
     return result
 

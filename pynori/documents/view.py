@@ -16,11 +16,12 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, key_of
 
 from pynori.documents.deleted_prefixes import DeletedPrefixes
-from pynori.documents.extension_lists import AddedNames, has_final_lists
+from pynori.documents.extension_lists import CARRIES, AddedNames, has_final_lists, list_members
 from pynori.documents.kinds import ExtensionCommand
-from pynori.documents.patch import CheckCommand
+from pynori.documents.patch import CheckCommand, overlaid
 from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
+from pynori.runtime.clock import SystemClock, wire_time
 
 
 class PreparedDatabase(Protocol):
@@ -56,6 +57,7 @@ class ViewedDocument:
     last_modified: str
     collection: str
     id: str
+    lacks_metadata: bool = False  # `json` is the body of a put, without what the writer will add
 
 
 class PreparedView:
@@ -143,7 +145,21 @@ class PreparedView:
             raise  # null would say that it does not exist
         except (EngineError, PynoriError):
             return None  # no id can be like this
-        return None if document is None else document.json
+        return None if document is None else self.json_for_script(document)
+
+    def json_for_script(self, document: ViewedDocument) -> bytes:
+        """Return the JSON of a document. One that is being put gets its id, the time, and what it inherits.
+
+        It inherits the lists of extensions, and until it is written also the change vector. Raises EngineError.
+        """
+        if not document.lacks_metadata:
+            return document.json
+        replaced = None if None in self.extensions_of(document.id) else self.snapshot.get(document.id)
+        now = wire_time(SystemClock().now())
+        if replaced is None:
+            return overlaid(document.json, document.id, "", "", now, None)
+        lists = list_members(replaced.json) if CARRIES.search(replaced.flags) else None
+        return overlaid(document.json, document.id, replaced.change_vector, replaced.flags, now, lists)
 
     def expected(self, id: str) -> str | None:
         """The change vector that the next write of a document states.
@@ -153,13 +169,13 @@ class PreparedView:
         rested = self._unchecked.get(key(id))
         return None if rested is None or self._is_changed(key(id)) else rested[1]
 
-    def change(self, id: str, body: bytes | None) -> None:
-        """Note the new body of a document; None: it is deleted."""
+    def change(self, id: str, body: bytes | None, *, has_metadata: bool = False) -> None:
+        """Note the new body of a document; None: it is deleted. has_metadata: it was made of the stored JSON."""
         id_key = key(id)
         if body is None or self._is_deleted_by_prefix(id_key):
             self._extensions[id_key] = [None]
             self._added_names[id_key] = None
-        self._changed[id_key] = None if body is None else ViewedDocument(body, None, "", "", id)
+        self._changed[id_key] = None if body is None else ViewedDocument(body, None, "", "", id, not has_metadata)
         self._prefixes.note_write(id_key)
 
     def changes(self, id: str) -> bool:

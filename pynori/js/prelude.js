@@ -287,7 +287,7 @@ function find(id, collection, tracked) {
   id = id.toWellFormed();
   if (tracked) call.references.set(id, typeof collection === 'string' ? collection : null);
   const written = call.written.size > 0 ? call.written.get(keyOf(id)) : undefined;
-  if (written !== undefined) return written === null ? null : named(read(written), id);
+  if (written !== undefined) return written === null ? null : named(as_stored(read(written), id), id);
   if (!has('loaded', id)) {
     call.asked.add(id);
     return null;
@@ -301,6 +301,17 @@ function belongs(document, collection) {
   if (!is_map || typeof collection !== 'string' || collection === '') return true;
   const own = keyOf(document['@metadata']?.['@collection'] || '@empty');
   return own === '@empty' || keyOf(collection) === own || keyOf(collection) === '@all_docs';
+}
+
+// Gives a document that the script has put the id and the time that the writer will add.
+function as_stored(document, id) {
+  correct_metadata(document, id);
+  const metadata = getMetadata(document);
+  if (typeof metadata === 'object') {
+    metadata['@id'] ??= id;
+    metadata['@last-modified'] ??= new Date().toJSON();
+  }
+  return document;
 }
 
 function named(document, id) {

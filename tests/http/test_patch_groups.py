@@ -141,3 +141,31 @@ COPIES = {
 def test_a_copy_that_is_not_written_yet_has_its_own_id(run, open_api, requests) -> None:
     _, before, after = run_group(run, open_api, {"original": {"Name": "Tea"}, "copy": {}, "other": {}}, requests)
     assert (after["original"], after["copy"]) == (before["original"], None)
+
+
+NOTE_METADATA = "this.Seen = [m['@id'], typeof lastModified(d), m['@counters'] ?? null, m['@change-vector'] ?? null]"
+PUT_TARGET = {"Type": "PUT", "Id": "target", "Document": {"@metadata": {"@id": "other", "@counters": ["wrong"]}}}
+DELETE_TARGET = {"Type": "DELETE", "Id": "target"}
+
+
+@pytest.mark.parametrize(("earlier", "patched", "find", "inherits"), [
+    ([PUT_TARGET], "target", "this", True),
+    ([PUT_TARGET], "reader", "load('target')", True),
+    ([DELETE_TARGET, PUT_TARGET], "reader", "load('target')", False),
+    ([DELETE_TARGET], "reader", "put('target', {}) && load('target')", False),
+])  # fmt: skip
+def test_a_script_sees_the_metadata_of_what_its_batch_has_put(run, open_api, earlier, patched, find, inherits) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            for id in ("target", "reader"):
+                await api.json("PUT", f"/databases/db/docs?id={id}", {}, 201)
+            counted = {"DocumentId": "target", "Operations": [{"Type": "Increment", "CounterName": "c", "Delta": 1}]}
+            await api.json("POST", "/databases/db/counters", {"Documents": [counted]})
+            version = api.server.databases.find("db").database.head("target").change_vector
+            script = f"var d = {find}, m = getMetadata(d); {NOTE_METADATA}"
+            patch = {"Type": "PATCH", "Id": patched, "Patch": {"Script": script}}
+            await api.json("POST", "/databases/db/bulk_docs", {"Commands": [*earlier, patch]}, 201)
+            (stored,) = (await api.json("GET", f"/databases/db/docs?id={patched}"))["Results"]
+            assert stored["Seen"] == ["target", "number", *([["c"], version] if inherits else [None, None])]
+
+    run(main())
