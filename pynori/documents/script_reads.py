@@ -62,7 +62,7 @@ class ScriptReads:
 
     def _counter(self, snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
         """Return a counter's value, including the changes that are prepared but not written."""
-        if self._view.load(id) is None:
+        if self._view.find_for_script(id) is None:
             return None
         value = counter_value(snapshot, id, name)
         for command in self._view.extensions_of(id):

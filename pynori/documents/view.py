@@ -137,20 +137,24 @@ class PreparedView:
             return None
         return ViewedDocument(stored.json, stored.change_vector, stored.last_modified, stored.collection, stored.id)
 
-    def load(self, id: str) -> bytes | None:
-        """Return the JSON of a document for a script, or None if it is missing or the id is invalid."""
+    def find_for_script(self, id: str) -> ViewedDocument | None:
+        """Return a document, or None if it is missing or the id is invalid."""
         try:
-            document = self.find(id)
+            return self.find(id)
         except DocumentConflict:
             raise  # null would say that it does not exist
         except (EngineError, PynoriError):
             return None  # no id can be like this
+
+    def load(self, id: str) -> bytes | None:
+        """Return the JSON of a document for a script, or None if it is missing or the id is invalid."""
+        document = self.find_for_script(id)
         return None if document is None else self.json_for_script(document)
 
     def json_for_script(self, document: ViewedDocument) -> bytes:
-        """Return the JSON of a document. One that is being put gets its id, the time, and what it inherits.
+        """Return the JSON of a document. One that is being put gets its id, the time, and the lists that it inherits.
 
-        It inherits the lists of extensions, and until it is written also the change vector. Raises EngineError.
+        It has no change vector: a write that expected the replaced one would always fail. Raises EngineError.
         """
         if not document.lacks_metadata:
             return document.json
@@ -159,7 +163,7 @@ class PreparedView:
         if replaced is None:
             return overlaid(document.json, document.id, "", "", now, None)
         lists = list_members(replaced.json) if CARRIES.search(replaced.flags) else None
-        return overlaid(document.json, document.id, replaced.change_vector, replaced.flags, now, lists)
+        return overlaid(document.json, document.id, "", replaced.flags, now, lists)
 
     def expected(self, id: str) -> str | None:
         """The change vector that the next write of a document states.
@@ -212,7 +216,7 @@ class PreparedView:
 
     def note_stored_read(self, id: str) -> None:
         """Note that a document's extensions are read from the database, and so without other requests' changes."""
-        self.load(id)
+        self.find_for_script(id)
         self.missed_unwritten |= self._below is not None and bool(self._below.extensions_of(id))
 
     def take_checks(self) -> list[CheckCommand]:

@@ -161,11 +161,24 @@ def test_a_script_sees_the_metadata_of_what_its_batch_has_put(run, open_api, ear
                 await api.json("PUT", f"/databases/db/docs?id={id}", {}, 201)
             counted = {"DocumentId": "target", "Operations": [{"Type": "Increment", "CounterName": "c", "Delta": 1}]}
             await api.json("POST", "/databases/db/counters", {"Documents": [counted]})
-            version = api.server.databases.find("db").database.head("target").change_vector
             script = f"var d = {find}, m = getMetadata(d); {NOTE_METADATA}"
             patch = {"Type": "PATCH", "Id": patched, "Patch": {"Script": script}}
             await api.json("POST", "/databases/db/bulk_docs", {"Commands": [*earlier, patch]}, 201)
             (stored,) = (await api.json("GET", f"/databases/db/docs?id={patched}"))["Results"]
-            assert stored["Seen"] == ["target", "number", *([["c"], version] if inherits else [None, None])]
+            assert stored["Seen"] == ["target", "number", ["c"] if inherits else None, None]
+
+    run(main())
+
+
+def test_a_script_can_expect_the_version_that_its_batch_has_put(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            for id in ("target", "reader"):
+                await api.json("PUT", f"/databases/db/docs?id={id}", {}, 201)
+            script = "var d = load('target'); d.n = 2; put('target', d, getMetadata(d)['@change-vector'])"
+            patch = {"Type": "PATCH", "Id": "reader", "Patch": {"Script": script}}
+            await api.json("POST", "/databases/db/bulk_docs", {"Commands": [PUT_TARGET, patch]}, 201)
+            (stored,) = (await api.json("GET", "/databases/db/docs?id=target"))["Results"]
+            assert stored["n"] == 2
 
     run(main())
