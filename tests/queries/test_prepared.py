@@ -11,12 +11,14 @@ import asyncio
 import gzip
 import json
 import random
+from functools import partial
 
 import pytest
 from pynori_core.plans import Fallback, PreparedResult
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.errors import InvalidQuery
+from pynori.js.scripts import Scripts
 from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
 from tests.http.test_time_rules import NOON
 
@@ -153,6 +155,8 @@ def ample_time(monkeypatch):
     for name in ("QUERY_LOOP_MS_MAX", "SLOW_MS", "QUERY_SHORT_MS", "ENTRY_VALID_MS"):
         monkeypatch.setattr(f"pynori.queries.prepared.cache.{name}", 60_000)
     monkeypatch.setattr("pynori.queries.prepared.deadline.QUERY_LOOP_MS_MAX", 60_000)
+    monkeypatch.setattr("pynori.server.server.Scripts", partial(Scripts, server_time_ms=1_000))
+    monkeypatch.setattr("pynori.js.engine.GUARDED_DEFINE_TIME_MS", 1_000)
     monkeypatch.setattr("pynori.queries.prepared.cache.BACKOFF_MAX", 0)
     monkeypatch.setattr("pynori.queries.prepared.cache.QUERY_BRIEF_MS_MAX", 0)
     monkeypatch.setattr("pynori.queries.threads.processors", lambda: 2)
