@@ -263,7 +263,7 @@ class Database:
         # The copy has some tombstones already, and has yet to read others: none of them may be dropped.
         self.tombstones.hold("compaction", 0)
         try:
-            await self.tombstones.purge()  # drops nothing; a purge that is on its way ends before it
+            await self.tombstones.wait_for_purge()
             compaction: Compaction = await _in_thread(start_compaction)
         except BaseException:
             self.tombstones.release("compaction")

@@ -8,7 +8,7 @@ go the departures of ids that were deleted in one collection and made again in a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from pynori_core.documents import Batch, CommandResult
 
@@ -21,7 +21,7 @@ ETAG_MAX = 2**63 - 1
 class TombstoneCleaner:
     """Cleans one database. Belongs to its event loop."""
 
-    __slots__ = ("_held", "_name", "_submit", "_task", "_until")
+    __slots__ = ("_held", "_name", "_submit", "_task", "_until", "settle")
 
     def __init__(self, name: str, submit: Callable[[Batch], asyncio.Future[list[CommandResult]]]) -> None:
         self._name = name
@@ -29,6 +29,8 @@ class TombstoneCleaner:
         self._held: dict[str, int] = {}
         self._until: dict[int, int] = {}  # by the minute of the loop's clock at which it ends, an etag that is held
         self._task: asyncio.Task[None] | None = None
+        # Called before a purge. It returns the etag up to which no pending write has to find a tombstone.
+        self.settle: Callable[[], Awaitable[int]] | None = None
 
     def hold(self, owner: str, etag: int) -> None:
         """Keep tombstones with a higher etag for `owner`, until it holds another etag or is released."""
@@ -53,10 +55,17 @@ class TombstoneCleaner:
 
     async def purge(self) -> int:
         """Drop all tombstones that may go, in batches between which other writes pass; returns their number."""
+        return await self._purge_up_to(ETAG_MAX if self.settle is None else await self.settle())
+
+    async def wait_for_purge(self) -> None:
+        """Return when no purge that began before the latest `hold` is on its way to the writer."""
+        await self._purge_up_to(0)
+
+    async def _purge_up_to(self, etag: int) -> int:
         total = 0
         while True:
             batch = Batch()
-            batch.purge_tombstones(self.etag_max, limits.TOMBSTONES_PER_PURGE)
+            batch.purge_tombstones(min(etag, self.etag_max), limits.TOMBSTONES_PER_PURGE)
             purged = (await self._submit(batch))[0].purged
             total += purged
             if purged < limits.TOMBSTONES_PER_PURGE:

@@ -225,7 +225,7 @@ class OutgoingLink:
         if start.position < self.accepted:
             self.accepted = start.position
             self._database.tombstones.hold(self._owner, start.position)
-            await self._database.tombstones.purge()  # waits for any purge that is already running
+            await self._database.tombstones.wait_for_purge()
             raise ChannelClosed(f"the receiver has gone back to etag {start.position}")
 
     async def _next_of(self, received: list[Message]) -> Message:

@@ -50,6 +50,7 @@ class ClusterTransactions(Part):
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
+        database.tombstones.settle = self._settle_tombstones
 
     async def run(self, proposal: Awaitable[int]) -> tuple[int, list[CommandResult | Seen]]:
         """Apply the transaction that is being proposed; returns its raft index and a result for each of its commands.
@@ -111,6 +112,25 @@ class ClusterTransactions(Part):
         """Apply what the last run of the server has left. After a failure it tries again."""
         with contextlib.suppress(PynoriError):
             await self.catch_up()
+
+    async def _settle_tombstones(self) -> int:
+        """Apply all agreed transactions, and return an etag that was reached before; 0 if that is not possible now.
+
+        A tombstone from another instance may arrive before the transaction that put its document, even before this
+        node has heard of that. If it were purged, the transaction would bring the document back.
+        """
+        etag = self._database.last_etag
+        if self._state.driver.is_alone:
+            return etag
+        try:
+            await self._state.driver.read_barrier()
+            if self._state.records.group_id(self._name) != group_id(self._record):
+                return 0  # the name belongs to another database by now
+            await self.catch_up(self._state.raft_index)
+        except PynoriError as error:
+            log.info("tombstones", f"tombstones are kept until the next purge: {error}", db=self._name)
+            return 0
+        return etag
 
     def _failed(self, error: PynoriError) -> None:
         if not self._failure and not self._is_closed:
