@@ -120,17 +120,15 @@ class ClusterTransactions(Part):
         node has heard of that. If it were purged, the transaction would bring the document back.
         """
         etag = self._database.last_etag
-        if self._state.driver.is_alone:
-            return etag
         try:
             await self._state.driver.read_barrier()
-            if self._state.records.group_id(self._name) != group_id(self._record):
-                return 0  # the name belongs to another database by now
-            await self.catch_up(self._state.raft_index)
+            if self._is_closed or self._state.records.group_id(self._name) != group_id(self._record):
+                return 0
         except PynoriError as error:
             log.info("tombstones", f"tombstones are kept until the next purge: {error}", db=self._name)
             return 0
-        return etag
+        await asyncio.shield(self.catch_up_at_start())  # a transaction that is cancelled midway would be applied again
+        return 0 if self._failure else etag
 
     def _failed(self, error: PynoriError) -> None:
         if not self._failure and not self._is_closed:
