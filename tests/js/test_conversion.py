@@ -113,7 +113,9 @@ def test_a_cycle_in_a_large_document_is_not_reported_as_a_lack_of_memory(engine)
 
 def test_a_computed_large_number_does_not_cost_a_reloaded_document_its_spellings(engine):
     script = "put('b', { list: this.list, ticks: 2 ** 60 }); this.copy = load('b')"
-    assert b'"copy":{"list":[2.0],"ticks":1152921504606847000}' in run(engine, script, '{"list":[2.0]}')
+    assert b'"copy":{"list":[2.0],"ticks":1152921504606847000,"@metadata":{"@id":"b",' in run(
+        engine, script, '{"list":[2.0]}'
+    )
 
 
 @pytest.mark.parametrize("text", ['{"a":01}', '{"a":1.}', '{"a":-}', '{"a":1e}', '{"a":tru}', '{"a":[1,]}', '{"a" 1}'])
