@@ -73,6 +73,29 @@ def test_removed_values_give_their_space_back(env, stores, how):
     assert list(stores.scan(0)) == [] and len(list(stores.scan(1))) == 100
 
 
+def test_values_that_expire_during_a_merge_give_their_space_back(env):
+    """The merge writes one file for three seconds, so the clock's change is estimated before that file exists."""
+    one_slow_merge = {"compaction_threads": 1, "compaction_bytes_per_s": 1_700_000}
+    with Stores(env, memory_bytes=256 << 20, flush_bytes=64 << 20, **one_slow_merge) as stores:
+        fill(stores, 0, range(5000), size=1000, expires=7)
+        stores.flush()
+        merge = threading.Thread(target=stores.compact)
+        merge.start()
+        wait_until(lambda: len(list(Path(env.directory).glob("run.*"))) > 1 or not merge.is_alive())
+        stores.write(one("set_clock", 0, 7))
+        merge.join()
+        wait_until(lambda: run_bytes(env) < 50_000)
+
+
+def test_a_compaction_rewrites_the_data_once(env):
+    with Stores(env, compaction_threads=2) as stores:
+        fill(stores, 0, range(5000), size=1000)
+        for _ in range(10):
+            stores.compact()
+        wait_until(lambda: is_at_rest(stores))
+        assert stores.statistics()["compacted_bytes"] < 10.5 * run_bytes(env)
+
+
 def test_a_snapshot_keeps_files_until_it_is_closed(env, stores):
     fill(stores, 0, range(3000))
     stores.flush()

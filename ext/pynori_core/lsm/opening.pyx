@@ -132,7 +132,7 @@ cdef int lsm_recover(Lsm* lsm, ErrorDetail* error) noexcept nogil:
 cdef int lsm_start_threads(Lsm* lsm, ErrorDetail* error) noexcept nogil:
     cdef int result = 0
     cdef int i
-    lsm.clocks_changed = True
+    lsm.estimate_is_stale = True
     for i in range(2 + lsm.options.compaction_threads):
         result = thread_start(&lsm.threads[i], sync_main if i == 0 else flush_main if i == 1 else compaction_main, lsm)
         if result != 0:

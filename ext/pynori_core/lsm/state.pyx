@@ -127,7 +127,6 @@ cdef struct Lsm:
     uint64_t next_number           # of files and runs; atomic
     uint32_t pressure              # atomic
     uint32_t closing               # atomic
-    uint32_t clocks_changed        # since expiry was estimated; atomic
     uint32_t keeps_files           # the manifest on disk is not known, so no file is removed; atomic
 
     Mutex mutex                    # guards this group; who changes what others wait for broadcasts `changed`
@@ -137,6 +136,7 @@ cdef struct Lsm:
     uint64_t flush_wanted          # a position
     uint64_t compactions_wanted    # lsm_flush has asked for so many full merges,
     uint64_t compactions_done      # and the last one began when it had asked for so many
+    bint is_rewriting              # one of those full merges has begun, and is not counted as done yet
     uint64_t retries_wanted        # failed work tries again at once when this changes
     uint64_t ingests               # about to put a run on top, and so below the output of a flush that has begun
     const View* idle_at            # the last view in which no merge could be started
@@ -150,7 +150,9 @@ cdef struct Lsm:
     RunFile* trashed_files
     Condition sync_work
     bint sync_wanted
-    bint estimate_wanted           # of what has expired
+    uint64_t clock_position        # of the last batch that has set a clock
+    bint estimate_is_stale         # a clock or a file is newer than the estimate of what has expired
+    bint estimate_wanted           # the next tick after that
 
     Mutex write_mutex              # guards this group, and the choice of the active memory table
     Memtable* active
@@ -184,6 +186,13 @@ cdef inline void charge(uint64_t* counter, int64_t change_bytes) noexcept nogil:
 cdef inline uint64_t held_bytes(Lsm* lsm) noexcept nogil:
     return atomic_load64(&lsm.counters.memtable_bytes) + atomic_load64(&lsm.counters.index_bytes) \
         + atomic_load64(&lsm.counters.cache_bytes)
+
+
+cdef inline void estimate_outdate(Lsm* lsm) noexcept nogil:
+    """Has the next tick estimate again what has expired. With Lsm.mutex, after the change has become visible."""
+    if not lsm.estimate_is_stale:
+        lsm.estimate_is_stale = True
+        condition_broadcast(&lsm.sync_work)
 
 
 cdef int refuse_forked(ErrorDetail* error) noexcept nogil:

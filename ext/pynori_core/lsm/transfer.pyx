@@ -221,6 +221,7 @@ cdef int ingest_install(LsmIngest* ingest, ErrorDetail* error) noexcept nogil:
     run_release(lsm, run)
     mutex_lock(&lsm.mutex)
     lsm.ingests -= 1
+    estimate_outdate(lsm)          # the store has brought its clock
     mutex_unlock(&lsm.mutex)
     return result
 

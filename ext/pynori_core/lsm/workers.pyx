@@ -8,7 +8,7 @@ estimated from samples, so keys that are only added cause none.
 from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint64_t
 
 from pynori_core.base cimport (
-    E_CLOSED, E_CORRUPT, OK, ErrorDetail, atomic_add64, atomic_load32, atomic_load64, atomic_store32, atomic_store64,
+    E_CLOSED, E_CORRUPT, OK, ErrorDetail, atomic_add64, atomic_load32, atomic_load64, atomic_store64,
     condition_broadcast, condition_wait, condition_wait_ms, error_clear, mutex_lock, mutex_unlock, now_ms,
     slice_shorten,
 )
@@ -92,6 +92,8 @@ cdef Choice choose(Lsm* lsm) noexcept nogil:
     cdef Choice choice = Choice(0, view.count)
     cdef size_t i
     if lsm.compactions_wanted > lsm.compactions_done and lsm.damage.code == OK:
+        if lsm.is_rewriting:
+            return Choice(0, 0)
         for i in range(view.count):
             if view.runs[i].merging:
                 return Choice(0, 0)
@@ -166,11 +168,12 @@ cdef void job_run(Job* job) noexcept nogil:
     """Until it is finished, has met damage, or the stores close. Called and left with Lsm.mutex."""
     cdef Lsm* lsm = job.lsm
     cdef uint64_t start_us = now_us()
-    cdef uint64_t retries_wanted
+    cdef uint64_t retries_wanted, clock_position
     cdef ErrorDetail error
     cdef bint damaged = False
     while not job.finished and not damaged and not atomic_load32(&lsm.closing):
         retries_wanted = lsm.retries_wanted
+        clock_position = lsm.clock_position
         mutex_unlock(&lsm.mutex)
         error_clear(&error)
         job.unreadable = NULL
@@ -179,6 +182,8 @@ cdef void job_run(Job* job) noexcept nogil:
         if error.code != E_CLOSED and not damaged:
             note_outcome(lsm, job.work, &error)
         mutex_lock(&lsm.mutex)
+        if lsm.clock_position != clock_position:
+            estimate_outdate(lsm)  # the step has judged its entries by older clocks, and no estimate has seen its files
         if error.code != E_CLOSED and (error.code != OK or job.finished):
             job_record(job, start_us, error.code != OK)
         if damaged:
@@ -212,7 +217,11 @@ cdef void* compaction_main(void* argument) noexcept nogil:
         wanted = lsm.compactions_wanted
         job_init(&job, lsm, NULL, choice.first, choice.count)
         job.rewrites = wanted > lsm.compactions_done and lsm.damage.code == OK
+        if job.rewrites:
+            lsm.is_rewriting = True
         job_run(&job)
+        if job.rewrites:
+            lsm.is_rewriting = False
         if job.rewrites and job.finished:
             lsm.compactions_done = max(lsm.compactions_done, wanted)
     mutex_unlock(&lsm.mutex)
@@ -291,8 +300,8 @@ cdef void tick(Lsm* lsm) noexcept nogil:
     cdef uint64_t begun_ms = lsm.present.view.active.begun_ms
     if begun_ms and now_ms() - begun_ms >= MEMTABLE_AGE_MS:
         lsm.flush_wanted = lsm.present.position
-    if atomic_load32(&lsm.clocks_changed):
-        atomic_store32(&lsm.clocks_changed, False)
+    if lsm.estimate_is_stale:
+        lsm.estimate_is_stale = False
         lsm.estimate_wanted = True
     if lsm.estimate_wanted or rotation_is_due(lsm):
         condition_broadcast(&lsm.changed)
@@ -317,7 +326,7 @@ cdef void* sync_main(void* argument) noexcept nogil:
             mutex_unlock(&lsm.mutex)
             sync_until(lsm, position, asked, &error)
             mutex_lock(&lsm.mutex)
-        elif lsm.present.position == lsm.flushed and not atomic_load32(&lsm.clocks_changed):
+        elif lsm.present.position == lsm.flushed and not lsm.estimate_is_stale:
             condition_wait(&lsm.sync_work, &lsm.mutex)
             ticked_ms = now_ms()
         else:

@@ -69,6 +69,7 @@ cdef int entries_apply(Lsm* lsm, const uint8_t* source, const uint8_t* end, Erro
     cdef Memtable* table = lsm.active
     cdef uint64_t position = lsm.present.position
     cdef bint good = True
+    cdef bint sets_clock = False
     cdef bint due
     cdef Entry entry
     while source < end and good:
@@ -79,7 +80,7 @@ cdef int entries_apply(Lsm* lsm, const uint8_t* source, const uint8_t* end, Erro
             position += 1
             good = memtable_add(table, &entry, position)
             if entry.key.size == STORE_SIZE:
-                atomic_store32(&lsm.clocks_changed, True)
+                sets_clock = True
             if source == end or not good:
                 break
         mutex_unlock(&table.mutex)
@@ -93,6 +94,9 @@ cdef int entries_apply(Lsm* lsm, const uint8_t* source, const uint8_t* end, Erro
         table.begun_ms, table.journal_begun = now_ms(), atomic_load64(&lsm.env.journal.bytes_written)
         condition_broadcast(&lsm.sync_work)
     lsm.present.position, lsm.present.ranges = position, table.ranges
+    if sets_clock:
+        lsm.clock_position = position
+        estimate_outdate(lsm)
     due = rotation_is_due(lsm)
     if lsm.present.view.frozen != NULL:
         pressure_update(lsm)
