@@ -180,6 +180,29 @@ def test_what_was_committed_stays(run, open_api) -> None:
     run(main())
 
 
+@pytest.mark.parametrize("commands", [1, 2_000], ids=["while it reads", "while it waits for a commit"])
+def test_a_broken_insert_ends_only_after_its_last_commit(run, open_api, monkeypatch, commands) -> None:
+    """Whoever repeats a failed insert must not race with a batch of the first attempt."""
+    monkeypatch.setattr("pynori.http.handlers.bulk_insert.BULK_INSERT_COMMIT_COMMANDS", 1_000)
+
+    async def main() -> None:
+        async with open_api() as api:
+            commit = asyncio.get_running_loop().create_future()
+            submitted = []
+            monkeypatch.setattr(Database, "submit", lambda _, batch: submitted.append(batch) or commit)
+            _, writer = await api.door.connect()
+            writer.write(head("/databases/db/bulk_insert?id=3") + chunk(body_of(commands)[:-1] + b","))
+            await until(lambda: submitted)
+            writer.transport.abort()
+            await asyncio.sleep(0.2)
+            operations = api.server.databases.find("db").operations
+            assert operations.state(3)["Status"] == "InProgress"
+            commit.set_exception(Unavailable("the disk is gone"))
+            await until(lambda: operations.state(3)["Status"] == "Faulted")
+
+    run(main())
+
+
 def test_killing(run, open_api) -> None:
     """An operation that is killed ends, also while its client says nothing."""
 

@@ -128,6 +128,14 @@ class Insert:
         self.batch_tallies, self.under_way_tallies, self.tallies = Counter[str](), Counter[str](), Counter[str]()
 
     async def run(self, stream: BodyStream) -> None:
+        """Write the commands of a body. Nothing is written after this has ended, also if it fails or is cancelled."""
+        try:
+            await self.read_and_write(stream)
+        finally:
+            if self.under_way is not None:
+                await asyncio.gather(self.under_way, return_exceptions=True)
+
+    async def read_and_write(self, stream: BodyStream) -> None:
         self.body = BulkBody(stream)
         while not self.framer.ended:
             data = await self.body.text(self.framer.between)
@@ -315,7 +323,7 @@ class Insert:
 
     async def confirm(self) -> None:
         if self.under_way is not None:
-            results = await self.under_way
+            results = await asyncio.shield(self.under_way)  # cancelling the future would not stop the commit
             self.under_way = None
             self.under_way_bytes = 0
             self.committed += self.under_way_count
