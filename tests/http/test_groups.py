@@ -156,3 +156,25 @@ def test_what_one_member_acknowledges_the_next_one_knows(tmp_path: Path) -> None
             assert f"db{number}" not in (await call(nodes[0], "GET", "/databases?namesOnly=true"))[1]["Databases"]
 
     run(tmp_path, steps)
+
+
+def test_a_member_that_catches_up_just_after_its_refusal_takes_the_refusal_back(tmp_path: Path) -> None:
+    index = {"Name": "Users/ByName", "Maps": ["from u in docs.Users select new { u.Name }"]}
+
+    async def steps(cluster: Cluster) -> None:
+        leader, follower, _ = await cluster.of(3)
+        await call(leader, "PUT", "/admin/databases?name=db&replicationFactor=3", {"DatabaseName": "db"})
+        databases = follower.server.databases
+        await until(lambda: databases.look_up("db")[0])
+        catch_up = databases.catch_up
+
+        async def catch_up_after_the_deployment(*arguments):
+            databases.catch_up = catch_up
+            await call(leader, "PUT", "/databases/db/admin/indexes", {"Indexes": [index]})
+            await until(lambda: databases.find("db").indexes.get("Users/ByName"))
+            return await catch_up(*arguments)
+
+        databases.catch_up = catch_up_after_the_deployment
+        assert (await call(follower, "GET", "/databases/db/indexes?name=Users/ByName"))[0] == 200
+
+    run(tmp_path, steps)

@@ -53,7 +53,7 @@ def run(main: Callable[[], Awaitable[None]]) -> None:
 @asynccontextmanager
 async def served(accept: Callable[[dict[str, Any]], Channel]) -> AsyncIterator[str]:
     """The address of a listener that takes channels for the operation "test"."""
-    databases = SimpleNamespace(catch_up=lambda name: asyncio.sleep(0, False))
+    databases = SimpleNamespace(catch_up=lambda name, since: asyncio.sleep(0, False), followed=lambda name: None)
     state = SimpleNamespace(raft_index=0)
     server = SimpleNamespace(channels={"test": accept}, state=state, databases=databases, url="")
     listener = Listener(server, Router(ROUTES), ListenerLimits())  # type: ignore[arg-type]

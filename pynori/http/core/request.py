@@ -55,6 +55,7 @@ from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
 from pynori.server.base.operations import Operation, Operations
+from pynori.server.databases.databases import Followed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.security.audit import AuditLog
 from pynori.server.server import Server
@@ -155,10 +156,10 @@ class Route:
         except PynoriError as error:
             if not (self._may_be_behind(error) or self._may_be_lenient(request, error)):
                 raise
-            return self._after_refusal(request, error)
+            return self._after_refusal(request, error, request.followed())
         if isinstance(reply, Response):
             is_missing = reply.status == 404 and self._is_about_state
-            return self._call_again(request, reply) if is_missing else reply
+            return self._call_again(request, reply, request.followed()) if is_missing else reply
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
 
     @property
@@ -177,13 +178,13 @@ class Route:
             return await reply
         except PynoriError as error:
             refusal = error
-        return await self._after_refusal(request, refusal)
+        return await self._after_refusal(request, refusal, request.followed())
 
     def _may_be_lenient(self, request: Request, error: PynoriError) -> bool:
         """Whether this may be the refusal of JSON that is not strict. No handler writes before it has parsed."""
         return self.body is Body.WHOLE and isinstance(error, BadRequest) and JSON_START.match(request.body) is not None
 
-    async def _after_refusal(self, request: Request, refusal: PynoriError) -> Answer:
+    async def _after_refusal(self, request: Request, refusal: PynoriError, followed: Followed) -> Answer:
         if self._may_be_lenient(request, refusal) and await request.make_strict():
             try:
                 return await settle(self.handler(request))
@@ -191,15 +192,18 @@ class Route:
                 refusal = error
         if not self._may_be_behind(refusal):
             raise refusal
-        return await self._call_again(request, refusal)
+        return await self._call_again(request, refusal, followed)
 
     async def _call_loaded(self, request: Request, database_name: str) -> Answer:
         await request.server.databases.loading.load(database_name)
         return await settle(self.handler(request))
 
-    async def _call_again(self, request: Request, refusal: PynoriError | Response) -> Answer:
-        """Run the handler again if this node was behind the cluster when it refused; else the refusal holds."""
-        if await request.server.databases.catch_up(request.database_name):
+    async def _call_again(self, request: Request, refusal: PynoriError | Response, followed: Followed) -> Answer:
+        """Run the handler again if this node was behind the cluster when it refused; else the refusal holds.
+
+        `followed` dates from the refusal, because the node may catch up by itself before this coroutine starts.
+        """
+        if await request.server.databases.catch_up(request.database_name, followed):
             return await self._call_loaded(request, request.database_name)
         if isinstance(refusal, PynoriError):
             raise refusal
@@ -337,6 +341,10 @@ class Request(RequestBase):
                 values, self.values = [self.values], None
                 asyncio.get_running_loop().run_in_executor(None, let_go, values)
             self.claim.release()
+
+    def followed(self) -> Followed:
+        """Return how far this node has followed the cluster, as far as the request's database is concerned."""
+        return self.server.databases.followed(self.database_name)
 
     def open_database(self) -> OpenDatabase:
         """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""

@@ -52,6 +52,8 @@ from pynori.server.databases.removal import Removal
 from pynori.server.process import open_files
 
 T = TypeVar("T")
+# How far a node has followed the cluster: the raft index of its state, one database, and the indexes of that database.
+Followed = tuple[int, OpenDatabase | None, list[Index]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,15 +104,16 @@ class Databases(OpenDatabases):
         """The channel on which another node compares an instance of this one. Raises: why it is refused."""
         return self.find_for_siblings(str(hello.get("database"))).replication.accept_comparison(hello)
 
-    async def catch_up(self, name: str) -> bool:
+    async def catch_up(self, name: str, since: Followed | None = None) -> bool:
         """Follow all that the cluster has agreed on before this call; returns whether this node was behind.
 
         To be asked before something is refused for what this node knows. name: the database that it is about, "": none.
+        A caller that has yielded to the event loop since it looked passes what `followed` returned then, as `since`.
         """
         driver = self._state.driver
         if driver.is_alone or driver.is_cut_off or name.lower() in self._restores:
             return False
-        before = self._followed(name)
+        before = since or self.followed(name)
         try:
             async with asyncio.timeout(driver.operation_s):
                 await driver.read_barrier()
@@ -120,10 +123,10 @@ class Databases(OpenDatabases):
                     await opened.indexes.reconcile()
         except (PynoriError, TimeoutError):
             return False
-        return self._followed(name) != before
+        return self.followed(name) != before
 
-    def _followed(self, name: str) -> tuple[int, OpenDatabase | None, list[Index]]:
-        """What tells whether this node has followed the cluster: the state, the database, and its indexes."""
+    def followed(self, name: str) -> Followed:
+        """Return how far this node has followed the cluster, as far as a database is concerned."""
         opened, _ = self.look_up(name.lower())
         return self._state.raft_index, opened, [] if opened is None else opened.indexes.all()
 
