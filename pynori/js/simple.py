@@ -1,15 +1,16 @@
-"""Compiles simple patches, projections and ETL scripts to native steps (`pynori_core.bulk`), which need no engine.
+"""Compiles simple patches, query scripts and ETL scripts to native steps (`pynori_core.bulk`), which need no engine.
 
 A simple script reads, sets and deletes properties, calls the common methods of arrays, computes, compares, decides by
-`if` and loops by `for`. This module accepts only texts that are valid JavaScript and whose meaning it knows. Everything
-else is left to the engine, which also words all errors.
+`if` and loops by `for`. That of a query may also call its declared functions. This module accepts only texts that are
+valid JavaScript and whose meaning it knows. Everything else is left to the engine, which also words all errors.
 """
 
 from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Final
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 from pynori_core.bulk import ScriptSteps
@@ -17,6 +18,9 @@ from pynori_core.bulk import ScriptSteps
 from pynori.js.engine import NAMING_KINDS, Program
 from pynori.js.null_safe import LIST_METHODS
 from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_SOURCE_SIZE_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 _TOKEN = re.compile(
     r"((?:[ \t\r\n]|//[^\n\r\u2028\u2029\0]*)*)"
@@ -49,7 +53,7 @@ CHANGING_METHODS: Final = ("push", "unshift", "splice")  # accepted only as stat
 ARGUMENT_COUNTS: Final = {  # of the methods that take no function
     **dict.fromkeys(TEXT_METHODS + REMOVING_METHODS, (0,)),
     **dict.fromkeys(SUBSTRING_METHODS, (1, 2)),
-    **dict.fromkeys(("concat", "includes", "indexOf"), (1,)),
+    **dict.fromkeys(("concat", "includes", "indexOf", "startsWith", "endsWith"), (1,)),
     "slice": (0, 1, 2),
 }
 ERRORS: Final = ("Error", "RangeError", "TypeError")
@@ -67,15 +71,15 @@ class NotSimple(Exception):
 def steps_of(program: Program) -> ScriptSteps | None:
     """The steps of a program; None when it is not simple."""
     is_etl = program.kind == "etl"
-    if not is_etl and (program.kind not in NAMING_KINDS or len(program.sources) not in (1, 2)):
+    if not is_etl and (program.kind not in NAMING_KINDS or not program.sources):
         return None
     if not is_etl and program.kind != "project" and (len(program.names) > 1 or len(program.sources) > 1):
         return None
-    if sum(map(len, program.sources[: 1 if is_etl else 2])) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
+    if sum(map(len, program.sources[:1] if is_etl else program.sources)) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
         return None
     try:
-        if not is_etl and len(program.sources) == 2:
-            return _FunctionCompiler(program).compile()
+        if program.kind == "project":
+            return _ProjectionCompiler(program).compile()
         return (_EtlCompiler if is_etl else _Compiler)(program).compile()
     except (NotSimple, RecursionError, UnicodeEncodeError):  # the last one for half a surrogate pair
         return None
@@ -91,6 +95,20 @@ def steps_for_writer(source: str) -> ScriptSteps | None:
         return None
 
 
+def steps_for_stored(program: Program, id_paths: Sequence[Sequence[str]]) -> ScriptSteps | None:
+    """The steps of a script that a prepared query runs over stored documents; None when it is not simple.
+
+    The names after the first are those of loaded documents. Each has the path of its id, which begins with an earlier
+    name. One more name may follow, for the value that is given with each document.
+    """
+    if sum(map(len, program.sources)) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
+        return None
+    try:
+        return _StoredCompiler(program, id_paths).compile()
+    except (NotSimple, RecursionError, UnicodeEncodeError):
+        return None
+
+
 def require(condition: object) -> None:
     if not condition:
         raise NotSimple
@@ -100,8 +118,7 @@ class _Compiler:
     """A recursive descent. A method that reads a part of the text returns the position of its step."""
 
     def __init__(self, program: Program) -> None:
-        program.sources[0].encode()
-        self._tokens: list[tuple[str, str]] = _TOKEN.findall(program.sources[0])  # (space before, token)
+        self._tokens = _tokens_of(program.sources[0])
         self._at = 0
         self._is_projection = program.kind == "project"
         self._is_patch = program.kind == "patch"
@@ -116,7 +133,7 @@ class _Compiler:
             self._names[self._new_name(name)] = self._member(self._this, BESIDE + name) if place else self._this
 
     def compile(self) -> ScriptSteps:
-        used = {token for _, token in self._tokens}
+        used = self._all_tokens()
         require("??" not in used or used.isdisjoint(("||", "&&")))  # side by side they are an error
         start = self._begin()
         if "id" in used:  # kept aside, since the script may change the metadata
@@ -128,11 +145,14 @@ class _Compiler:
         require(self._next == END)
         return ScriptSteps(self._steps, self._is_projection, isinstance(self, _EtlCompiler))
 
+    def _all_tokens(self) -> set[str]:
+        return {token for _, token in self._tokens}
+
     def _begin(self) -> int:
         return self._step("undefined")
 
     def _body(self) -> int:
-        return self._expression() if self._is_projection else self._statements(END)
+        return self._statements(END)
 
     def _end(self, done: int) -> int:
         """The step that gives the result, after `done`."""
@@ -173,7 +193,7 @@ class _Compiler:
         return self._step(".", owner, text=_property(name))
 
     def _new_name(self, name: str) -> str:
-        require(_NAME.fullmatch(name) and name not in RESERVED and name not in self._names)
+        require(_is_free_name(name) and name not in self._names)
         return name
 
     def _new_variable(self, name: str) -> str:
@@ -198,16 +218,28 @@ class _Compiler:
         return done
 
     def _statement_of_block(self) -> int:
-        return self._ended(self._declaration(*self._declared())) if self._next in DECLARING else self._statement()
+        return self._ended(self._declarations(*self._declared())) if self._next in DECLARING else self._statement()
 
     def _declared(self) -> tuple[str, str]:
         """The keyword and the name that begin a declaration."""
         keyword, name = self._take(), self._take()
         require(keyword in DECLARING)
+        self._note_hoisting(keyword, name)
+        return keyword, name
+
+    def _note_hoisting(self, keyword: str, name: str) -> None:
         if keyword == "var":
             self._hoisted.add(name)
         require(keyword == "var" or name not in self._hoisted)
-        return keyword, name
+
+    def _declarations(self, keyword: str, first_name: str) -> int:
+        """The rest of `var a = 1, b = 2` after its first name."""
+        done = self._declaration(keyword, first_name)
+        while self._takes(","):
+            name = self._take()
+            self._note_hoisting(keyword, name)
+            done = self._step(";", done, self._declaration(keyword, name))
+        return done
 
     def _declaration(self, keyword: str, name: str) -> int:
         self._expect("=")
@@ -230,8 +262,7 @@ class _Compiler:
         if self._takes("throw"):
             return self._ended(self._throw())
         if self._takes("return"):
-            require(not self._is_projection)
-            return self._ended(self._step(";", self._end(self._step("undefined")), self._step("return")))
+            return self._ended(self._return())
         if self._takes("delete"):
             owner, name = self._target(self._chain())
             require(owner != self._scope)
@@ -239,6 +270,9 @@ class _Compiler:
         if self._takes("Object"):
             return self._ended(self._merge())
         return self._ended(self._change())
+
+    def _return(self) -> int:
+        return self._step(";", self._end(self._step("undefined")), self._step("return"))
 
     def _merge(self) -> int:
         """`Object.assign(target, source)` in a patch."""
@@ -258,7 +292,7 @@ class _Compiler:
             slot = self._new_variable(name)
             loop = self._step("of", array, self._statement(), text=slot)
         else:
-            start = self._closed(self._declaration(keyword, name), ";")
+            start = self._closed(self._declarations(keyword, name), ";")
             condition = self._closed(self._expression(), ";")
             change = self._closed(self._change(), ")")
             turn = self._step(";", self._statement(), change)
@@ -430,9 +464,8 @@ class _Compiler:
         """A name, and the properties, items and calls behind it."""
         return self._accesses(self._head(), begins_at_name=True)
 
-    def _accesses(self, read: int, *, begins_at_name: bool) -> int:
+    def _accesses(self, read: int, *, begins_at_name: bool, follows_call: bool = False) -> int:
         """Where a projection reads through null by other rules than its usual ones (null_safe.py), null gives up."""
-        follows_call = False
         while access := self._takes(".", "["):
             name = self._name() if access == "." else ""
             is_call = access == "." and self._next == "(" and name not in CHANGING_METHODS
@@ -549,28 +582,93 @@ class _LoadingCompiler(_Compiler):
         return done
 
 
-class _FunctionCompiler(_Compiler):
-    """A projection as LINQ writes it: one call of a function that gets all names, and returns only at its end.
+class _ProjectionCompiler(_Compiler):
+    """An expression of a query, and the declared functions that it calls. Each call gets its own copy of their steps.
 
-    Calls may share the documents that they get. So it changes only variables, and containers that it has declared.
+    Calls may share the documents that they get, and a stored document cannot be changed at all. So a function changes
+    only its variables, and containers that it has declared.
     """
 
     def __init__(self, program: Program) -> None:
-        call, function = program.sources
-        name = call.partition("(")[0]
-        require(call == f"{name}({', '.join(program.names)})" and function.startswith(f"function {call}"))
-        super().__init__(replace(program, sources=(function.removeprefix(f"function {call}"),)))
-        self._new_name(name)
-        del self._names["this"]
+        self._functions: dict[str, list[tuple[str, str]]] = {}  # the tokens of each
+        for source in program.sources[1:]:
+            tokens = _tokens_of(source)
+            require(len(tokens) > 2 and tokens[0][1] == "function")
+            _, name = tokens[1]
+            require(_is_free_name(name) and name not in self._functions)
+            self._functions[name] = tokens
+        super().__init__(program)
+        self._unread = set(self._functions)
+        self._calling: list[str] = []  # the functions that are being read, from the outermost one on
+        self._result_slot = ""  # of the innermost one
         self._own: set[int] = set()  # the variables that were declared with a literal, and keep it
 
+    def _all_tokens(self) -> set[str]:
+        return super()._all_tokens() | {token for tokens in self._functions.values() for _, token in tokens}
+
     def _body(self) -> int:
-        require(self._takes("{"))
+        value = self._expression()
+        while self._unread:  # only the engine can word an error in a function that is never called
+            self._call(min(self._unread), [])
+        return value
+
+    def _new_name(self, name: str) -> str:
+        require(name not in self._functions)
+        return super()._new_name(name)
+
+    def _chain(self) -> int:
+        if self._next not in self._functions:
+            return super()._chain()
+        name = self._take()
+        return self._accesses(self._call(name, self._call_arguments()), begins_at_name=False)
+
+    def _call(self, name: str, arguments: list[int]) -> int:
+        """Read a declared function, which sees none of its caller's names."""
+        require(name not in self._calling)
+        caller = (self._tokens, self._at, self._names, self._hoisted, self._result_slot)
+        self._calling.append(name)
+        self._unread.discard(name)
+        self._tokens = self._functions[name]
+        self._at = 0
+        self._names = {}
+        self._hoisted = set()
+        self._expect("function", name)
+        call = self._function_body(self._parameters(arguments))
+        require(self._next == END)
+        self._calling.pop()
+        self._tokens, self._at, self._names, self._hoisted, self._result_slot = caller
+        return call
+
+    def _parameters(self, arguments: list[int]) -> int:
+        """Declare the parameters of a function, and return the step that gives them their values."""
+        names = []
+        self._expect("(")
+        while not self._takes(")"):
+            names.append(self._take())
+            require(self._takes(",") or self._next == ")")
+        require(len(arguments) <= len(names))
         done = self._step("undefined")
-        while self._next != "return":
-            done = self._step(";", done, self._statement_of_block())
-        require(self._takes("return") and not self._begins_line)
-        return self._closed(self._step(";", done, self._ended(self._expression())), "}")
+        missing = [done] * (len(names) - len(arguments))
+        for name, argument in zip(names, arguments + missing, strict=True):
+            if argument == self._this:  # `id()` knows the document by its step
+                self._names = self._names | {self._new_name(name): argument}
+            else:
+                done = self._step(";", done, self._step("=", self._scope, argument, text=self._new_variable(name)))
+        return done
+
+    def _function_body(self, start: int) -> int:
+        """The step that runs `start` and a block, and gives what that returns."""
+        slot = f"return {len(self._steps)}"
+        self._result_slot = slot
+        start = self._step(";", start, self._step("=", self._scope, self._step("undefined"), text=slot))
+        self._expect("{")
+        block = self._closed(self._statements("}"), "}")
+        return self._step("call", self._step(";", start, block), self._member(self._scope, slot))
+
+    def _return(self) -> int:
+        has_value = self._next not in (";", "}") and not self._begins_line
+        value = self._expression() if has_value else self._step("undefined")
+        return self._step(";", self._step("=", self._scope, value, text=self._result_slot), self._step("return"))
 
     def _declaration(self, keyword: str, name: str) -> int:
         assignment = super()._declaration(keyword, name)
@@ -585,6 +683,39 @@ class _FunctionCompiler(_Compiler):
         owner, name = super()._target(read)
         require(owner == self._scope or owner in self._own)
         return owner, name
+
+
+class _StoredCompiler(_ProjectionCompiler):
+    """An expression of a prepared query, which reads stored documents and loads others itself."""
+
+    def __init__(self, program: Program, id_paths: Sequence[Sequence[str]]) -> None:
+        super().__init__(program)
+        self._start = self._step("undefined")
+        for name, id_path in zip_longest(program.names[1:], id_paths):
+            value = self._member(self._scope, "given") if id_path is None else self._load_clause(id_path)
+            del self._names[name]
+            assignment = self._step("=", self._scope, value, text=self._new_variable(name))
+            self._start = self._step(";", self._start, assignment)
+
+    def _load_clause(self, id_path: Sequence[str]) -> int:
+        """A longer path that leads nowhere gives up, since its dots may belong to the name of a property."""
+        holder, *names = id_path
+        id = self._names[holder]
+        for name in names:
+            id = self._member(id, name)
+        return self._step("loadClause", self._step("present", id) if len(names) > 1 else id)
+
+    def _begin(self) -> int:
+        return self._start
+
+    def _member(self, owner: int, name: str) -> int:
+        require("\\" not in name)  # stored names are not escaped
+        return super()._member(owner, name)
+
+    def _chain(self) -> int:
+        if not self._takes("load"):
+            return super()._chain()
+        return self._accesses(self._step("load", self._in_parentheses()), begins_at_name=True, follows_call=True)
 
 
 class _EtlCompiler(_Compiler):
@@ -635,6 +766,16 @@ class _EtlCompiler(_Compiler):
         loop = super()._loop()
         require(not self._has_loaded or self._change_count == count_before)
         return loop
+
+
+def _tokens_of(source: str) -> list[tuple[str, str]]:
+    """Each token with the space before it. Raises UnicodeEncodeError for half a surrogate pair."""
+    source.encode()
+    return _TOKEN.findall(source)
+
+
+def _is_free_name(name: str) -> bool:
+    return _NAME.fullmatch(name) is not None and name not in RESERVED
 
 
 def _is_string(token: str) -> bool:

@@ -179,6 +179,41 @@ class ArrayDice(Dice):
         return Program("project", ("f(d)", f"function f(d) {{ {body} return {{total: total, made: made}}; }}"), ("d",))
 
 
+class FunctionDice(ArrayDice):
+    """Makes projections whose declared functions take arguments, call each other and return early."""
+
+    callees: tuple[str, ...] = ()
+
+    def value(self, depth: int, names: tuple[str, ...] = ()) -> str:
+        if self.random() < 0.05:
+            method = self.choice(["startsWith", "endsWith"])
+            affix = self.choice(["d.t", "d.s", "'n'", "'b'", "''", "'f'", "$s"])
+            return f"{self.choice(['d.word', 'd.s', '(d.s + d.t)', 'd.any'])}.{method}({affix})"
+        if depth > 0 and self.callees and self.random() < 0.4:
+            arguments = ["d", *(self.value(0, names) for _ in range(self.randrange(3)))]
+            return f"{self.choice(self.callees)}({', '.join(arguments)}){self.choice(['', '', '', '.n', '.length'])}"
+        return super().value(depth, names)
+
+    def action(self, depth: int, names: tuple[str, ...]) -> str:
+        if self.random() < 0.3:
+            return f"if ({self.value(1, names)}) return {self.choice(['', 'made', 'total', self.value(1, names)])};"
+        return super().action(depth, names)
+
+    def function(self, name: str) -> str:
+        names = ("one", "two")
+        ending = self.choice(["", "return [total, made]", f"return {self.value(1, names)};"])
+        body = f"var total = 0, made = []; {self.action(1, names)} {ending}"
+        return f"function {name}(d, one, two) {{ {self.with_slip(body) if self.random() < 0.5 else body} }}"
+
+    def program(self) -> Program:
+        self.callees = ()
+        inner = self.function("g")
+        self.callees = ("g",)
+        outer = self.function("f")
+        self.callees = ("f", "g")
+        return Program("project", (f"{{a: f(d, {self.value(0)}), b: {self.value(1)}}}", outer, inner), ("d",))
+
+
 def by_engine(program: Program, documents: list[bytes]) -> list[object]:
     outcomes = call_all(ENGINE, program, [document_input(each, "a/1", ARGUMENTS) for each in documents], load_nothing)
     return [each if isinstance(each, JavaScriptError) else bytes(each.document or each.value) for each in outcomes]
@@ -191,7 +226,7 @@ def count_equal(program: Program, documents: list[bytes], results: list[bytes]) 
 
 
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.parametrize("dice_class", [Dice, ArrayDice])
+@pytest.mark.parametrize("dice_class", [Dice, ArrayDice, FunctionDice])
 def test_random_scripts_give_the_results_of_the_engine(dice_class: type[Dice], seed: int) -> None:
     dice = dice_class(seed)
     compared = 0
@@ -271,6 +306,18 @@ def test_steps_give_up_what_grows_without_end(source: str) -> None:
 ], ids=lambda source: ascii(source[:24]))  # fmt: skip
 def test_a_doubtful_script_is_left_to_the_engine(source: str) -> None:
     assert steps_of(Program("patch", (source,))) is None
+
+
+@pytest.mark.parametrize("functions", [
+    ["function f(d) { return f(d) }"], ["function f(d) { return g(d) }", "function g(d) { return f(d) }"],
+    ["function f(d) { return 1 }", "function f(d) { return 2 }"], ["function f(d) { return 1 }", "function g() { ( }"],
+    ["function f(d) { d.n = 1 }"], ["function f(d) { var a = [1]; return g(a) }", "function g(a) { a.push(2) }"],
+    ["function f(d) { var n = 1; return g() }", "function g() { return n }"], ["function f(d) { return this.n }"],
+    ["function f(d) { var x = g(); var g = 1; return x }", "function g() { return 1 }"], ["function f(d, d) {}"],
+    ["function f(d) { var a = 1, a = 2 }"], ["function f(d) { return 1 } 2"],
+], ids=" ".join)  # fmt: skip
+def test_doubtful_functions_are_left_to_the_engine(functions: list[str]) -> None:
+    assert steps_of(Program("project", ("f(d)", *functions), ("d",))) is None
 
 
 @pytest.fixture(scope="module")

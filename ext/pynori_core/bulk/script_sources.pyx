@@ -6,7 +6,7 @@ from libc.string cimport memchr, memcpy
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_init, output_release
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_DOCUMENT, TIMESTAMP_TEXT_SIZE, Cover, Item, entry_row,
-    identifier_key, item_write, timestamp_format, timestamp_now,
+    identifier_key, item_write, snapshot_find, timestamp_format, timestamp_now,
 )
 from pynori_core.trees cimport IndexEntry, Value as RowValue, table_find
 
@@ -14,6 +14,8 @@ cdef enum:
     TICKS_PER_MS = 10000
     ISO_TEXT_SIZE = 24             # of `toISOString()`, which has three digits of a second
     LOADED_BYTES_MAX = 65536       # of a stored document
+    READ_IN_PLACE_BYTES_MAX = 1048576  # of one that a query loads, which is written as JSON only if it is a result
+    LOAD_WORK = 64                 # what a query's load adds to `Run.work`
 
 cdef uint64_t UNIX_EPOCH_TICKS = 621355968000000000
 
@@ -39,6 +41,42 @@ cdef inline bint is_date(Value value) noexcept nogil:
     return value.kind == STRING and value.number != 0
 
 
+cdef inline bint is_plain_id(Value id) noexcept nogil:
+    return id.kind == STRING and 0 < id.text.size <= ID_SIZE_MAX and memchr(id.text.data, c'\\', id.text.size) == NULL
+
+
+cdef Value snapshot_document(Run* run, Value id) noexcept nogil:
+    """Return a new object for the document with an id in a query's snapshot, or null if there is none."""
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef Item* item
+    cdef int code
+    if id.kind <= NULL_VALUE or (id.kind == STRING and id.text.size == 0):
+        return scalar(NULL_VALUE, 0)
+    item = <Item*>take(run, sizeof(Item))
+    run.work += LOAD_WORK
+    if run.documents == NULL or not is_plain_id(id) or not may_go_on(run):
+        return give_up(run)
+    code = snapshot_find(run.documents, key, identifier_key(id.text.data, id.text.size, key), item)
+    if code == E_NOT_FOUND:
+        return scalar(NULL_VALUE, 0)
+    if code != OK or item.body_size > READ_IN_PLACE_BYTES_MAX:
+        return give_up(run)
+    return stored_root(run, item)
+
+
+cdef Value shared_snapshot_document(Run* run, Value id) noexcept nogil:
+    """As `snapshot_document`, but a second load of an id gives the same object, as `load()` does."""
+    cdef Member* earlier = member_find(&run.loaded, id.text) if id.kind == STRING else NULL
+    cdef Value document
+    run.work += run.loaded.count
+    if earlier != NULL:
+        return earlier.value
+    document = snapshot_document(run, id)
+    if document.kind == OBJECT:
+        member_keep(run, &run.loaded, id.text, document)
+    return document
+
+
 cdef Value document_load(Run* run, Value id) noexcept nogil:
     """Return the document with an id, or null if there has never been one."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
@@ -50,7 +88,7 @@ cdef Value document_load(Run* run, Value id) noexcept nogil:
         return give_up(run)
     if id.kind <= NULL_VALUE:
         return scalar(NULL_VALUE, 0)
-    if id.kind != STRING or not 0 < id.text.size <= ID_SIZE_MAX or memchr(id.text.data, c'\\', id.text.size) != NULL:
+    if not is_plain_id(id):
         return give_up(run)
     code = table_find(&run.tables.items, INDEX_ID, key, identifier_key(id.text.data, id.text.size, key), &entry)
     if code == E_NOT_FOUND:

@@ -5,11 +5,13 @@ and the caller hands that to the script engine. The work of loops is counted, an
 """
 
 cimport cython
+from cpython.pycapsule cimport PyCapsule_New
 from libc.math cimport NAN, ceil, copysign, fmod, isnan, signbit
 from libc.stdint cimport int16_t
 from libc.string cimport memchr
 
 from pynori_core.base cimport arena_init, arena_release, arena_reset
+from pynori_core.query_script cimport QueryScript, ScriptInput
 
 cdef enum:
     STEPS_MAX = 512                # of one script, and so the depth of `evaluate`
@@ -18,23 +20,23 @@ cdef enum:
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
 cdef enum Operation:
-    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_NOW, OP_RETURN, OP_THROW, OP_WHILE
+    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_NOW, OP_RETURN, OP_THROW, OP_WHILE, OP_CALL
     OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE
     OP_FOR_OF, OP_FILTER, OP_MAP, OP_REDUCE, OP_FIND, OP_FIND_INDEX, OP_SOME, OP_EVERY
     OP_SUBSTRING, OP_SUBSTR, OP_SLICE
-    OP_NOT, OP_MEMBER, OP_PRESENT, OP_LISTED, OP_LOAD, OP_DELETE, OP_SHIFT, OP_POP, OP_UPPER, OP_LOWER
+    OP_NOT, OP_MEMBER, OP_PRESENT, OP_LISTED, OP_LOAD, OP_LOAD_CLAUSE, OP_DELETE, OP_SHIFT, OP_POP, OP_UPPER, OP_LOWER
     OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
-    OP_ASSIGN, OP_MERGE, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_INDEX_OF, OP_ITEM
+    OP_ASSIGN, OP_MERGE, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_INDEX_OF, OP_STARTS_WITH, OP_ENDS_WITH, OP_ITEM
     OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE, OP_REMAINDER, OP_MIN, OP_MAX
 
 OPERATIONS = (
-    "undefined scope json now return throw while "
+    "undefined scope json now return throw while call "
     "; if && || ?? "
     "of filter map reduce find findIndex some every "
     "substring substr slice "
-    "! . present listed load delete shift pop toUpperCase toLowerCase "
+    "! . present listed load loadClause delete shift pop toUpperCase toLowerCase "
     "round floor ceil abs "
-    "= Object.assign push unshift splice concat indexOf [ "
+    "= Object.assign push unshift splice concat indexOf startsWith endsWith [ "
     "=== == + < <= - * / % min max"
 ).split()
 
@@ -47,6 +49,10 @@ cdef packed struct StoredStep:         # a Step without addresses. The texts of 
     uint8_t operation
     int16_t operands[3]                # positions; -1: undefined
     uint32_t text_size
+
+cdef struct StepsForQueries:
+    QueryScript base                   # comes first, so that its address is that of the whole
+    const Step* root
 
 
 @cython.final
@@ -63,6 +69,7 @@ cdef class ScriptSteps:
     cdef bint is_projection
     cdef bint keeps_undefined
     cdef bint has_loops
+    cdef StepsForQueries for_queries
 
     def __cinit__(self, list steps not None, bint is_projection, bint keeps_undefined=False):
         cdef Py_ssize_t index, place, operand
@@ -88,6 +95,12 @@ cdef class ScriptSteps:
             stored.operation, stored.text_size = <uint8_t>self.steps[index].operation, <uint32_t>len(text)
             pieces.append((<const char*>&stored)[:sizeof(StoredStep)])
         self.stored = b"".join(pieces + self.texts)
+        self.for_queries.base.run = query_run
+        self.for_queries.root = &self.steps[len(steps) - 1]
+
+    def capsule(self):
+        """Return the `QueryScript` of these steps. It must not outlive them."""
+        return PyCapsule_New(&self.for_queries.base, "QueryScript", NULL)
 
     def run(self, bytes lines not None, bytes arguments not None):
         """A line of JSON for each line, which is a document; an empty one where only the script engine can tell."""
@@ -101,6 +114,7 @@ cdef class ScriptSteps:
             work_max = LOOP_WORK_MAX + LOOP_WORK_PER_BYTE * documents.size
         run.is_projection, run.keeps_undefined = self.is_projection, self.keeps_undefined
         run.tables = NULL
+        run.documents = NULL
         arena_init(&run.arena, RUN_BYTES_MAX)
         output_init(&output, 2 * documents.size + RUN_BYTES_MAX)
         output_expect(&output, 2 * documents.size + 1)
@@ -161,7 +175,7 @@ cdef const Step* steps_restore(Run* run, const uint8_t* data, size_t count) noex
 
 cdef void document_run(Run* run, const Step* root, Span document, Span arguments, Output* output) noexcept nogil:
     cdef size_t start = output.size
-    cdef Container scope = Container(Span(document.data, 0), NULL, 0, 0)
+    cdef Container scope = Container(Span(document.data, 0), NULL, 0, 0, NULL)
     cdef Value result
     run.given_up = run.has_returned = False
     run.work = 0
@@ -174,6 +188,35 @@ cdef void document_run(Run* run, const Step* root, Span document, Span arguments
         value_write(run, output, result if run.is_projection else member_value(run, scope.members), 0)
     if run.given_up:
         output.size = start
+
+
+cdef bint query_run(const QueryScript* script, const ScriptInput* input, Arena* arena, Output* output) noexcept nogil:
+    cdef Span arguments = Span(input.arguments.data, input.arguments.size)
+    cdef Span group = Span(input.group.data, input.group.size)
+    cdef Container scope = Container(Span(group.data, 0), NULL, 0, 0, NULL)
+    cdef Value result
+    cdef Run run
+    if not (is_plain_json(arguments) and is_plain_json(group)):
+        return False
+    memset(&run, 0, sizeof(Run))
+    run.arena = arena[0]               # borrowed, and given back below
+    run.is_projection = True
+    run.keeps_undefined = True
+    run.documents = input.documents
+    run.scope = Value(OBJECT, 0, Span(NULL, 0), &scope)
+    arena_reset(&run.arena)
+    if input.item == NULL:
+        member_add(&run, &scope, Span(<const uint8_t*>b"this", 4), group)
+    else:
+        member_keep(&run, &scope, Span(<const uint8_t*>b"this", 4), stored_root(&run, input.item))
+    member_add(&run, &scope, Span(<const uint8_t*>b"args", 4), arguments)
+    if input.given.size:
+        member_add(&run, &scope, Span(<const uint8_t*>b"given", 5), Span(input.given.data, input.given.size))
+    result = evaluate(&run, (<const StepsForQueries*>script).root)
+    if not run.given_up:
+        value_write(&run, output, result, 0)
+    arena[0] = run.arena
+    return not run.given_up and output.failure == OK
 
 
 cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
@@ -193,7 +236,15 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return give_up(run)
     if operation == OP_WHILE:
         return repeat(run, step)
-    first = counted(run, evaluate(run, step.operands[0]))
+    if operation == OP_CALL:           # the first operand is a function's body, and the second one reads its result
+        evaluate(run, step.operands[0])
+        run.has_returned = False
+        return evaluate(run, step.operands[1])
+    first = evaluate(run, step.operands[0])
+    if first.kind == ARRAY and operation in (OP_MEMBER, OP_ITEM):      # whose cost does not grow with the array
+        run.work += 1
+    else:
+        counted(run, first)
     if is_date(first):
         return give_up(run)
     if operation >= OP_ASSIGN:
@@ -289,7 +340,9 @@ cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
     if step.operation in (OP_SHIFT, OP_POP):
         return end_remove(run, value, step.operation == OP_SHIFT)
     if step.operation == OP_LOAD:
-        return document_load(run, value)
+        return document_load(run, value) if run.documents == NULL else shared_snapshot_document(run, value)
+    if step.operation == OP_LOAD_CLAUSE:
+        return snapshot_document(run, value)
     if step.operation == OP_DELETE and value.kind == OBJECT:
         member = member_find(opened(run, value), step.text)
         if member != NULL:
@@ -309,6 +362,8 @@ cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
 cdef Value property_of(Run* run, Value value, Span name) noexcept nogil:
     """Reads pass through null, as `null_safe.py` says."""
     cdef bint is_length = spells(name, "length", 6)
+    if value.kind == OBJECT and value.container.stored != NULL:
+        return stored_property(run, value.container, name)
     if value.kind == OBJECT:
         return member_value(run, member_find(opened(run, value), name))
     if value.kind <= NULL_VALUE:
@@ -399,6 +454,8 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
         return concatenated(run, left, right)
     if operation == OP_INDEX_OF:
         return scalar(NUMBER, index_of(run, left, right))
+    if operation == OP_STARTS_WITH or operation == OP_ENDS_WITH:
+        return has_affix(run, left, right, operation == OP_STARTS_WITH)
     if operation == OP_SPLICE:
         return without_item(run, left, right)
     if operation == OP_ITEM:
@@ -421,6 +478,19 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
     if NULL_VALUE <= left.kind <= NUMBER and NULL_VALUE <= right.kind <= NUMBER:
         return of_numbers(operation, left.number, right.number)
     return give_up(run)
+
+
+cdef Value has_affix(Run* run, Value value, Value affix, bint is_prefix) noexcept nogil:
+    """Return the result of `startsWith` or `endsWith`. Give up where a suffix may begin within an escape."""
+    cdef size_t offset
+    if value.kind != STRING or affix.kind != STRING:
+        return give_up(run)
+    if affix.text.size > value.text.size:
+        return scalar(BOOLEAN, False)
+    offset = 0 if is_prefix else value.text.size - affix.text.size
+    if offset and value.text.data[offset - 1] == c'\\':
+        return give_up(run)
+    return scalar(BOOLEAN, memcmp(value.text.data + offset, affix.text.data, affix.text.size) == 0)
 
 
 cdef Value with_member(Run* run, Operation operation, Span name, Value owner, Value value) noexcept nogil:

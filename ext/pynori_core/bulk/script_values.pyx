@@ -2,13 +2,21 @@
 
 A container is cut into its members when a script first looks into it. Strings stay in their escaped form, which is
 unique in the texts that `is_plain_json` lets in. Whatever might differ from the script engine gives the run up.
+
+A query's script reads a stored document in place instead. Such a script changes no document, so a stored container is
+always written from its stored bytes. The members of a stored object are only the containers that the script has read,
+which have to keep their identity.
 """
 
 from libc.math cimport fabs, floor, signbit
 from libc.stdint cimport int64_t, uint64_t
 
-from pynori_core.base cimport Arena, arena_take
-from pynori_core.documents cimport DocumentTables
+from pynori_core.base cimport Arena, arena_take, output_init, output_release
+from pynori_core.documents cimport FORM_FULL, FORM_METADATA, DocumentTables, Item, Snapshot, item_write
+from pynori_core.encoding cimport (
+    BLITTABLE_ARRAY, BLITTABLE_DECIMAL, BLITTABLE_INTEGER, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING,
+    BLITTABLE_TRUE, BlittableTable, blittable_decimal, blittable_get, blittable_open, blittable_slot, json_write,
+)
 
 cdef extern from "pynori_number.h":
     size_t put_integer "pyn_put_integer"(int64_t value, uint8_t* target) noexcept nogil
@@ -22,9 +30,11 @@ cdef enum:
     WRITE_DEPTH_MAX = 32           # of containers that a script has looked into; a circle ends here
     MEMBERS_FIRST = 8
     LOADS_MAX = 8                  # documents that one run may load
+    SHORT_SCALE_MAX = 12           # digits after the point of a stored number that is surely short
     LOOP_WORK_MAX = 65536          # of `Run.work`, beyond which no loop goes on; about a millisecond
 
 cdef double GREAT = 9007199254740992.0  # from here on the engine keeps a number's text wherever the number goes
+cdef int64_t SHORT_MANTISSA_END = 10000000000000  # with a sign and a point, smaller ones are short numbers
 
 cdef enum Kind:
     UNREAD = 0                     # of a member alone: its text says all
@@ -53,6 +63,12 @@ cdef struct Container:
     Member* members
     size_t count
     size_t capacity
+    Stored* stored                 # NULL unless it lies in a stored document; `text` is then empty
+
+cdef struct Stored:
+    BlittableValue value
+    const Item* item               # of a whole document, whose metadata is not all in `value`; otherwise NULL
+    bint is_cut                    # the items of an array have become members
 
 cdef struct Run:                   # of a script over one document
     Arena arena
@@ -65,6 +81,8 @@ cdef struct Run:                   # of a script over one document
     DocumentTables* tables         # from which documents are loaded; NULL: a load gives the run up
     uint64_t loaded_etags[LOADS_MAX]
     size_t loaded_count
+    Snapshot* documents            # of a query, whose script reads stored documents and loads from here; or NULL
+    Container loaded               # what that script has loaded, by id
 
 
 cdef inline Value scalar(Kind kind, double number) noexcept nogil:
@@ -196,7 +214,7 @@ cdef Value value_of(Run* run, Span text) noexcept nogil:
     value.container = <Container*>take(run, sizeof(Container))
     if value.container == NULL:
         return give_up(run)
-    value.container[0] = Container(text, NULL, 0, 0)
+    value.container[0] = Container(text, NULL, 0, 0, NULL)
     return value
 
 
@@ -233,6 +251,8 @@ cdef Container* opened(Run* run, Value value) noexcept nogil:
     cdef const uint8_t* end
     cdef const uint8_t* behind
     cdef Span name = Span(NULL, 0)
+    if container.stored != NULL and not container.stored.is_cut:
+        stored_items_add(run, container)
     if container.text.size == 0:
         return container
     end = container.text.data + container.text.size - 1
@@ -265,6 +285,123 @@ cdef Value member_value(Run* run, Member* member) noexcept nogil:
     if member.value.kind == UNREAD:
         member.value = value_of(run, member.text)
     return member.value
+
+
+# ---- reading stored documents
+
+cdef Value stored_container(Run* run, const BlittableValue* value, const Item* item) noexcept nogil:
+    cdef Container* container = <Container*>take(run, sizeof(Container))
+    cdef Stored* stored = <Stored*>take(run, sizeof(Stored))
+    if container == NULL or stored == NULL:
+        return give_up(run)
+    stored[0] = Stored(value[0], item, False)
+    container[0] = Container(Span(NULL, 0), NULL, 0, 0, stored)
+    return Value(OBJECT if value.type == BLITTABLE_OBJECT else ARRAY, 0, Span(NULL, 0), container)
+
+
+cdef Value stored_root(Run* run, const Item* item) noexcept nogil:
+    """Return a whole document. `item` has to last as long as the run."""
+    cdef BlittableValue root
+    if blittable_root(item.body, item.body_size, &root) != OK or root.type != BLITTABLE_OBJECT:
+        return give_up(run)
+    return stored_container(run, &root, item)
+
+
+cdef Value stored_value(Run* run, const BlittableValue* value) noexcept nogil:
+    cdef Span text = Span(NULL, 0)
+    cdef uint32_t high = 0
+    cdef int64_t mantissa = 0
+    cdef int scale = 0
+    if value.type == BLITTABLE_OBJECT or value.type == BLITTABLE_ARRAY:
+        return stored_container(run, value, NULL)
+    if value.type == BLITTABLE_NULL:
+        return scalar(NULL_VALUE, 0)
+    if value.type <= BLITTABLE_TRUE:
+        return scalar(BOOLEAN, value.type == BLITTABLE_TRUE)
+    if value.type == BLITTABLE_INTEGER and -SHORT_MANTISSA_END < value.integer < SHORT_MANTISSA_END:
+        return scalar(NUMBER, value.integer)
+    if value.type == BLITTABLE_DECIMAL:
+        blittable_decimal(value, &mantissa, &scale)
+        if scale <= SHORT_SCALE_MAX and -SHORT_MANTISSA_END < mantissa < SHORT_MANTISSA_END:
+            return scalar(NUMBER, decimal_double(mantissa, scale))
+    if value.type == BLITTABLE_STRING:
+        blittable_string(value, &text.data, &text.size)
+        run.work += text.size
+        if not may_go_on(run):
+            return give_up(run)
+        if scan_plain(text.data, text.data + text.size, &high) == text.size:
+            return string(text.data, text.size)
+    return value_through_json(run, value, NULL)
+
+
+cdef Value value_through_json(Run* run, const BlittableValue* value, const Item* item) noexcept nogil:
+    """Write a stored value as JSON, and read that. Without `value`, it is an object with only the item's metadata."""
+    cdef Span text = Span(NULL, 0)
+    cdef Output json
+    cdef int code
+    output_init(&json, LOOP_WORK_MAX)
+    if value != NULL:
+        code = json_write(&json, value)
+    else:
+        code = item_write(&run.documents.tables, item, FORM_METADATA, &json, NULL, NULL)
+    if code == OK and is_plain_json(Span(json.data, json.size)):
+        text = Span(<const uint8_t*>take(run, json.size), json.size)
+    if text.data != NULL:
+        memcpy(<uint8_t*>text.data, json.data, json.size)
+    output_release(&json)
+    return give_up(run) if text.data == NULL else value_of(run, text)
+
+
+cdef void stored_items_add(Run* run, Container* container) noexcept nogil:
+    """Make the items of a stored array its members. Nothing lists the properties of a stored object."""
+    cdef const BlittableValue* array = &container.stored.value
+    cdef BlittableTable items
+    cdef BlittableValue item
+    cdef Member* member
+    cdef uint32_t position
+    container.stored.is_cut = True
+    run.given_up |= array.type != BLITTABLE_ARRAY
+    if run.given_up or array.offset == 0:
+        return
+    blittable_open(array, &items)
+    container.members = <Member*>take(run, items.count * sizeof(Member))
+    if container.members == NULL:
+        return
+    container.capacity = items.count
+    for position in range(items.count):
+        blittable_slot(array, &items, position, &item)
+        member = member_add(run, container, Span(NULL, 0), Span(NULL, 0))
+        member.value = stored_value(run, &item)
+        if run.given_up:
+            return
+
+
+cdef Value stored_property(Run* run, Container* container, Span name) noexcept nogil:
+    """Return a property of a stored object. `name` has no escapes, since stored names have none."""
+    cdef const Item* item = container.stored.item
+    cdef Member* member = member_find(container, name)
+    cdef BlittableValue found
+    cdef Value value
+    if member != NULL:
+        return member.value
+    if item != NULL and spells(name, "@metadata", 9):
+        value = value_through_json(run, NULL, item)
+        if run.given_up:
+            return value
+        value = member_value(run, member_find(opened(run, value), name))
+    elif blittable_get(&container.stored.value, <const char*>name.data, name.size, &found) == OK:
+        value = stored_value(run, &found)
+    else:
+        return scalar(UNDEFINED, 0)
+    if value.kind >= ARRAY:
+        member_keep(run, container, name, value)
+    return value
+
+
+cdef void member_keep(Run* run, Container* container, Span name, Value value) noexcept nogil:
+    cdef Member* member = member_add(run, container, name, Span(NULL, 0))
+    if member != NULL:
+        member.value = value
 
 
 # ---- writing
@@ -314,6 +451,8 @@ cdef void value_write(Run* run, Output* output, Value value, int depth) noexcept
         word_write(output, "null")
     elif value.kind < ARRAY:
         span_write(output, spelling(run, value))
+    elif value.container.stored != NULL:
+        stored_write(run, output, value.container.stored)
     elif value.container.text.size:
         span_write(output, value.container.text)
     elif depth == WRITE_DEPTH_MAX:
@@ -322,6 +461,16 @@ cdef void value_write(Run* run, Output* output, Value value, int depth) noexcept
         output_byte(output, c'{' if value.kind == OBJECT else c'[')
         members_write(run, output, value, depth + 1)
         output_byte(output, c'}' if value.kind == OBJECT else c']')
+
+
+cdef void stored_write(Run* run, Output* output, const Stored* stored) noexcept nogil:
+    cdef size_t start = output.size
+    cdef int code
+    if stored.item != NULL:
+        code = item_write(&run.documents.tables, stored.item, FORM_FULL, output, NULL, NULL)
+    else:
+        code = json_write(output, &stored.value)
+    run.given_up |= code != OK or not is_plain_json(Span(output.data + start, output.size - start))
 
 
 cdef void members_write(Run* run, Output* output, Value value, int depth) noexcept nogil:
