@@ -15,7 +15,7 @@ import msgspec
 
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
-from pynori.queries.json_text import fields_of, strict
+from pynori.queries.json_text import encode, fields_of, strict
 from pynori.runtime.durations import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
@@ -124,9 +124,9 @@ def _names_passed_on(text: str) -> set[str]:
 
 
 def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bool) -> dict[str, msgspec.Raw]:
-    """Return the original JSON of the parameters that may hold decimals and that a projection or a patch may use.
+    """Return the original JSON of the parameters that a projection or a patch may use, where decoding has changed it.
 
-    With `is_exact`, the parameters of conditions are included too.
+    With `is_exact`, all parameters that may hold decimals are included, also those of conditions.
     """
     names = [name for name, value in parameters.items() if isinstance(value, float | list | dict)]
     if not names or not json:
@@ -135,7 +135,12 @@ def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bo
     if not (names := [name for name in names if name.removeprefix("$") in passed_on]):
         return {}
     texts = fields_of(bytes(fields_of(json)["QueryParameters"]))
-    return {name.removeprefix("$"): msgspec.Raw(msgspec.json.format(bytes(texts[name]), indent=-1)) for name in names}
+    written = {}
+    for name in names:
+        spelling = msgspec.json.format(bytes(texts[name]), indent=-1)
+        if is_exact or spelling != encode(parameters[name]):  # otherwise a prepared query has the same etag
+            written[name.removeprefix("$")] = msgspec.Raw(spelling)
+    return written
 
 
 def _number(body: Mapping[str, Any], name: str, default: int) -> int:

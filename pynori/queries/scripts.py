@@ -49,6 +49,13 @@ def sorter_program(code: str, realm: str = "") -> Program:
     return Program("project", (text,), (UNNAMED,), realm)
 
 
+def query_program(query: Query, text: str, further_names: Sequence[str] = (), realm: str = "") -> Program:
+    """Return the program of an expression, with the query's declared functions and aliases."""
+    declared = [declaration.script for declaration in query.declarations]
+    loaded = [load.alias for load in query.loads]
+    return Program("project", (text, *declared), (query.source.alias or UNNAMED, *loaded, *further_names), realm)
+
+
 class QueryScripts:
     """The scripts of one query over one snapshot."""
 
@@ -57,9 +64,9 @@ class QueryScripts:
         sorters: Mapping[str, str], value_of: Load, realm: str = "",
     ) -> None:  # fmt: skip
         """sorters: the code of the registered ones by name. value_of: as in `call_all`. realm: as in Program."""
-        self._declared = tuple(each.script for each in query.declarations)
+        self._query = query
         self.answers = ANSWERS  # to the questions of scripts
-        self._names = (query.source.alias or UNNAMED, *(load.alias for load in query.loads))
+        self._loaded_aliases = [load.alias for load in query.loads]
         self.has_loads = bool(query.loads)
         self._parameters = parameters
         self._documents = documents
@@ -71,7 +78,7 @@ class QueryScripts:
 
     def runner(self, text: str, *further: str) -> Expression:
         """An expression to run over rows. further: the name of a value that comes with each row."""
-        program = Program("project", (text, *self._declared), (*self._names, *further), self._realm)
+        program = query_program(self._query, text, further, self._realm)
         arguments = encode(self._parameters)
         plain = PlainCalls(self._process, program, arguments, self.load, self._documents)
         return Expression(program, arguments, self, plain)
@@ -117,7 +124,7 @@ class QueryScripts:
 
     def loaded(self, row: Row) -> list[bytes | None]:
         """The JSON of the documents that `load` names; None: there is none."""
-        return [None if each is None else encode(each) for each in map(row.loaded.get, self._names[1:])]
+        return [None if each is None else encode(each) for each in map(row.loaded.get, self._loaded_aliases)]
 
     def _call(self, program: Program, inputs: Sequence[Input]) -> list[bytes]:
         """Raises JavaScriptError, and ScriptWouldBlock on the event loop when the calls belong into a child."""

@@ -571,7 +571,12 @@ def test_a_query_with_a_function_is_prepared_whatever_its_conditions_get(desk, s
         general = await desk.ask(text, p=parameters)
         await settled(desk)
         assert run_prepared(desk, text, **parameters)["Results"] == general["Results"]
-        assert run_prepared(desk, text, **parameters | {"given": 1.5}) is None
-        assert run_prepared(desk, text, **parameters | {"own": [1.5]}) is None
+        decimals = parameters | {"given": 1.5, "own": [2.5]}
+        general = await desk.ask(text, flags="metadataOnly=false", p=decimals)
+        assert run_prepared(desk, text, **decimals)["Results"] == general["Results"]
+        queries = desk.api.server.databases.find("db").prepared_queries
+        body = json.dumps({"Query": text, "QueryParameters": decimals}).encode()
+        for short, long in [(b"1.5", b"1.50000000000000000001"), (b"[2.5]", b"[2.50]")]:
+            assert not isinstance(queries.try_run(body.replace(short, long)), PreparedResult)
 
     desk(test)

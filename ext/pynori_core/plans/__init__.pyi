@@ -84,12 +84,31 @@ def counts_by_value(snapshot: IndexSnapshot, field: int, values: list[str]) -> l
 
 # ---- filters
 
+class _Steps(Protocol):
+    def capsule(self) -> object: ...
+
+@final
+class BoundScript:
+    """A simple script, which is a `ScriptSteps`, with the JSON of its parameters."""
+
+    def __init__(self, steps: _Steps, arguments: bytes) -> None: ...
+
 @final
 class DocumentFilter:
     """The condition of a `filter` with its parameters. Its methods raise ExpressionError if the condition fails."""
 
-    def __init__(self, program: Program, parameters: Document, reads_metadata: bool) -> None:
-        """With `reads_metadata`, the condition also sees the metadata that the server adds to a document."""
+    def __init__(
+        self,
+        program: Program,
+        parameters: Document,
+        reads_metadata: bool,
+        script: BoundScript | None = None,
+        inner: tuple[DocumentFilter, ...] = (),
+    ) -> None:
+        """With `reads_metadata`, the condition also sees the metadata that the server adds to a document.
+
+        A match also has to pass `script`, which gets the outcomes of `inner`. Only a prepared query may have one.
+        """
     def test_entries(
         self, index: IndexSnapshot, documents: DocumentSnapshot, ids: Matches | Ordered, are_groups: bool
     ) -> tuple[list[int], Ordered]:
@@ -202,28 +221,33 @@ class PreparedQuery:
         It gets the snapshots, the values, and how many matches to skip and to take. It returns the entries, the number
         of all matches, and a column or None each for the scores and the distances of the entries.
         """
-    def filter_by(self, filter_for: Callable[[dict[str, Any]], DocumentFilter], limit: Slot) -> None:
-        """Leave out the matches that fail the filter for a request's parameters, and test at most `limit` of them."""
+    def filter_by(self, filter_for: Callable[[dict[str, Any], bytes], DocumentFilter], limit: Slot) -> None:
+        """Leave out the matches that fail the filter for a request's parameters and body. Test at most `limit`."""
     def highlight_by(self, highlights_for: Callable[[dict[str, Any]], tuple[Highlighted, ...] | None]) -> None:
         """Highlight some fields of the results of an index. If the function returns None, `finish_by` takes over."""
     def explain_by(self, explain: Callable[[bytes], bytes]) -> None:
         """Where the engine writes the results, append what a function makes of their rows (see `finish_by`)."""
     def select(self, fields: tuple[Selected, ...], is_distinct: bool) -> None:
         """Write only these fields of each result."""
+    def load_at(self, loads: tuple[tuple[bytes, tuple[bytes, ...]], ...]) -> None:
+        """Load documents for the selected fields: each has the key that begins their paths, and the path of its id."""
     def select_metadata(self) -> None:
         """Write only the metadata of each document."""
     def include_at(self, paths: tuple[bytes, ...]) -> None:
         """Include the documents whose ids the matching documents have at these paths."""
-    def project_by(self, project: Callable[[bytes, list[float] | None, bytes], bytes | None]) -> None:
+    def project_by(
+        self, project: Callable[[bytes, list[float] | None, DocumentSnapshot, Any, bytes], bytes | None]
+    ) -> None:
         """Let a function project the documents.
 
-        It gets one document on each line, their scores, and the JSON of the parameters. It returns the results with
-        commas between them, or None to decline.
+        It gets one document on each line, their scores, the snapshot, and the request's values and body. It returns the
+        results with commas between them, or None to decline.
         """
-    def project_with_snapshot_by(
-        self, project: Callable[[bytes, list[float] | None, DocumentSnapshot, Any], bytes | None]
-    ) -> None:
-        """As `project_by`, for a function that gets the snapshot and the request's values in place of the JSON."""
+    def project_natively_by(self, script_for: Callable[[dict[str, Any], bytes], BoundScript]) -> None:
+        """Project by the simple script for a request's parameters and body.
+
+        If a document needs more, the function of an earlier `project_by` takes over.
+        """
     def aggregate_by(
         self, aggregate: Callable[[IndexSnapshot, Matches, dict[str, Any]], list[bytes]], plain_names: tuple[bytes, ...]
     ) -> None:
@@ -244,12 +268,12 @@ class PreparedQuery:
         the documents, the values, and the milliseconds that it took to find the page and to write it.
         """
     def finish_by(
-        self, finish: Callable[[bytes, DocumentSnapshot, Any, float], tuple[bytes, int]], always: bool
+        self, finish: Callable[[bytes, DocumentSnapshot, Any, float, bytes], tuple[bytes, int]], always: bool
     ) -> None:
         """Let a function make the results and includes: always, or once the engine has declined a result.
 
-        It gets a JSON array of `[id, stored fields, score, distance]`, the documents, the values, and the
-        milliseconds so far. It returns the JSON, and the number of rows that it has skipped.
+        It gets a JSON array of `[id, stored fields, score, distance]`, the documents, the values, the
+        milliseconds so far, and the request's body. It returns the JSON, and the number of skipped rows.
         """
 
 # ---- workers

@@ -2,17 +2,20 @@
 
 The condition is a program of `pynori_core.expressions`. A `DocumentFilter` holds it with the parameters of one request,
 and never changes. A `Filtering` is the memory that one thread needs to evaluate it.
+
+The filter of a prepared query may also have a simple script, which decides about the matches that meet the condition.
+A test fails with E_BUSY where that script needs the script engine.
 """
 
 cimport cython
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
-from libc.stdlib cimport free, malloc
-from libc.string cimport memset
+from libc.stdlib cimport calloc, free, malloc
+from libc.string cimport memcmp, memset
 
 from pynori_core.base cimport (
-    E_CONFLICT, E_NO_MEMORY, E_NOT_FOUND, OK, Output, atomic_store64, compare_swap64, error_clear,
-    output_append, output_clear, output_init, output_release, raise_error,
+    E_BUSY, E_CONFLICT, E_NO_MEMORY, E_NOT_FOUND, OK, Output, atomic_store64, compare_swap64, error_clear,
+    output_append, output_byte, output_clear, output_init, output_release, raise_error,
 )
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, DocumentSnapshot, Item, Snapshot, SnapshotScan, Text, Walk,
@@ -39,6 +42,9 @@ cdef struct Filtering:
     bint reads_metadata
     Output json                        # a document with the metadata that the server adds
     Builder* builder                   # turns JSON into a binary document; NULL until it is needed
+    Scripting scripting
+    Filtering* inner                   # the conditions within the script, whose outcomes it is given as an array
+    size_t inner_count
 
 cdef struct Batch:                     # the outcome of testing some consecutive matches
     size_t tested_count
@@ -53,14 +59,19 @@ cdef class DocumentFilter:
     cdef object parameters             # a Document, which owns the bytes of `parameters_root`
     cdef BlittableValue parameters_root
     cdef bint reads_metadata
+    cdef BoundScript script            # or None
+    cdef tuple inner                   # a DocumentFilter for each condition within the script
 
-    def __cinit__(self, Program program not None, parameters not None, bint reads_metadata):
+    def __cinit__(self, Program program not None, parameters not None, bint reads_metadata, BoundScript script=None,
+                  tuple inner not None=()):
         if program.is_map:
             raise TypeError("a filter needs the program of a condition, got that of a map")
         document_view(parameters, &self.parameters_root)
         self.program = program
         self.parameters = parameters
         self.reads_metadata = reads_metadata
+        self.script = script
+        self.inner = inner
 
     def test_entries(self, IndexSnapshot index not None, DocumentSnapshot documents not None, ids not None,
                      bint are_groups):
@@ -133,10 +144,32 @@ cdef int filtering_open(Filtering* filtering, DocumentFilter condition) except -
     filtering.reads_metadata = condition.reads_metadata
     if evaluation_open(&filtering.evaluation, &condition.program.code) != OK:
         raise MemoryError()
+    if condition.script is None:
+        return 0
+    scripting_open(&filtering.scripting, condition.script)
+    filtering.inner = <Filtering*>calloc(len(condition.inner), sizeof(Filtering))
+    if filtering.inner == NULL and condition.inner:
+        raise MemoryError()
+    for inner in condition.inner:
+        filtering.inner_count += 1
+        filtering_open(&filtering.inner[filtering.inner_count - 1], <DocumentFilter?>inner)
     return 0
 
 
+cdef void filtering_limit_steps(Filtering* filtering, uint64_t steps_max) noexcept nogil:
+    """Limit the work of each condition for one document."""
+    cdef size_t index
+    filtering.evaluation.steps_max = steps_max
+    for index in range(filtering.inner_count):
+        filtering_limit_steps(&filtering.inner[index], steps_max)
+
+
 cdef void filtering_close(Filtering* filtering) noexcept nogil:
+    cdef size_t index
+    for index in range(filtering.inner_count):
+        filtering_close(&filtering.inner[index])
+    free(filtering.inner)
+    scripting_close(&filtering.scripting)
     evaluation_close(&filtering.evaluation)
     output_release(&filtering.json)
     builder_free(filtering.builder)
@@ -184,16 +217,56 @@ cdef int json_test(Filtering* filtering, Snapshot* documents, Text id, Text json
     return code or body_test(filtering, documents, id, Text(builder.data, builder.size), passes)
 
 
-cdef int document_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item,
-                       bint* passes) noexcept nogil:
-    """Evaluate the condition over a stored document. Part of its metadata exists only in its JSON."""
+cdef int condition_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item, Text group,
+                        bint* passes) noexcept nogil:
+    """Evaluate the condition over a stored document, or over a group if `item` is NULL.
+
+    Part of a document's metadata exists only in its JSON.
+    """
     cdef Output* json = &filtering.json
     cdef int code
+    if item == NULL:
+        return json_test(filtering, documents, id, group, passes)
     if not filtering.reads_metadata:
         return body_test(filtering, documents, id, Text(item.body, item.body_size), passes)
     output_clear(json)
     code = item_write(&documents.tables, item, FORM_FULL, json, NULL, NULL) or json.failure
     return code or json_test(filtering, documents, id, Text(json.data, json.size), passes)
+
+
+cdef int match_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item, Text group,
+                    bint* passes) noexcept nogil:
+    """As `condition_test`, but a match that meets the condition also has to pass the script."""
+    cdef const Output* value = &filtering.scripting.value
+    cdef Output* outcomes = &filtering.json
+    cdef bint holds = False
+    cdef size_t index
+    cdef int code = condition_test(filtering, documents, id, item, group, passes)
+    if code != OK or not passes[0] or filtering.scripting.script == NULL:
+        return code
+    output_clear(outcomes)
+    output_byte(outcomes, c'[')
+    for index in range(filtering.inner_count):
+        if condition_test(&filtering.inner[index], documents, id, item, group, &holds) != OK:
+            return E_BUSY
+        if index:
+            output_byte(outcomes, c',')
+        if holds:
+            append(outcomes, b"true")
+        else:
+            append(outcomes, b"false")
+    output_byte(outcomes, c']')
+    if outcomes.failure != OK:
+        return E_NO_MEMORY
+    if not scripting_run(&filtering.scripting, documents, item, group, Text(outcomes.data, outcomes.size)):
+        return E_BUSY
+    passes[0] = value.size == 4 and memcmp(value.data, b"true", 4) == 0
+    return OK
+
+
+cdef inline int document_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item,
+                              bint* passes) noexcept nogil:
+    return match_test(filtering, documents, id, item, Text(NULL, 0), passes)
 
 
 cdef int entry_test(Filtering* filtering, Snapshot* documents, const EntryView* entry, bint is_group,
@@ -206,7 +279,7 @@ cdef int entry_test(Filtering* filtering, Snapshot* documents, const EntryView* 
     if is_group:
         if entry.stored != NULL and entry.stored_size:
             group = Text(entry.stored, entry.stored_size)
-        return json_test(filtering, documents, Text(<const uint8_t*>b"", 0), group, passes)
+        return match_test(filtering, documents, Text(<const uint8_t*>b"", 0), NULL, group, passes)
     if 0 < entry.id_size <= ID_SIZE_MAX:
         code = snapshot_find(documents, key, identifier_key(entry.id, entry.id_size, key), &item)
     if code == E_NOT_FOUND or code == E_CONFLICT:

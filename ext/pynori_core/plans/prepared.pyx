@@ -69,6 +69,7 @@ cdef class Call:
     cdef bytes parameters_json         # only those that were sent
     cdef uint64_t start, page_size
     cdef bint metadata_only
+    cdef bytes body                    # of the request, which has all digits of the parameters
     cdef object decoded_body
     cdef readonly object entry         # the CacheEntry of the shape
     cdef PreparedResult result         # set by a successful run on the event loop
@@ -109,6 +110,8 @@ cdef class PreparedQuery:
     # How results are written.
     cdef Form form
     cdef tuple fields                  # of `select`; None for whole documents
+    cdef tuple loads                   # the documents in which some of the fields lie, or None
+    cdef object script_for             # returns the BoundScript of `select` for a request; None unless it is simple
     cdef tuple includes                # paths of `include`, or None
     cdef bytes score                   # the JSON of the score of results that nothing ranks
     cdef bint is_distinct
@@ -119,7 +122,6 @@ cdef class PreparedQuery:
     cdef object project, aggregate, suggest, explain, finish, list_entries
     cdef object further_members        # returns the members that follow the results of the engine; or None
     cdef bint members_need_ids
-    cdef bint projects_with_snapshot   # `project` gets the snapshot and the values, and not the parameters' JSON
     # Where results come from.
     cdef Access access
     cdef bytes collection              # in lower case; empty for any collection
@@ -133,7 +135,7 @@ cdef class PreparedQuery:
     cdef object match                  # finds the page in Python where no plan can; or None
     cdef bint needed_match             # the last run had to call `match`, so the next one probably has to as well
     cdef list spare_snapshots          # of finished runs; the trees that they have opened can be used again
-    cdef object filter_for             # returns the DocumentFilter for some parameters; None without a filter
+    cdef object filter_for             # returns the DocumentFilter for a request; None without a filter
     cdef object filter_limit           # a slot
 
     def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max):
@@ -186,6 +188,9 @@ cdef class PreparedQuery:
         self.fields = selection_checked(fields)
         self.is_distinct = is_distinct
 
+    def load_at(self, tuple loads not None):
+        self.loads = tuple([(<bytes?>name, tuple([<bytes?>part for part in path])) for name, path in loads])
+
     def select_metadata(self):
         self.form = AS_METADATA
 
@@ -200,9 +205,9 @@ cdef class PreparedQuery:
         self.form = AS_LINES
         self.project = project
 
-    def project_with_snapshot_by(self, project not None):
-        self.project_by(project)
-        self.projects_with_snapshot = True
+    def project_natively_by(self, script_for not None):
+        self.form = AS_PROJECTED
+        self.script_for = script_for
 
     def aggregate_by(self, aggregate not None, tuple plain_names not None):
         self.aggregate = aggregate
@@ -253,6 +258,7 @@ cdef class Run:
     cdef DocumentSnapshot documents    # None if the run has begun a bare snapshot in `work.answer.documents`
     cdef tuple keys                    # keeps the bytes alive that `work.source.keys` points to
     cdef DocumentFilter filter         # likewise for `work.answer.filtering`
+    cdef BoundScript script            # and for `work.answer.projection`
     cdef tuple highlighted             # and for `work.highlighted`
     cdef list facet_owners             # and for the aggregations of `facets`
     cdef PlainFacet facets[PLAIN_FACETS_MAX]
@@ -317,7 +323,7 @@ cdef Run run_open_on_loop(Call call, uint64_t deadline_ns, bint is_for_worker):
         if query.index is not None:
             run.index = query_open_snapshot(query)
             run.index.deadline_ns = deadline_ns
-        if ends_in_python(query, form) or query.projects_with_snapshot:
+        if ends_in_python(query, form) or form == AS_LINES:
             run.documents = DocumentSnapshot(query.documents)
         elif snapshot_begin(query.documents, &run.work.answer.documents) != OK:
             raise NotNative("the documents cannot be read")
@@ -400,12 +406,16 @@ cdef int run_begin(Run run, Form form) except -1:
     if form != AS_ROWS:
         answer.notes_ids = query.members_need_ids
         answer.fields = NULL if query.fields is None else <void*>query.fields
+        answer.loads = NULL if query.loads is None else <void*>query.loads
         answer.includes = NULL if query.includes is None else <void*>query.includes
     # Duplicates exist only if some document has several entries. They are not removed for `limit 0`, by which
     # RavenDB's clients count, because those expect the number of entries. A filter always sees a document once.
     answer.is_once = query.is_once and (run.limit or query.filter_for is not None) and is_fanned_out(run.index)
     if query.filter_for is not None:
         run_bind_filter(run)
+    if form == AS_PROJECTED:
+        run.script = <BoundScript?>query.script_for(call.parameters, call.body)
+        scripting_open(&answer.projection, run.script)
     answer.output = store_take_output(query.documents)
     if answer.is_once or answer.is_distinct:   # the page is known only after duplicates are dropped
         finding_init(&answer.finding, 0, INT32_MAX)
@@ -439,10 +449,10 @@ cdef int run_bind_filter(Run run) except -1:
     if answer.take == 0 and answer.form != AS_RESULTS:
         raise NotNative("counts that depend on a projection")
     answer.tested_max = min(count_in(query.filter_limit, run.call.parameters, INT32_MAX), <uint64_t>INT32_MAX)
-    run.filter = <DocumentFilter?>query.filter_for(run.call.parameters)
+    run.filter = <DocumentFilter?>query.filter_for(run.call.parameters, run.call.body)
     answer.is_filtered = True
     filtering_open(&answer.filtering, run.filter)
-    answer.filtering.evaluation.steps_max = FILTER_STEPS_MAX
+    filtering_limit_steps(&answer.filtering, FILTER_STEPS_MAX)
     return 0
 
 
@@ -607,7 +617,7 @@ cdef void work_execute(Work* work) noexcept nogil:
     """Step 2: find the page, and write its results, included documents and highlights."""
     if work.code == OK:
         work.code = source_write(&work.answer, &work.source)
-    if work.code == OK and work.answer.form in (AS_RESULTS, AS_METADATA, AS_FACETS):
+    if work.code == OK and work.answer.form in (AS_RESULTS, AS_METADATA, AS_PROJECTED, AS_FACETS):
         work.code = includes_write(&work.answer)
     if work.code == OK and work.highlighted_count:
         work.code = highlights_write(&work.answer, work.highlighted, work.highlighted_count, work.source.deadline_ns)
@@ -647,10 +657,7 @@ cdef PreparedResult run_end(Run run):
     if answer.form == AS_LINES:
         lines = output.data[answer.start:output.size]
         scores = None if finding.scores == NULL else [finding.scores[index] for index in range(finding.page.count)]
-        if call.query.projects_with_snapshot:
-            results = call.query.project(lines, scores, run.documents, run_values(run))
-        else:
-            results = call.query.project(lines, scores, call.parameters_json)
+        results = call.query.project(lines, scores, run.documents, run_values(run), call.body)
         if results is None:
             run_decline(run, E_INVALID)
         results_replace(answer, results + NO_INCLUDES)
@@ -662,7 +669,7 @@ cdef PreparedResult run_end(Run run):
     elif answer.form == AS_ROWS:
         rows = b"[" + output.data[answer.start:output.size] + b"]"
         matched_ms = (monotonic_ns() - run.began_ns) / 1e6
-        results, dropped_count = call.query.finish(rows, run.documents, run_values(run), matched_ms)
+        results, dropped_count = call.query.finish(rows, run.documents, run_values(run), matched_ms, call.body)
         if dropped_count and answer.is_filtered:
             raise NotNative("the filter has to find more results")
         answer.skipped += <uint64_t>dropped_count
@@ -710,7 +717,9 @@ cdef int run_explain(Run run) except -1:
 
 cdef int run_decline(Run run, int code) except -1:
     """Raise NotNative. E_INVALID means that the engine cannot write such results, so later runs leave it to Python."""
-    if code == E_INVALID and run.call.query.finish is not None:
+    if code == E_INVALID and run.work.answer.form == AS_PROJECTED and run.call.query.project is not None:
+        run.call.query.form = AS_LINES
+    elif code == E_INVALID and run.call.query.finish is not None:
         run.call.query.form = AS_ROWS
     if code == E_INVALID and run.call.query.aggregate is not None:
         run.call.query.form = AS_MATCHES
@@ -723,6 +732,7 @@ cdef void run_close(Run run) noexcept:
     cdef Answering* answer = &run.work.answer
     if answer.is_filtered:
         filtering_close(&answer.filtering)
+    scripting_close(&answer.projection)
     if answer.output != NULL:
         finding_release(&answer.finding)
         output_release(&answer.explained)

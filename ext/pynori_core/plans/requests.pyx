@@ -240,7 +240,7 @@ cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Worker
         return False
     if entry.query.form == AS_MATCHES or entry.query.needed_match or is_mostly_python(entry.query):
         return False                   # Python takes most of their time
-    if entry.query.projects_with_snapshot and entry.mean_ms > requests.brief_ms_max / SCRIPT_TIME_DIVISOR:
+    if entry.query.form == AS_LINES and entry.mean_ms > requests.brief_ms_max / SCRIPT_TIME_DIVISOR:
         return False
     cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6
     if not (entry.is_slow or is_loop_busy or workers.pool.pending_count):
@@ -335,6 +335,7 @@ cdef Call call_from_body(PreparedRequests requests, bytes body, bint metadata_on
         return None
     if len(call.text) > requests.size_bytes_max:
         return None
+    call.body = body
     call.decoded_body = decoded
     call.metadata_only = metadata_only
     options = (decoded.wait_for_non_stale_results, decoded.wait_for_non_stale_results_timeout, decoded.disable_caching,

@@ -15,8 +15,8 @@ from pynori_core.documents cimport (
     Text, identifier_key, include_add, include_collect, include_parse, item_write, snapshot_find, snapshot_write,
 )
 from pynori_core.encoding cimport (
-    BlittableValue, Builder, blittable_get, blittable_root, json_parse, json_write, json_write_double,
-    json_write_string,
+    BLITTABLE_ARRAY, BLITTABLE_STRING, BlittableValue, Builder, blittable_get, blittable_root, blittable_string,
+    json_parse, json_write, json_write_double, json_write_string,
 )
 
 cdef enum:
@@ -25,7 +25,8 @@ cdef enum:
 cdef enum Form:
     AS_RESULTS
     AS_METADATA                        # of each document nothing but its metadata, without score and distance
-    AS_LINES                           # for a script: one for each entry, empty where its document is gone
+    AS_PROJECTED                       # by a simple script
+    AS_LINES                           # for any script: one for each entry, empty where its document is gone
     AS_ROWS                            # for Python: `[id, what is stored, score, distance]`
     AS_ENTRIES                         # for Python, which lists the terms of the page's entries
     AS_FACETS
@@ -38,6 +39,8 @@ cdef struct Answering:
     uint64_t take
     Form form
     const void* fields                 # as selection_write takes them; NULL: whole results
+    const void* loads                  # for the fields: a tuple of (name among them, path of the id), or NULL
+    Scripting projection               # of AS_PROJECTED
     const void* includes               # a tuple of paths as bytes, or NULL
     Text score                         # of results that nothing ranks; empty: they have none
     bint is_reduced
@@ -137,7 +140,9 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         output_byte(output, c',')
     if answer.form == AS_METADATA:
         return E_BUSY if item == NULL else item_write(&answer.documents.tables, item, FORM_METADATA, output, NULL, NULL)
-    if item == NULL and answer.fields == NULL:
+    if answer.form == AS_PROJECTED:
+        code = projection_write(answer, item, stored)
+    elif item == NULL and answer.fields == NULL:
         group_write(stored, output)
     elif item == NULL:
         code = selection_write(answer.fields, stored, stored, True, output)
@@ -147,7 +152,7 @@ cdef int result_write(Answering* answer, const Item* item, Text stored, size_t i
         code = kept_text_write(answer, Text(item.id, item.header.id_size))
     else:
         output_clear(&answer.whole)
-        code = part_write(answer, item) or selection_write(
+        code = part_write(answer, item) or loaded_write(answer, item) or selection_write(
             answer.fields, Text(answer.whole.data, answer.whole.size), stored, answer.is_distinct, output)
     if code == OK and answer.is_distinct:
         return output.failure or repeated_drop(answer, start, index)
@@ -164,7 +169,89 @@ cdef void id_note(Answering* answer, const Item* item) noexcept nogil:
     json_write_string(&answer.ids, item.id, item.header.id_size)
 
 
-cdef int stored_compare(Answering* answer, Text id, Text stored) noexcept nogil:
+cdef int projection_write(Answering* answer, const Item* item, Text stored) noexcept nogil:
+    """Write the object that the script gives for a document or a group, with the metadata of a projection.
+
+    Return E_INVALID if the script needs the script engine, or gives anything but an object without metadata.
+    """
+    cdef const Output* value = &answer.projection.value
+    cdef Output* output = answer.output
+    cdef Text group = Text(NULL, 0)
+    cdef size_t metadata_start
+    cdef int code
+    if item == NULL:
+        group = stored if stored.size else EMPTY_GROUP
+    elif stored.size and stored_compare(answer, item, stored) != OK:
+        return E_INVALID
+    if not scripting_run(&answer.projection, &answer.documents, item, group, Text(NULL, 0)):
+        return E_INVALID
+    if value.size <= 2 or value.data[0] != c'{' or has_metadata(Text(value.data, value.size)):
+        return E_INVALID
+    append_text(output, Text(value.data, value.size - 1))
+    if item == NULL:
+        append(output, b',"@metadata":{"@projection":true}}')
+        return E_INVALID if has_metadata(group) else OK
+    metadata_start = output.size
+    code = item_write(&answer.documents.tables, item, FORM_METADATA, output, NULL, NULL) or output.failure
+    if code == OK:
+        output.data[metadata_start] = c','     # in the place of the brace before `"@metadata"`
+        output.size -= 2
+        append(output, b',"@projection":true}}')
+    return code
+
+
+cdef inline bint has_metadata(Text json) noexcept nogil:
+    """Return whether an object itself has metadata. Searching for the name is much faster than reading the object."""
+    if memmem(json.data, json.size, METADATA_NAME.data, METADATA_NAME.size) == NULL:
+        return False
+    return member_of(json, METADATA_NAME).size != 0
+
+
+cdef int loaded_write(Answering* answer, const Item* item) noexcept nogil:
+    """Add the documents that the `load` clauses name to the object in `whole`."""
+    cdef Output* whole = &answer.whole
+    cdef const void* load
+    cdef Text id = Text(NULL, 0)
+    cdef Item loaded
+    cdef size_t index
+    cdef int code
+    if answer.loads == NULL:
+        return OK
+    for index in range(tuple_size(answer.loads)):
+        load = tuple_item(answer.loads, index)
+        code = id_at(item, tuple_item(load, 1), &id) or document_find(answer, id, &loaded)
+        if code == E_NOT_FOUND:
+            continue
+        code = code or answer_grow(answer, loaded.body_size) or whole.failure
+        if code != OK:
+            return code
+        whole.data[whole.size - 1] = c','
+        append_text(whole, text_at(load, 0))
+        code = item_write(&answer.documents.tables, &loaded, FORM_FULL, whole, NULL, NULL)
+        if code != OK:
+            return code
+        output_byte(whole, c'}')
+    return whole.failure
+
+
+cdef int id_at(const Item* item, const void* path, Text* id) noexcept nogil:
+    """Find the string at a path of names. E_NOT_FOUND: there is none. E_INVALID: Python has to look further."""
+    cdef BlittableValue value, holder
+    cdef Text name
+    cdef size_t place
+    if blittable_root(item.body, item.body_size, &value) != OK:
+        return E_INVALID
+    for place in range(tuple_size(path)):
+        name = text_at(path, place)
+        holder = value
+        if blittable_get(&holder, <const char*>name.data, name.size, &value) != OK:
+            return E_NOT_FOUND if tuple_size(path) == 1 else E_INVALID
+    if value.type == BLITTABLE_STRING:
+        return blittable_string(&value, &id.data, &id.size)
+    return E_INVALID if value.type == BLITTABLE_ARRAY else E_NOT_FOUND
+
+
+cdef int stored_compare(Answering* answer, const Item* item, Text stored) noexcept nogil:
     """Return OK if the fields that an index stores are properties of the document with the same JSON, else E_INVALID.
 
     A script reads the stored fields in the place of those properties, which then makes no difference.
@@ -175,10 +262,6 @@ cdef int stored_compare(Answering* answer, Text id, Text stored) noexcept nogil:
     cdef const uint8_t* value_end
     cdef BlittableValue root, value
     cdef Output* json = &answer.whole
-    cdef Item item
-    cdef int code = document_find(answer, id, &item)
-    if code != OK:
-        return code
     if blittable_root(item.body, item.body_size, &root) != OK:
         return E_INVALID
     while member < end:
@@ -255,6 +338,7 @@ cdef void numbers_write(Answering* answer, size_t index) noexcept nogil:
     """Add score and distance to the metadata, which is the last property of the result just written."""
     cdef const Finding* finding = &answer.finding
     cdef Output* output = answer.output
+    cdef bint is_whole = answer.fields == NULL and answer.form != AS_PROJECTED
     if output.failure != OK:
         return
     output.size -= 2
@@ -264,7 +348,7 @@ cdef void numbers_write(Answering* answer, size_t index) noexcept nogil:
     elif answer.score.size:
         append(output, b',"@index-score":')
         append_text(output, answer.score)
-    if finding.distances != NULL and answer.fields == NULL and isfinite(finding.distances[index]):
+    if finding.distances != NULL and is_whole and isfinite(finding.distances[index]):
         append(output, b',"@spatial":{"Distance":')
         json_write_double(output, finding.distances[index])
         output_byte(output, c'}')

@@ -26,6 +26,8 @@ cdef extern from "<string.h>":
 
 cdef Text METADATA_NAME = Text(<const uint8_t*>b'"@metadata":', 12)
 cdef Text EACH_ITEM = Text(<const uint8_t*>b'"[]":', 5)    # as the second name of a path, it enters an array
+# Begins the name under which a loaded document is added to the JSON of a result. The engine never writes this escape.
+cdef Text LOADED_MARK = Text(<const uint8_t*>b'"\\/', 3)
 
 
 cdef inline Text text_at(const void* texts, size_t index) noexcept nogil:
@@ -130,6 +132,8 @@ cdef bint properties_write(const void* fields, const uint8_t* body, size_t size,
         if tuple_size(path) == 0:
             return False
         name = text_at(path, 0)
+        if memcmp(name.data, LOADED_MARK.data, LOADED_MARK.size) == 0:
+            continue
         if name.size == METADATA_NAME.size and memcmp(name.data, METADATA_NAME.data, name.size) == 0:
             if tuple_size(path) > 1 and not is_id_path(path):
                 return False

@@ -87,9 +87,9 @@ cdef int document_write(Answering* answer, const Source* source, const Item* ite
     """Write the result of a document, unless the filter leaves it out."""
     cdef Text id = Text(item.id, item.header.id_size)
     cdef bint passes = False
+    if (answer.is_filtered or answer.form == AS_PROJECTED) and monotonic_ns() > source.deadline_ns:
+        return E_CLOSED
     if answer.is_filtered:
-        if monotonic_ns() > source.deadline_ns:
-            return E_CLOSED
         if document_test(&answer.filtering, &answer.documents, id, item, &passes) != OK:
             return E_BUSY
         if not test_count(answer, passes):
@@ -263,6 +263,8 @@ cdef int entries_write(Answering* answer) noexcept nogil:
             return code
         if answer.is_distinct and index % RESULTS_UNTIMED == 0 and trees_in_time(finding.trees) != OK:
             return E_CLOSED
+        if answer.form == AS_PROJECTED and trees_in_time(finding.trees) != OK:
+            return E_CLOSED
     return OK
 
 
@@ -275,7 +277,9 @@ cdef inline int entry_write(Answering* answer, const EntryView* entry, size_t in
     if answer.is_reduced:
         return result_write(answer, NULL, stored, index)
     if answer.form == AS_LINES:
-        code = stored_compare(answer, id, stored) if stored.size else OK
+        code = OK
+        if stored.size:
+            code = document_find(answer, id, &item) or stored_compare(answer, &item, stored)
         code = code or whole_write(answer, id, index)
         output_byte(answer.output, c'\n')
         return code

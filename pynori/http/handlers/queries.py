@@ -217,8 +217,8 @@ def query_in_url(request: Request) -> QueryRequest:
 
 def body_for_url(request: Request) -> bytes:
     """Return the body of a `POST` that has the same query as the URL."""
-    members, _ = members_in_url(request)
-    return encode_json(members)
+    members, parameters_json = members_in_url(request)
+    return encode_json(members | fields_of(parameters_json))  # the parameters keep their digits
 
 
 def members_in_url(request: Request) -> tuple[dict[str, Any], bytes]:

@@ -18,6 +18,10 @@ from pynori.rql.ast import Between, Call, Comparison, Expression, In, Parameter,
 from pynori.rql.lower import Lowering
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from pynori_core.plans import BoundScript
+
     from pynori.queries.match.rows import Row
 
 
@@ -69,6 +73,12 @@ class Condition:
         self._compiled = compiled
         self._parameters = parameters
         self.native = DocumentFilter(compiled.program, parameters, compiled.reads_metadata)
+
+    def with_script(self, script: BoundScript, inner: Sequence[Condition]) -> DocumentFilter:
+        """Return a filter whose matches also have to pass a script, which gets the outcomes of `inner`."""
+        compiled = self._compiled
+        inner_filters = tuple(condition.native for condition in inner)
+        return DocumentFilter(compiled.program, self._parameters, compiled.reads_metadata, script, inner_filters)
 
     def holds(self, row: Row) -> bool:
         """Return whether the condition holds for the document or the group of a row."""

@@ -52,6 +52,21 @@ def load_documents(rows: Sequence[Row], query: Query, values: Values) -> None:
         earlier_aliases.add(load.alias)
 
 
+def plain_id_path(load: Load, query: Query) -> tuple[str | None, tuple[str, ...]] | None:
+    """Return where a clause finds its one id: the alias of an earlier clause or None, and the properties below that.
+
+    Return None for all other clauses: those with an array, a parameter or a quoted name.
+    """
+    path = load.path
+    if load.array or isinstance(path, Parameter) or path.quoted or not all(map(str.isidentifier, path.parts)):
+        return None
+    first_name, *further_names = path.parts
+    earlier_aliases = [earlier.alias for earlier in query.loads[: query.loads.index(load)]]
+    if further_names and first_name in earlier_aliases:
+        return first_name, tuple(further_names)
+    return None, path.without(query.source.alias).parts
+
+
 def _id_reader(
     load: Load, source_alias: str | None, earlier_aliases: set[str], values: Values
 ) -> Callable[[Row], list[str]]:

@@ -2,9 +2,9 @@
 
 Two things are decided here. The source of the results is a collection, a list or prefix of ids, or an index, which
 Python matches where no native plan can (matching.py). The results are written by the engine if they are whole
-documents, groups or plain fields. Python adds included extensions to those (members.py). It computes facets and
-suggestions (results.py), scripts (projections.py), and everything else (rows.py); those modules are imported only when
-a query needs them.
+documents, groups, plain fields or the values of a simple script (simple_scripts.py). Python adds included extensions
+to those (members.py). It computes facets and suggestions (results.py), other scripts (projections.py), and everything
+else (rows.py); those modules are imported only when a query needs them.
 
 `require(condition)` raises `NotNative` if the condition is false, which sends the query to the general path.
 """
@@ -28,7 +28,7 @@ from pynori.queries.prepared.index_plans import IndexPlans
 from pynori.queries.prepared.matching import PythonMatching
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.projection import result_script
-from pynori.queries.results.selection import json_keys, selected_fields
+from pynori.queries.results.selection import json_keys, loaded_documents, selected_fields
 from pynori.queries.service import is_volatile, parsed, reads_cluster_state, time_read_by, unranked_score
 from pynori.queries.values import FUNCTIONS, CompareExchange, Values
 from pynori.rql.ast import (
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from pynori.indexes.indexes import Indexes
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.prepared.rows import RowResults
+    from pynori.rql.ast import Query
     from pynori.runtime.clock import Clock
 
 PLAIN_NAME = re.compile(r"\w+(\[\])?")  # a part of an `include` path that the engine can follow
@@ -86,6 +87,7 @@ class PreparedPlan:
         self.may_need_much_memory = self._has_facets or self._is_distinct
         self.reads_series = has_series_queries(query) or bool(included(query, "timeseries"))
         require(query.filter is not None or query.filter_limit is None)
+        self._has_scripted_filter = not declared_functions(query).isdisjoint(_calls_in_filter(query))
         self._filter_for = None if query.filter is None else self._compile_filter()
         conditions = () if query.where is None else walk(query.where)
         require(not any(is_call(node, "embedding.text") for node in conditions))  # the model takes most of the time
@@ -93,19 +95,21 @@ class PreparedPlan:
             require(not self._is_distinct)
             require(query.filter is None or self._plan.access in (Access.INDEX, Access.AUTO_INDEX))
 
-    def _compile_filter(self) -> Callable[[dict[str, Any]], DocumentFilter]:
-        """Return a function that gives the filter a request's parameters. Scripts and `now()` are declined."""
+    def _compile_filter(self) -> Callable[[dict[str, Any], bytes], DocumentFilter]:
+        """Return a function that gives the filter for a request. `now()` and all but simple scripts are declined."""
         from pynori.queries.match.filter import CompiledFilter
 
         query = self._query
         assert query.filter is not None
         require(not (self._has_facets or self._is_distinct))
-        scripted = declared_functions(query)
-        calls = [node.name for node in walk(query.filter) if isinstance(node, Call)]
-        require(all(name not in scripted and name not in FUNCTIONS for name in calls))
+        require(all(name not in FUNCTIONS for name in _calls_in_filter(query)))
         now = self._clock.now()
+        if self._has_scripted_filter:
+            from pynori.queries.prepared.simple_scripts import SimpleFilter
+
+            return SimpleFilter(query, self.request.parameters, now)
         compiled = CompiledFilter(query, Values(self.request.parameters, now))
-        return lambda parameters: compiled.bind(Values(parameters, now)).native
+        return lambda parameters, body: compiled.bind(Values(parameters, now)).native
 
     def _values_for(self, parameters: dict[str, Any]) -> Values:
         """Return the values of one request, at the present time."""
@@ -216,7 +220,8 @@ class PreparedPlan:
         self, prepared: PreparedQuery, script: str, database: Database, plans: IndexPlans | None
     ) -> None:
         """Let a script project the engine's documents or groups. If that raises NotNative, nothing has changed."""
-        from pynori.queries.prepared.projections import ScriptProjection, SimpleProjection, join_documents, join_groups
+        from pynori.queries.prepared.projections import ScriptProjection, join_documents, join_groups
+        from pynori.queries.prepared.simple_scripts import SimpleScript
 
         query = self._query
         request = self.request
@@ -225,12 +230,13 @@ class PreparedPlan:
         require(request.projection in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
         score = unranked_score(query, index)
         join = join_groups if index is not None and index.is_reduced else partial(join_documents, score)
-        if not (query.declarations or query.loads):
-            with contextlib.suppress(NotNative):
-                prepared.project_by(SimpleProjection(query, script, join))
-                return
-        require(not (request.reads_series or NEEDS_WHOLE_REQUEST.search(request.text)))
-        prepared.project_with_snapshot_by(ScriptProjection(query, script, database, join))
+        may_use_engine = not (request.reads_series or NEEDS_WHOLE_REQUEST.search(request.text))
+        if may_use_engine:
+            prepared.project_by(ScriptProjection(query, script, database, join))
+        try:
+            prepared.project_natively_by(SimpleScript(query, script).bind)
+        except NotNative:
+            require(may_use_engine)
 
     def _configure_engine_results(self, prepared: PreparedQuery, plans: IndexPlans | None) -> None:
         """Let the engine write the results and includes. If that raises NotNative, `prepared` is unchanged."""
@@ -242,7 +248,10 @@ class PreparedPlan:
         paths = self.included_paths
         is_reduced = index is not None and index.is_reduced
         behavior = self.request.projection
-        require(not (query.declarations or query.loads or has_series_queries(query)))
+        require(not has_series_queries(query))
+        require(self._has_scripted_filter or not query.declarations)
+        if query.loads:
+            require(select is not None and not (is_reduced or self._is_distinct or query.includes))
         if self.request.metadata_only:
             require(select is None and not (query.includes or is_reduced))
             prepared.select_metadata()
@@ -267,6 +276,8 @@ class PreparedPlan:
         if select is not None:
             fields = selected_fields(query, index, reads_stored=behavior is ProjectionBehavior.DEFAULT)
             require(all(_adds_no_included_id(field, path, index) for field in fields for path in paths))
+            if query.loads:
+                prepared.load_at(loaded_documents(query))
             prepared.select(fields, self._is_distinct)
         if paths:
             prepared.include_at(tuple(path.encode() for path in paths))
@@ -286,6 +297,12 @@ class PreparedPlan:
 
         require(not (self._is_distinct or NEEDS_WHOLE_REQUEST.search(self.request.text)))
         return RowResults(self._query, self.request, database, plans, self._clock)
+
+
+def _calls_in_filter(query: Query) -> list[str]:
+    """Return the names of the functions that the `filter` clause calls."""
+    nodes = () if query.filter is None else walk(query.filter)
+    return [node.name for node in nodes if isinstance(node, Call)]
 
 
 def _adds_no_included_id(field: Selected, include_path: str, index: OpenIndex | None) -> bool:

@@ -18,6 +18,7 @@ from pynori.queries.match.loads import load_documents
 from pynori.queries.match.native import Compiler, require
 from pynori.queries.match.rows import Row
 from pynori.queries.prepared.deadline import run_within_deadline
+from pynori.queries.prepared.parameters import exact_parameters
 from pynori.queries.prepared.series import SeriesProjection, ShortSeriesFields
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.execution import explanations_of, reason_for
@@ -110,12 +111,10 @@ class RowResults:
         self._constant_projector: Projector | None = None  # kept if it depends on nothing in the request
 
     def __call__(
-        self, matches_json: bytes, documents: DocumentSnapshot, values: Values, matched_ms: float
+        self, matches_json: bytes, documents: DocumentSnapshot, values: Values, matched_ms: float, body: bytes
     ) -> tuple[bytes, int]:
         """Return the response from after `{"Results":[` up to its totals, and the number of rows without a result."""
-        for name in self._projected_parameters:
-            require(not isinstance(values.parameters.get(name), float | list | dict))  # a float may have lost digits
-            require("$" + name not in values.parameters)  # only the general path takes this spelling
+        exact_parameters(self._projected_parameters, values.parameters, body)  # declines unless they are exact
         timings = Timings(self._clock) if self._is_timed else None
         if timings is not None:
             timings.add_earlier("Match", matched_ms)

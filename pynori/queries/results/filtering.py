@@ -37,17 +37,17 @@ from pynori.rql.ast import (
 )
 
 if TYPE_CHECKING:
-    from pynori.queries.match.filter import Condition
+    from pynori.queries.match.filter import CompiledFilter
 
 OPERATORS: Final = {"=": "===", "!=": "!=="}  # the others are JavaScript's too
 SHORT_SCRIPT_BATCH: Final = 32  # Larger batches would mostly test matches that come after the end of the page.
 GIVEN: Final = "__given"  # of a script: an array of what its native conditions say of the row
 
 
-class Filter:
-    """The `filter` clause of one query. Raises InvalidQuery for what it cannot test."""
+class SplitFilter:
+    """A `filter` clause as native conditions and a script. Raises InvalidQuery for what it cannot test."""
 
-    def __init__(self, query: Query, values: Values, scripts: QueryScripts) -> None:
+    def __init__(self, query: Query, values: Values) -> None:
         assert query.filter is not None
         self._query = query
         self._values = values
@@ -55,9 +55,57 @@ class Filter:
         operands = query.filter.operands if isinstance(query.filter, And) else (query.filter,)
         plain = tuple(each for each in operands if not self._is_scripted(each))
         asked = tuple(each for each in operands if self._is_scripted(each))
-        self._first = self._condition(And(plain) if plain else Literal(True))
-        self._given: list[Condition] = []  # native conditions within the script
-        self._runner = scripts.runner(self._text(And(asked)), GIVEN) if asked else None
+        self.first = self._compile(And(plain) if plain else Literal(True))  # decides which rows the script sees
+        self.given: list[CompiledFilter] = []  # native conditions within the script
+        self.script = self._text(And(asked)) if asked else None
+
+    def _is_scripted(self, node: Expression) -> bool:
+        return any(isinstance(each, Call) and each.name in self._scripted for each in walk(node))
+
+    def _compile(self, node: Expression) -> CompiledFilter:
+        from pynori.queries.match.filter import CompiledFilter
+
+        return CompiledFilter(replace(self._query, filter=node), self._values)
+
+    # ---- conditions in JavaScript
+
+    def _text(self, node: Expression) -> str:
+        """An expression that is true where the condition holds."""
+        if not self._is_scripted(node):
+            self.given.append(self._compile(node))
+            return f"{GIVEN}[{len(self.given) - 1}]"
+        if isinstance(node, And | Or):
+            return f"({(' && ' if isinstance(node, And) else ' || ').join(map(self._text, node.operands))})"
+        if isinstance(node, Not):
+            return f"!{self._text(node.operand)}"
+        if isinstance(node, Comparison):
+            return f"({self._value(node.left)} {OPERATORS.get(node.operator, node.operator)} {self._value(node.right)})"
+        if isinstance(node, Between):
+            low, high = self._value(node.low), self._value(node.high)
+            return f"(value => value >= {low} && value <= {high})({self._value(node.value)})"
+        if isinstance(node, In) and not node.every:
+            return f"[{', '.join(map(self._value, node.options))}].flat().includes({self._value(node.value)})"
+        if is_call(node, "regex"):
+            field, pattern = map(self._value, node.arguments)
+            return f"[{field}].flat().some(text => typeof text === 'string' && regex(text, {pattern}))"
+        if isinstance(node, Call) and node.name in self._scripted:
+            return f"({self._value(node)} === true)"
+        raise InvalidQuery("a declared function or regex() is not allowed at this position in a filter")
+
+    def _value(self, node: Expression) -> str:
+        return script_text(node, self._query)
+
+
+class Filter:
+    """The `filter` clause of one query. Raises InvalidQuery for what it cannot test."""
+
+    def __init__(self, query: Query, values: Values, scripts: QueryScripts) -> None:
+        self._query = query
+        self._values = values
+        split = SplitFilter(query, values)
+        self._first = split.first.bind(values)
+        self._given = [condition.bind(values) for condition in split.given]
+        self._runner = None if split.script is None else scripts.runner(split.script, GIVEN)
 
     @property
     def batch_size_max(self) -> int:
@@ -85,39 +133,3 @@ class Filter:
         while outcomes := self.test(candidates, QUERY_ROWS_BATCH):
             passed += passed_rows(outcomes)
         return passed
-
-    def _is_scripted(self, node: Expression) -> bool:
-        return any(isinstance(each, Call) and each.name in self._scripted for each in walk(node))
-
-    def _condition(self, node: Expression) -> Condition:
-        from pynori.queries.match.filter import CompiledFilter
-
-        return CompiledFilter(replace(self._query, filter=node), self._values).bind(self._values)
-
-    # ---- conditions in JavaScript
-
-    def _text(self, node: Expression) -> str:
-        """An expression that is true where the condition holds."""
-        if not self._is_scripted(node):
-            self._given.append(self._condition(node))
-            return f"{GIVEN}[{len(self._given) - 1}]"
-        if isinstance(node, And | Or):
-            return f"({(' && ' if isinstance(node, And) else ' || ').join(map(self._text, node.operands))})"
-        if isinstance(node, Not):
-            return f"!{self._text(node.operand)}"
-        if isinstance(node, Comparison):
-            return f"({self._value(node.left)} {OPERATORS.get(node.operator, node.operator)} {self._value(node.right)})"
-        if isinstance(node, Between):
-            low, high = self._value(node.low), self._value(node.high)
-            return f"(value => value >= {low} && value <= {high})({self._value(node.value)})"
-        if isinstance(node, In) and not node.every:
-            return f"[{', '.join(map(self._value, node.options))}].flat().includes({self._value(node.value)})"
-        if is_call(node, "regex"):
-            field, pattern = map(self._value, node.arguments)
-            return f"[{field}].flat().some(text => typeof text === 'string' && regex(text, {pattern}))"
-        if isinstance(node, Call) and node.name in self._scripted:
-            return f"({self._value(node)} === true)"
-        raise InvalidQuery("a declared function or regex() is not allowed at this position in a filter")
-
-    def _value(self, node: Expression) -> str:
-        return script_text(node, self._query)

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 
 from pynori_core.plans import NotNative, Selection
 
-from pynori.queries.json_text import METADATA, encode, quoted
+from pynori.queries.json_text import METADATA, encode, quoted, split_part
+from pynori.queries.match.loads import plain_id_path
 from pynori.queries.match.native import require
 from pynori.queries.plan.grouping import grouped_path
 from pynori.queries.results.names import names_of, omits_missing, stored_names
-from pynori.rql.ast import Path, Query, is_id
+from pynori.rql.ast import Expression, Path, Query, is_call, is_id
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
@@ -59,6 +60,10 @@ def selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -
         (result_name,) = json_keys(name)
         group_path = grouped_path(field.expression, query) if query.group_by else None
         expression = group_path or field.expression
+        if (loaded_path := _loaded_path(expression, query)) is not None:
+            require(len(loaded_path) > 1 or len(select.fields) > 1)  # a loaded document alone is the whole result
+            selected.append((result_name, (), loaded_path, True))
+            continue
         if is_id(expression) and not is_reduced:
             selected.append((result_name, (), json_keys(METADATA, "@id"), False))
             continue
@@ -73,6 +78,40 @@ def selected_fields(query: Query, index: OpenIndex | None, reads_stored: bool) -
         has_alias = path is not expression
         selected.append((result_name, stored_keys, _path_keys(path.parts), omits_all_missing or has_alias))
     return tuple(selected)
+
+
+def loaded_documents(query: Query) -> tuple[tuple[bytes, tuple[bytes, ...]], ...]:
+    """Describe the `load` clauses for the engine: each has the key of its document, and the path of its id."""
+    require(len({load.alias for load in query.loads}) == len(query.loads))
+    loads = []
+    for load in query.loads:
+        id_path = plain_id_path(load, query)
+        if id_path is None:
+            raise NotNative
+        earlier_alias, names = id_path
+        require(earlier_alias is None)
+        loads.append((_loaded_key(load.alias), tuple(name.encode() for name in names)))
+    return tuple(loads)
+
+
+def _loaded_path(expression: Expression, query: Query) -> tuple[bytes, ...] | None:
+    """Return the keys of a field that lies in a loaded document, or None for any other field."""
+    aliases = [load.alias for load in query.loads]
+    if is_call(expression, "id") and expression.arguments:
+        argument = expression.arguments[0]
+        if isinstance(argument, Path) and argument.parts[0] in aliases:
+            return _loaded_key(argument.parts[0]), *json_keys(METADATA, "@id")
+    if not isinstance(expression, Path) or expression.quoted or split_part(expression.parts[0])[0] not in aliases:
+        return None
+    alias, *names = expression.parts
+    require(not any("[" in part for part in expression.parts) and not any(map(computed_name, names)))
+    return _loaded_key(alias), *json_keys(*names)
+
+
+def _loaded_key(alias: str) -> bytes:
+    """Return the key of a loaded document. No property has it, since the engine does not escape slashes."""
+    (key,) = json_keys(alias)
+    return b'"\\/' + key[1:]
 
 
 def _path_keys(parts: tuple[str, ...]) -> tuple[bytes, ...]:

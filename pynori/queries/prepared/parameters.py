@@ -1,0 +1,41 @@
+"""Checks that the parameters which scripts and results get are exactly those that a request has sent."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori.queries.json_text import encode
+from pynori.queries.match.native import require
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+
+class SentParameters(msgspec.Struct, rename="pascal", gc=False):
+    """The JSON of each parameter in the body of a request."""
+
+    query_parameters: dict[str, msgspec.Raw] | None = None
+
+
+_decode_sent = msgspec.json.Decoder(SentParameters).decode
+
+
+def exact_parameters(names: Iterable[str], parameters: Mapping[str, Any], body: bytes) -> dict[str, Any]:
+    """Return the parameters with these names. Decline if the request's body spells a number otherwise.
+
+    A float may have lost digits or trailing zeros when it was decoded, which only the general path keeps.
+    """
+    exact = {}
+    for name in names:
+        require("$" + name not in parameters)  # only the general path takes this spelling
+        if name in parameters:
+            exact[name] = parameters[name]
+    doubtful_names = [name for name, value in exact.items() if isinstance(value, float | list | dict)]
+    if doubtful_names:
+        sent = _decode_sent(body).query_parameters or {}
+        for name in doubtful_names:
+            if name in sent:  # otherwise it is a short literal of the query's text
+                require(msgspec.json.format(bytes(sent[name]), indent=-1) == encode(exact[name]))
+    return exact
