@@ -123,3 +123,22 @@ def test_connections_and_the_listener_may_end_while_bodies_are_compressed(run, o
             writer.close()
 
     run(main())
+
+
+def test_threads_and_the_loop_compress_with_the_same_parameters(run, open_door):
+    """A thread's context has to keep the parameters for short bodies while it compresses long ones."""
+
+    def words(request):
+        dice = random.Random(1)
+        vocabulary = [dice.randbytes(3).hex().encode() for _ in range(300)]
+        return Response(200, b"".join(dice.choices(vocabulary, k=int(request.query_text.partition("-")[0]))))
+
+    async def main():
+        async with open_door([Route("GET", "/words", words, Permission.NONE)]) as door:
+            door.listener.shared.saturated_until_us = math.inf
+            for word_count in (2_000, 4_000) * 3:
+                (response,) = await door.ask(request_for("/words", word_count, "text", "zstd"))
+                assert response.body == compression.compress(zstd.decompress(response.body), b"zstd")
+            assert door.listener.shared.compressors.count == 6
+
+    run(main())

@@ -16,10 +16,18 @@ from pynori_core.thread_pool cimport (
 cdef enum:
     COMPRESSING_BYTES_MAX = 4194304    # of all bodies that wait for a thread; beyond it, the loop helps
     ZSTD_LEVEL = 1
+    ZSTD_SHORT_BYTES_MAX = 16384       # these three as in pynori/http/core/compression.py
+    ZSTD_SHORT_HASH_BITS = 12
+    ZSTD_SHORT_MATCH_BYTES_MIN = 7
     ISAL_STREAM_BYTES = 262144         # room for ISA-L's `isal_zstream`, which has 82 KB
     ISAL_LEVEL_BYTES = 327680          # more than its ISAL_DEF_LVL1_DEFAULT
     ISAL_GZIP = 1
     FIXED_CODES_BYTES_MAX = 16384      # as in pynori/http/core/compression.py
+
+cdef enum ZstdParameter:               # the values of ZSTD_cParameter
+    PARAMETER_LEVEL = 100
+    PARAMETER_HASH_BITS = 102
+    PARAMETER_MATCH_BYTES_MIN = 105
 
 cdef struct IsalStream:                # the public fields at the start of `isal_zstream`
     const char* next_in
@@ -41,13 +49,18 @@ ctypedef void* (*ZstdCreate)() noexcept nogil
 ctypedef size_t (*ZstdFree)(void* context) noexcept nogil
 ctypedef size_t (*ZstdCompress)(void* context, char* target, size_t capacity, const char* source, size_t size,
                                 int level) noexcept nogil
+ctypedef size_t (*ZstdSetParameter)(void* context, int parameter, int value) noexcept nogil
+ctypedef size_t (*ZstdCompressAsSet)(void* context, char* target, size_t capacity, const char* source,
+                                     size_t size) noexcept nogil
 ctypedef void (*IsalInit)(IsalStream* stream) noexcept nogil
 ctypedef int (*IsalDeflate)(IsalStream* stream) noexcept nogil
 
 cdef struct Encoders:
     ZstdCreate zstd_create             # NULL: zstd is not available
     ZstdFree zstd_free
-    ZstdCompress zstd_compress
+    ZstdCompress zstd_compress         # ignores the parameters that were set
+    ZstdSetParameter zstd_set_parameter
+    ZstdCompressAsSet zstd_compress_as_set
     IsalInit isal_init                 # NULL: gzip is not available
     IsalDeflate isal_deflate
     void* zstd_contexts[POOL_THREADS_MAX]      # each thread creates and uses its own
@@ -80,8 +93,9 @@ cdef class Compression:
 cdef class Compressors:
     """Belongs to one event loop, which calls `finish` when `descriptor` is readable.
 
-    `zstd` has the addresses of ZSTD_createCCtx, ZSTD_freeCCtx and ZSTD_compressCCtx, and `gzip` those of
-    isal_deflate_stateless_init and isal_deflate_stateless. Either may be empty. The libraries must stay loaded.
+    `zstd` has the addresses of ZSTD_createCCtx, ZSTD_freeCCtx, ZSTD_compressCCtx, ZSTD_CCtx_setParameter and
+    ZSTD_compress2, and `gzip` those of isal_deflate_stateless_init and isal_deflate_stateless. Either may be empty.
+    The libraries must stay loaded.
     """
     cdef ThreadPool pool
     cdef Encoders encoders
@@ -93,6 +107,8 @@ cdef class Compressors:
             self.encoders.zstd_create = <ZstdCreate><void*><uintptr_t>zstd[0]
             self.encoders.zstd_free = <ZstdFree><void*><uintptr_t>zstd[1]
             self.encoders.zstd_compress = <ZstdCompress><void*><uintptr_t>zstd[2]
+            self.encoders.zstd_set_parameter = <ZstdSetParameter><void*><uintptr_t>zstd[3]
+            self.encoders.zstd_compress_as_set = <ZstdCompressAsSet><void*><uintptr_t>zstd[4]
         if gzip:
             self.encoders.isal_init = <IsalInit><void*><uintptr_t>gzip[0]
             self.encoders.isal_deflate = <IsalDeflate><void*><uintptr_t>gzip[1]
@@ -162,14 +178,28 @@ cdef void encode_in_thread(void* data, int thread_index) noexcept nogil:
         encode_gzip(encoding, &encoding.encoders.isal_streams[thread_index])
 
 
+cdef void* create_zstd_context(const Encoders* encoders) noexcept nogil:
+    """Return a context with the parameters for short bodies, or NULL. One that is refused only costs time."""
+    cdef void* context = encoders.zstd_create()
+    if context != NULL:
+        encoders.zstd_set_parameter(context, PARAMETER_LEVEL, ZSTD_LEVEL)
+        encoders.zstd_set_parameter(context, PARAMETER_HASH_BITS, ZSTD_SHORT_HASH_BITS)
+        encoders.zstd_set_parameter(context, PARAMETER_MATCH_BYTES_MIN, ZSTD_SHORT_MATCH_BYTES_MIN)
+    return context
+
+
 cdef void encode_zstd(Encoding* encoding, void** context) noexcept nogil:
     cdef size_t size
     if context[0] == NULL:
-        context[0] = encoding.encoders.zstd_create()
+        context[0] = create_zstd_context(encoding.encoders)
     if context[0] == NULL:
         return
-    size = encoding.encoders.zstd_compress(context[0], encoding.target, encoding.source_size, encoding.source,
-                                           encoding.source_size, ZSTD_LEVEL)
+    if encoding.source_size <= ZSTD_SHORT_BYTES_MAX:
+        size = encoding.encoders.zstd_compress_as_set(context[0], encoding.target, encoding.source_size,
+                                                      encoding.source, encoding.source_size)
+    else:
+        size = encoding.encoders.zstd_compress(context[0], encoding.target, encoding.source_size, encoding.source,
+                                               encoding.source_size, ZSTD_LEVEL)
     if size <= encoding.source_size:   # The library's error codes are the largest values of size_t.
         encoding.target_size = size
 

@@ -24,8 +24,13 @@ from pynori.runtime.zstd import zstd
 
 LEVEL = 1
 FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman codes takes as long as all the rest
+# Up to this size, zstd's level 1 has a hash table of 128 KB, which is no longer in the processor's cache when the next
+# body comes, and takes matches of 5 bytes. A smaller table and longer matches save a quarter of the time.
+ZSTD_SHORT_SIZE_BYTES_MAX = 16 * KIB
+ZSTD_SHORT_HASH_BITS = 12
+ZSTD_SHORT_MATCH_SIZE_BYTES_MIN = 7
 THREADS_MAX = 4  # One event loop cannot keep more of them busy.
-ZSTD_EXPORTS = ("ZSTD_createCCtx", "ZSTD_freeCCtx", "ZSTD_compressCCtx")
+ZSTD_EXPORTS = ("ZSTD_createCCtx", "ZSTD_freeCCtx", "ZSTD_compressCCtx", "ZSTD_CCtx_setParameter", "ZSTD_compress2")
 ISAL_EXPORTS = ("isal_deflate_stateless_init", "isal_deflate_stateless")
 OFFER = re.compile(rb"([a-z*]+)(?:\s*;\s*q=([01](?:\.[0-9]*)?))?")
 
@@ -70,9 +75,21 @@ def _frame_encoder() -> zstd.ZstdCompressor:
     return zstd.ZstdCompressor(LEVEL)
 
 
+@cache
+def _short_frame_encoder() -> zstd.ZstdCompressor:
+    """Return the encoder for bodies of up to ZSTD_SHORT_SIZE_BYTES_MAX."""
+    options: dict[int, int] = {
+        zstd.CompressionParameter.compression_level: LEVEL,
+        zstd.CompressionParameter.hash_log: ZSTD_SHORT_HASH_BITS,
+        zstd.CompressionParameter.min_match: ZSTD_SHORT_MATCH_SIZE_BYTES_MIN,
+    }
+    return zstd.ZstdCompressor(options=options)
+
+
 def compress(body: bytes, coding: bytes) -> bytes:
     if coding == ZSTD:
-        return _frame_encoder().compress(body, zstd.ZstdCompressor.FLUSH_FRAME)
+        encoder = _short_frame_encoder() if len(body) <= ZSTD_SHORT_SIZE_BYTES_MAX else _frame_encoder()
+        return encoder.compress(body, zstd.ZstdCompressor.FLUSH_FRAME)
     library = _zlib()
     level = getattr(library, "ISAL_BEST_SPEED", LEVEL) if len(body) <= FIXED_CODES_SIZE_BYTES_MAX else LEVEL
     return bytes(library.compress(body, level, GZIP_WINDOW_BITS))
