@@ -55,6 +55,17 @@ def test_the_best_are_those_of_comparing_every_term(distance: Distance, size: in
         assert wanted and similar(word, list(counts.items()), SuggestOptions(accuracy, page_size, distance)) == wanted
 
 
+@pytest.mark.parametrize("size", [3, 5, 6, 9, 64, 65])
+def test_ascii_terms_are_ruled_out_only_if_they_share_no_run(size: int) -> None:
+    """The engine has a quicker test for such terms. The run may be anywhere in the word, also at its very end."""
+    dice = random.Random(size)
+    word = "".join(dice.choices("abcd", k=size - 3)) + "xyz"
+    counts = {"".join(dice.choices("abcd", k=dice.randint(1, 9))): 1 for _ in range(150)}
+    counts |= {"qqxyz": 1, "qqqxyz": 1, "xyzqqq": 1, "qqqqyz": 1, "qqqyz": 1}
+    wanted = naive_suggestions.similar(word, counts, levenshtein, 0.0)
+    assert similar(word, list(counts.items()), SuggestOptions(0.0, 1000)) == wanted
+
+
 def test_short_and_long_words_share_different_runs() -> None:
     """Candidates share a run of letters whose size fits both words, however low the accuracy is."""
     options = SuggestOptions(0.4, 5, Distance.JARO_WINKLER)

@@ -5,6 +5,7 @@ from libc.string cimport memcmp, memset
 
 cdef enum:
     PLACES_MAX = 64                    # bits of one entry of `places`
+    PAIRED_LETTERS = 5                 # words of this length must share two letters in a row, and longer ones three
 
 cdef double WINKLER_THRESHOLD = 0.7    # below it an equal beginning is no bonus
 cdef double WINKLER_SCALE = 0.1
@@ -28,6 +29,8 @@ cdef double likeness_of(const Likeness* likeness, const uint8_t* text, size_t si
     cdef const Letters* word = &likeness.word
     cdef Letters other
     cdef double found, longer, edited
+    if lacks_shared_triple(likeness, text, size):
+        return -1
     if likeness.measure == MEASURE_LEVENSHTEIN:
         longer = max(<size_t>word.count, size)
         if 1 - edits_min(likeness, text, size) / longer < least:
@@ -57,6 +60,28 @@ cdef int likeness_edits(const Likeness* likeness, const uint8_t* text, size_t si
     letter_count[0] = other.count
     edit_count = edits_of(likeness, &other)
     return edit_count if edit_count <= edits_max else -1
+
+
+cdef inline bint lacks_shared_triple(const Likeness* likeness, const uint8_t* text, size_t size) noexcept nogil:
+    """Return whether `share_a_run` is sure to fail for want of a run of three letters, as it does for most terms.
+
+    This cheap test says nothing about a text that is not ASCII, nor about words that are short or very long.
+    """
+    cdef uint64_t letter_ends = 0      # the places of the word that have the text's last letter,
+    cdef uint64_t pair_ends = 0        # and those at which its last two letters end
+    cdef uint64_t triple_ends = 0      # the places at which any three letters of the text have ended
+    cdef uint8_t all_bits = 0
+    cdef uint64_t places
+    cdef size_t index
+    if likeness.word.count > PLACES_MAX or max(<size_t>likeness.word.count, size) <= PAIRED_LETTERS:
+        return False
+    for index in range(size):
+        all_bits |= text[index]
+        places = likeness.places[text[index] & (ASCII_END - 1)]
+        triple_ends |= (pair_ends << 1) & places
+        pair_ends = (letter_ends << 1) & places
+        letter_ends = places
+    return triple_ends == 0 and all_bits < ASCII_END
 
 
 cdef inline int edits_min(const Likeness* likeness, const uint8_t* text, size_t size) noexcept nogil:
@@ -100,7 +125,7 @@ cdef inline bint letters_read(const uint8_t* text, size_t size, Letters* letters
 cdef bint share_a_run(const Letters* one, const Letters* other) noexcept nogil:
     """Words of up to 4 letters have runs of 1 and 2, those of 5 runs of 2 and 3, longer ones runs of 3 and 4."""
     cdef int longer = max(one.count, other.count)
-    cdef int size = 3 if longer > 5 else 2 if longer == 5 else 1
+    cdef int size = 3 if longer > PAIRED_LETTERS else 2 if longer == PAIRED_LETTERS else 1
     cdef int start, place
     if size == 3 and min(one.count, other.count) < 5:
         return False
