@@ -8,11 +8,13 @@ import random
 import statistics
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
+from itertools import product
 from typing import Any
 
 import pytest
 
 from pynori.documents.series import includes, reads
+from pynori.http.handlers import series_ranges
 from pynori.queries.results import series_query
 
 from .test_changes import watching
@@ -319,3 +321,25 @@ def test_a_disabled_retention_hides_no_entries(with_room) -> None:
         rooms |= {"Disabled": True, "RawPolicy": {"RetentionTime": hour}}
         await api.json("POST", f"{DB}/admin/timeseries/config", {"Collections": {"Rooms": rooms}})
         assert firsts(await selected(api, "from Heat")) == firsts(ENTRIES)
+
+
+def test_pages_that_are_written_ahead_equal_those_that_are_counted(with_room, monkeypatch) -> None:
+    """The series Wide has entries so large that a page of them needs several pieces."""
+
+    @with_room
+    async def _(api) -> None:
+        dice = random.Random(1)
+        wide_entries = [entry(minute, *(dice.random() for _ in range(32))) for minute in range(900)]
+        await change(api, "Wide", Appends=wide_entries)
+        await change(api, "Wide", Deletes=[{"From": at(100), "To": at(110)}])
+        for name, start, page_size in product(("Heat", "Wide"), (0, 1, 950), (0, 1, 2, 4, 100, 700, 889, 890)):
+            page = f"docId=rooms/1&start={start}&pageSize={page_size}&name={name}"
+            urls = [
+                f"{DB}/timeseries?{page}&includeDocument=true",
+                f"{DB}/timeseries/ranges?{page}&from=&to={at(99)}&name={name}&from={at(90)}&to=",
+            ]
+            for url in urls:
+                written_ahead = await api.json("GET", url)
+                with monkeypatch.context() as patch:
+                    patch.setattr(series_ranges, "WRITTEN_AHEAD_ENTRIES_MAX", 0)
+                    assert await api.json("GET", url) == written_ahead, url

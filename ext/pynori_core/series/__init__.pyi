@@ -38,10 +38,12 @@ def write_range(
     is_rollup: bool,
     offset_ms: int | None,
     increment_tags: tuple[str, str] | None,
-) -> tuple[bytes, int, int | None]:
+) -> tuple[bytes, int, int, int | None]:
     """Write the first entries of a range as `write_entries` does: at most `count_max`, and about 256 KB.
 
-    Return their JSON, their number, and the time of the next entry in the range, or None if there is none.
+    Return their JSON, their number, the time of the last of them (0 without any), and the time of the next entry in
+    the range, or None if there is none.
+
     `increment_tags` replace the stored tags: the second one where an entry's first value is negative.
     """
 

@@ -23,9 +23,10 @@ def write_range(DocumentSnapshot snapshot not None, str id not None, str name no
     cdef Series series
     cdef SeriesReader reader
     cdef uint64_t count = 0
+    cdef int64_t last_time = 0
     cdef int code
     if not 0 < id_text.size <= ID_SIZE_MAX or not 0 < name_text.size <= ID_SIZE_MAX or "\0" in name or low > high:
-        return b"", 0, None
+        return b"", 0, 0, None
     if increment_tags is not None:
         tags_by_sign[0] = text_of(<str?>increment_tags[0])
         tags_by_sign[1] = text_of(<str?>increment_tags[1])
@@ -41,6 +42,7 @@ def write_range(DocumentSnapshot snapshot not None, str id not None, str name no
                 tag = tags_by_sign[reader.entry.values[0] < 0]
             items.write_entry(reader.entry.time, tag, reader.entry.values, reader.entry.width, is_rollup)
             count += 1
+            last_time = reader.entry.time
             code = step_over_markers(&reader)
         if code != OK and code != E_NOT_FOUND:
             raise snapshot_exception(&view, code)
@@ -48,8 +50,8 @@ def write_range(DocumentSnapshot snapshot not None, str id not None, str name no
         series_close(&reader)
         snapshot.leave()
     if code == E_NOT_FOUND:
-        return items.finish(), count, None
-    return items.finish(), count, reader.entry.time
+        return items.finish(), count, last_time, None
+    return items.finish(), count, last_time, reader.entry.time
 
 
 cdef int step_over_markers(SeriesReader* reader) noexcept:

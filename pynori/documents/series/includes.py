@@ -89,7 +89,7 @@ def _write_entries(series: Series, part: Range, budget: _Budget) -> msgspec.Raw:
     pieces = []
     next_time: int | None = part.low
     while next_time is not None:
-        piece, entry_count, next_time = series.write(next_time, part.high, budget.entries + 1)
+        piece, entry_count, _, next_time = series.write(next_time, part.high, budget.entries + 1)
         budget.entries -= max(1, entry_count)
         budget.pieces -= 1
         budget.size_bytes -= len(piece)

@@ -151,10 +151,11 @@ class Series(msgspec.Struct, frozen=True):
 
     def write(
         self, low: int, high: int, count_max: int = ALL, offset_ms: int | None = None
-    ) -> tuple[bytes, int, int | None]:
+    ) -> tuple[bytes, int, int, int | None]:
         """Write the first entries of `tagged` as the items of a JSON array. The piece has a bounded size.
 
-        Return the piece, its number of entries, and the time of the next entry in the range, or None if there is none.
+        Return the piece, its number of entries, the time of the last of them (0 without any), and the time of the next
+        entry in the range, or None if there is none.
         """
         jobs.check()
         is_rollup = ROLLUP_SEPARATOR in self.name
@@ -166,7 +167,7 @@ class Series(msgspec.Struct, frozen=True):
         """Yield all entries of a range in the pieces of `write`, none of which is empty."""
         next_time: int | None = low
         while next_time is not None:
-            piece, _, next_time = self.write(next_time, high, ALL, offset_ms)
+            piece, _, _, next_time = self.write(next_time, high, ALL, offset_ms)
             if piece:
                 yield piece
 

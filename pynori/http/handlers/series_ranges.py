@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import product
-from typing import Any
+from typing import Any, Final
 
 from pynori_core.documents import DocumentSnapshot, format_database_id
 
@@ -19,6 +19,9 @@ from pynori.http.core.response import encode_json
 from pynori.http.core.stream import PAGE_SIZE_MAX
 from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.text.filters import lower
+
+# A page of up to so many entries is written without counting them first, which would decode its segments again.
+WRITTEN_AHEAD_ENTRIES_MAX: Final = 1_024
 
 
 def parallel(request: Request, *keys: str) -> list[tuple[str, ...]]:
@@ -49,10 +52,10 @@ def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[
     return included_series(snapshot, product(ids, includes), on_loop)
 
 
-def entry_pieces(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the entries of successive chunks with commas between them."""
+def entry_pieces(chunks: Iterator[bytes], follows_entries: bool = False) -> Iterator[bytes]:
+    """Yield the entries of successive chunks with commas between them, and before them if they follow others."""
     for place, entries in enumerate(chunks):
-        yield b"," + entries if place else entries
+        yield b"," + entries if place or follows_entries else entries
 
 
 class Pager:
@@ -81,20 +84,38 @@ class Pager:
             head["From"] = time_text(series.first(low, high) or low)
         if self.left >= PAGE_SIZE_MAX:  # no page ends, so the entries need not be counted
             return self._pieces(series, head, low, high)
+        written = b""
+        if 0 < self.left <= WRITTEN_AHEAD_ENTRIES_MAX and not self._needs_chunks(series):
+            written, entry_count, last, next_time = series.write(low, high, self.left)
+            self.left -= entry_count
+            if next_time is None:
+                return self._pieces(series, head, high + 1, high, written)
+            if not self.left:
+                head["To"] = time_text(last)
+                return self._pieces(series, head, next_time, last, written)
+            low = next_time  # the entries are so wide that they have filled a piece
+            whole = None
         taken = whole if whole is not None and whole.entries <= self.left else series.extent(low, high, self.left)
         self.left -= taken.entries
         last = taken.last if taken.entries else low - 1
         if not self.left and series.first(last + 1, high) is not None:
             head["To"] = time_text(last)
-        return self._pieces(series, head, low, last)
+        return self._pieces(series, head, low, last, written)
 
-    def _pieces(self, series: Series, head: dict[str, Any], low: int, high: int) -> Iterator[bytes]:
+    def _needs_chunks(self, series: Series) -> bool:
+        """Return whether Python has to see the entries, for their tags or their shares."""
+        return self._with_tags or (self._with_shares and is_incremental(series.name))
+
+    def _pieces(
+        self, series: Series, head: dict[str, Any], low: int, high: int, written: bytes = b""
+    ) -> Iterator[bytes]:
+        """Yield a range's JSON. Its entries are those in `written`, and then those from `low` to `high`."""
         ids = [series.id] if self._with_document and self._is_new(series.id) else []
-        yield encode_json(head)[:-1] + b',"Entries":['
-        if self._with_tags or (self._with_shares and is_incremental(series.name)):
+        yield b'%b,"Entries":[%b' % (encode_json(head)[:-1], written)
+        if self._needs_chunks(series):
             yield from entry_pieces(self._write_chunk(series, chunk, ids) for chunk in series.tagged(low, high))
-        else:
-            yield from entry_pieces(series.written(low, high))
+        elif low <= high:
+            yield from entry_pieces(series.written(low, high), follows_entries=bool(written))
         if not ids:
             yield b"]}"
             return
