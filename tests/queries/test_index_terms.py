@@ -11,7 +11,7 @@ import pytest
 from pynori_core.index import IndexField, IndexSnapshot, IndexStore, Matches
 
 from pynori.errors import InvalidQuery
-from pynori.queries.match.more_like_this import Likeness, likeness_of
+from pynori.queries.match.more_like_this import Likeness, likeness_of, read_source
 from pynori.queries.results.facets import Facets, facets_of
 from pynori.queries.results.suggestions import answer, suggests_of
 from pynori.queries.values import Values
@@ -336,3 +336,17 @@ def test_what_is_refused(text: str, message: str) -> None:
     """A source that is not there and options that make no sense are refused with a sentence that says why."""
     with pytest.raises(InvalidQuery, match=message):
         alike(DATA, text)
+
+
+def test_the_texts_of_a_source_are_found_by_name_and_by_path() -> None:
+    document = {
+        "Name": "top",
+        "Ship_To": {"name": ["inner", 1, 2.5, None, ["deep"]], "Zip": 7},
+        "Lines": [{"Name": "line"}, "plain"],
+        "@metadata": {"Name": "hidden"},
+    }
+    source = read_source(document)
+    assert source.texts("name") == ["top", "inner", "deep", "line"]
+    assert source.texts("ShipTo.Name") == ["inner", "deep"]
+    assert source.texts("Lines") == ["plain"]
+    assert source.texts("Zip") == []

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     from pynori_core.plans import Condition
 
 METADATA = "@metadata"
+NUMBERS = (int, float)
+RARITY_MIN = 0.01  # of a word that has far more entries than the index has documents
 KEPT_OPTIONS_MAX = 32  # An application sends the same few options again and again.
 KEPT_OPTIONS_SIZE_MAX = 1_024  # characters of their JSON
 
@@ -110,9 +112,28 @@ class LikeSource:
     def __init__(self, document: Mapping[str, Any], entries: Matches) -> None:
         self.entries = entries  # of the source document in the index; none for JSON
         self._texts: dict[str, list[str]] = {}
-        for path, text in _texts_of(document, (), 0):
-            for name in {folded(path[-1]), folded(".".join(path))}:
-                self._texts.setdefault(name, []).append(text)
+        self._add_texts(document, (), "", 0)
+
+    def _add_texts(self, value: Any, names: Collection[str], prefix: str, depth: int) -> None:
+        """Add every text of a value under some folded names. Items of an array have the array's names.
+
+        prefix: the path of the value followed by a dot, or nothing for the document itself.
+        """
+        if depth > JSON_DEPTH_MAX:
+            return
+        if isinstance(value, str):
+            for name in names:
+                self._texts.setdefault(name, []).append(value)
+        elif isinstance(value, list):
+            for item in value:
+                if type(item) is not float:  # a vector has many of them
+                    self._add_texts(item, names, prefix, depth + 1)
+        elif isinstance(value, dict):
+            for key, member in value.items():
+                if key == METADATA or isinstance(member, NUMBERS):
+                    continue
+                member_names = {folded(key), folded(prefix + key)} if prefix else (folded(key),)
+                self._add_texts(member, member_names, f"{prefix}{key}.", depth + 1)
 
     def texts(self, field_name: str) -> list[str]:
         """The texts that stand under a field's name."""
@@ -130,23 +151,6 @@ def read_source(json: Any) -> LikeSource:
     if not isinstance(document, dict):
         raise InvalidQuery("the document of moreLikeThis() must be a JSON object")
     return LikeSource(document, Matches.of(()))
-
-
-def _texts_of(value: Any, path: tuple[str, ...], depth: int) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Every text of a document with the names that lead to it. Items of an array have the array's name."""
-    if depth > JSON_DEPTH_MAX:
-        return
-    if isinstance(value, str):
-        if path:
-            yield path, value
-    elif isinstance(value, Mapping):
-        for name, each in value.items():
-            if name != METADATA:
-                yield from _texts_of(each, (*path, name), depth + 1)
-    elif isinstance(value, list):
-        for each in value:
-            if type(each) is not float:  # a vector has many of them
-                yield from _texts_of(each, path, depth + 1)
 
 
 # ---------------------------------------------------------------- the words
@@ -188,11 +192,14 @@ def telling_words(
         candidates = [token for token, frequency in frequencies.items() if frequency >= options.term_frequency_min]
         if may_be_noise:
             candidates = [token for token in candidates if not _is_noise(token, options, stop_words)]
+        candidates.sort()  # neighbouring terms share pages of the index
         for token, spread in zip(candidates, counts_by_value(snapshot, number, candidates), strict=True):
             if not least <= spread <= most:
                 continue
             rarity = math.log(documents / (spread + 1)) + 1
-            found.append((-frequencies[token] * max(rarity, 0.01), token, number, field))
+            if rarity < RARITY_MIN:
+                rarity = RARITY_MIN
+            found.append((-frequencies[token] * rarity, token, number, field))
     found.sort()
     best = found[0][0] if found else 1.0
     return [
