@@ -273,13 +273,14 @@ class PlannedQuery:
 
     def _series_projector(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
         """Let scripts call the declared time series; returns the projector when `select` has some."""
-        from pynori.queries.results.series import SeriesFields, SeriesFunctions  # slow to import, and rare
+        from pynori.queries.results.series import SeriesFields, SeriesFunctions, SeriesLayout  # slow to import
 
         functions = SeriesFunctions(self.plan.query, self.values, self._database.series_configuration)
         scripts.answers = {**scripts.answers, "seriesQuery": functions.for_script}
         if not functions.are_selected:
             return None
-        fields = SeriesFields(self.plan.query, functions, sources, self.request)
+        layout = SeriesLayout(self.plan.query, functions, sources, self.request)
+        fields = SeriesFields(layout, functions, self.request)
         if self.request.time_series_names:
             facts.more["TimeSeriesFields"] = fields.names
         return fields

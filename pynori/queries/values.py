@@ -10,7 +10,6 @@ import calendar
 import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -28,8 +27,7 @@ _OFFSET: Final = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class Values:
+class Values(msgspec.Struct, frozen=True):
     """What the values of one query are resolved with.
 
     now: the moment of the query. compare_exchange: gives the value under a key as clients read it, an object with
@@ -39,7 +37,7 @@ class Values:
     parameters: Mapping[str, Any]
     now: datetime
     compare_exchange: CompareExchange = lambda key: None
-    written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
+    written: Mapping[str, msgspec.Raw] = msgspec.field(default_factory=dict)
     exact_numbers: bool = False
 
     def of(self, expression: Expression) -> Any:

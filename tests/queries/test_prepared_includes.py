@@ -115,3 +115,47 @@ def test_the_etag_follows_what_changes_without_a_commit(desk):
             assert etag_of(text) != before
 
     desk(test)
+
+
+def test_each_request_includes_by_its_own_parameters(desk):
+    async def test(desk):
+        await fill(desk)
+        for name, time in [("a", "2999-01-01"), ("b", "2001-01-01"), ("a", "2998-01-01")]:
+            text = "from Users where id() = 'users/1' include counters($name), revisions($time), cmpxchg($path)"
+            path = "Key" if name == "a" else "Missing"
+            response = run_prepared(desk, text, name=name, time=time, path=path)
+            assert response["IncludedCounterNames"] == {"Users/1": [name]}
+            revision_days = [revision["Before"][:10] for revision in response["RevisionIncludes"]]
+            assert revision_days == ([time] if name == "a" else [])
+            assert list(response["CompareExchangeValueIncludes"]) == (["key1"] if name == "a" else [])
+
+    desk(test)
+
+
+def test_requests_that_share_constant_includes_collect_their_own(desk):
+    async def test(desk):
+        await fill(desk)
+        for includes, names in [
+            ("counters('b', 'a', 'b'), counters('c', 'a')", ["b", "a", "c"]),
+            ("counters('a'), counters()", []),
+            ("counters('a', '@all_counters'), counters('b')", []),
+        ]:
+            for id in IDS[:3]:
+                response = run_prepared(desk, f"from Users where id() = $id include {includes}", id=id)
+                assert response["IncludedCounterNames"] == {id: names}
+
+    desk(test)
+
+
+def test_fields_beside_a_time_series_follow_the_request(desk):
+    async def test(desk):
+        await fill(desk)
+        series = "timeseries(from Heat where Value >= $least) as Heat"
+        for number in range(1, 4):
+            for field, expected in [("$least", number), ("id()", IDS[number]), ("Age", number % 3)]:
+                text = f"from Users where id() = $id select {field} as Shown, {series}"
+                (result,) = run_prepared(desk, text, id=IDS[number], least=number)["Results"]
+                assert result["Shown"] == expected
+                assert [entry["Values"] for entry in result["Heat"]["Results"]] == [[number]]
+
+    desk(test)

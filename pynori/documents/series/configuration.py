@@ -178,6 +178,8 @@ class Configuration(msgspec.Struct, rename="pascal"):
 
 def spelling_in(table: Mapping[str, object], name: str) -> str:
     """The key of a table that differs from a name in the case of letters at most; else the name."""
+    if not table:
+        return name
     lowered = lower(name)
     return next((each for each in table if lower(each) == lowered), name)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
 from itertools import islice
 
 import msgspec
@@ -24,8 +23,7 @@ from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_VALUES_MAX
 from pynori.text.filters import lower
 
 
-@dataclass(frozen=True, slots=True)
-class Levels:
+class Levels(msgspec.Struct, frozen=True):
     """A raw series and its rollups.
 
     A level is a position in the chain of policies. The raw series has level 0, and each later level is rolled up from
@@ -141,6 +139,8 @@ class Levels:
 
     def period_of(self, series: Series) -> Period | None:
         """What one entry of a level covers; None for the raw series."""
+        if len(self.chain) == 1:
+            return None
         periods = {
             lower(policy.series_name(self.raw.name)): policy.aggregation_time.period for policy in self.chain[1:]
         }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import calendar
 import re
-from datetime import date
+from datetime import UTC, date, datetime, timedelta
 from typing import Final
 
 import msgspec
@@ -21,6 +21,8 @@ MILLISECONDS: Final = {
     "millisecond": 1, "second": 1_000, "minute": 60_000, "hour": 3_600_000, "day": DAY_MS, "week": 7 * DAY_MS,
 }  # fmt: skip
 MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
+_TIME_ZERO: Final = datetime.min.replace(tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
 _YEAR_OR_MONTH: Final = re.compile(r"\d{4}(?:-\d\d)?")
 _BELOW_MS: Final = re.compile(r"\.\d{3}(\d{1,4})")
 
@@ -33,6 +35,11 @@ def time_of(text: object) -> int:
     except ValueError:
         pass
     raise InvalidArgument(f"expected a timestamp like 2026-12-31T23:59:59.999Z, got {str(text)[:40]!r}")
+
+
+def time_at(timestamp: datetime) -> int:
+    """Return the time of a timestamp that has a time zone, cut to milliseconds."""
+    return (timestamp - _TIME_ZERO) // _MILLISECOND
 
 
 def bound_of(text: object) -> int:

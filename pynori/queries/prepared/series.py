@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
 from pynori.queries.match.native import require
-from pynori.queries.results.series import SeriesFields, SeriesFunctions
+from pynori.queries.results.series import SeriesFields, SeriesFunctions, SeriesLayout
 from pynori.rql.ast import Call, Parameter, Query, TimeSeriesQuery, walk
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ class SeriesProjection:
         self._query = query
         self._request = request
         self._database = database
+        self._constant_layout: SeriesLayout | None = None  # kept if it depends on nothing in the request
         declared_names = {declaration.name for declaration in query.declarations}
         selected = [] if query.select is None else [field.expression for field in query.select.fields]
         # Time series read their parameters as doubles. Only the other fields may show all the digits of one.
@@ -36,8 +37,13 @@ class SeriesProjection:
     def projector(self, sources: Sources) -> ShortSeriesFields:
         """Return the projector for the values of one request."""
         functions = SeriesFunctions(self._query, sources.values, self._database.series_configuration)
-        require(functions.are_selected and not self._request.metadata_only)
-        return ShortSeriesFields(self._query, functions, sources, self._request)
+        layout = self._constant_layout
+        if layout is None:
+            require(functions.are_selected and not self._request.metadata_only)
+            layout = SeriesLayout(self._query, functions, sources, self._request)
+            if layout.is_constant:
+                self._constant_layout = layout
+        return ShortSeriesFields(layout, functions, self._request)
 
 
 class ShortSeriesFields(SeriesFields):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -27,6 +28,8 @@ from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
+
+CounterNames = tuple[str, ...]  # each name once; no names stand for all counters of a document
 
 
 def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
@@ -61,53 +64,77 @@ def counter_getter(call: Call, query: Query, values: Values) -> Callable[[Row], 
     return get
 
 
+def read_counter_includes(calls: Sequence[Call], query: Query, values: Values) -> Callable[[], CounterIncludes]:
+    """Read the arguments of `include counters()`, and return a function that begins to collect those counters."""
+    wanted: list[tuple[Path | None, CounterNames]] = []
+    for call in calls:
+        first = call.arguments[0] if call.arguments else None
+        owner = first if isinstance(first, Path) and not first.quoted else None
+        names = values.scalars(call.arguments if owner is None else call.arguments[1:])
+        if not all(isinstance(name, str) for name in names):
+            raise misused(call)
+        wanted.append((owner, () if ALL_COUNTERS in names else tuple(dict.fromkeys(map(str, names)))))
+    return partial(CounterIncludes, query, wanted)
+
+
 class CounterIncludes:
     """The counters that the results of one query include."""
 
-    def __init__(self, calls: Sequence[Call], query: Query, values: Values) -> None:
+    def __init__(self, query: Query, wanted: Sequence[tuple[Path | None, CounterNames]]) -> None:
         self._query = query
-        self._wanted: list[tuple[Path | None, dict[str, None]]] = []
-        self._names: dict[str, dict[str, None]] = {}  # by the id of the document
-        for call in calls:
-            first = call.arguments[0] if call.arguments else None
-            owner = first if isinstance(first, Path) and not first.quoted else None
-            names = values.scalars(call.arguments if owner is None else call.arguments[1:])
-            if not all(isinstance(name, str) for name in names):
-                raise misused(call)
-            self._wanted.append((owner, dict.fromkeys(map(str, names or [ALL_COUNTERS]))))
+        self._wanted = wanted
+        self._names: dict[str, CounterNames] = {}  # by the id of the document
 
     def add(self, rows: Sequence[Row]) -> None:
         for row in rows:
             for owner, names in self._wanted:
                 for id in owner_ids(row, owner, self._query):
-                    self._names.setdefault(id, {}).update(names)
+                    earlier_names = self._names.setdefault(id, names)
+                    if earlier_names is not names:
+                        self._names[id] = _join_names(earlier_names, names)
         check_included(len(self._names))
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
-        names = {id: [] if ALL_COUNTERS in each else list(each) for id, each in self._names.items()}
+        names = self._names.copy()
         return {"CounterIncludes": included_counters(snapshot, names), "IncludedCounterNames": names}
+
+
+def _join_names(earlier: CounterNames, later: CounterNames) -> CounterNames:
+    if not earlier or not later:
+        return ()
+    return tuple(dict.fromkeys(earlier + later))
 
 
 DATE = re.compile(r"\d{4}-\d\d-\d\d")
 
 
-class RevisionIncludes:
-    """The revisions that a query includes. Each argument is a timestamp, or the path of change vectors."""
+def read_revision_includes(calls: Sequence[Call], query: Query, values: Values) -> Callable[[], RevisionIncludes]:
+    """Read the arguments of `include revisions()`, and return a function that begins to collect those revisions.
 
-    def __init__(self, calls: Sequence[Call], query: Query, values: Values) -> None:
-        self._paths: list[str] = []
-        self._before: int | None = None
+    Each argument is a timestamp, or the path of change vectors.
+    """
+    paths: list[str] = []
+    before: int | None = None
+    for call in calls:
+        for given in call.arguments:
+            text = given.text if isinstance(given, Path) else values.text(given, "an argument of revisions()")
+            if not DATE.match(text):
+                paths.append(Path(split_path(text)).without(query.source.alias).text)
+            elif before is None:
+                before = moment_ticks(text, "the timestamp of revisions()")
+            else:
+                raise InvalidQuery("a query can include the revisions of only one timestamp")
+    return partial(RevisionIncludes, paths, before)
+
+
+class RevisionIncludes:
+    """The revisions that a query includes: by the change vectors at some paths, and by a time in ticks."""
+
+    def __init__(self, paths: Sequence[str] = (), before: int | None = None) -> None:
+        self._paths = paths
+        self._before = before
         self._ids: dict[str, None] = {}
         self._change_vectors: dict[str, None] = {}
-        for call in calls:
-            for given in call.arguments:
-                text = given.text if isinstance(given, Path) else values.text(given, "an argument of revisions()")
-                if not DATE.match(text):
-                    self._paths.append(Path(split_path(text)).without(query.source.alias).text)
-                elif self._before is None:
-                    self._before = moment_ticks(text, "the timestamp of revisions()")
-                else:
-                    raise InvalidQuery("a query can include the revisions of only one timestamp")
 
     def add(self, rows: Sequence[Row]) -> None:
         for row in rows:
@@ -130,12 +157,17 @@ class RevisionIncludes:
         return included_revisions(snapshot, self._change_vectors, self._ids, self._before)
 
 
+def read_series_includes(calls: Sequence[Call], query: Query, values: Values) -> Callable[[], SeriesIncludes]:
+    """Read the arguments of `include timeseries()`, and return a function that begins to collect those ranges."""
+    return partial(SeriesIncludes, query, [_include_of(call, values) for call in calls])
+
+
 class SeriesIncludes:
     """`include timeseries([document,] name [, from, to | last(count) | last(amount, unit)])`."""
 
-    def __init__(self, calls: Sequence[Call], query: Query, values: Values) -> None:
+    def __init__(self, query: Query, includes: Sequence[tuple[Path | None, Include]]) -> None:
         self._query = query
-        self._includes = [_include_of(call, values) for call in calls]
+        self._includes = includes
         self._wanted: dict[tuple[str, Include], None] = {}
 
     def add(self, rows: Sequence[Row]) -> None:

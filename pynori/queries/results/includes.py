@@ -19,9 +19,14 @@ from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import RawObject, cut, decode, fields_of, quoted, split_part
 from pynori.queries.match.rows import Row
-from pynori.queries.results.extensions import CounterIncludes, RevisionIncludes, SeriesIncludes
-from pynori.queries.values import Values
-from pynori.rql.ast import Call, Path, Query, as_path, included, split_path
+from pynori.queries.results.extensions import (
+    RevisionIncludes,
+    read_counter_includes,
+    read_revision_includes,
+    read_series_includes,
+)
+from pynori.queries.values import FUNCTIONS, Values
+from pynori.rql.ast import Call, Expression, Parameter, Path, Query, as_path, included, split_path, walk
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
@@ -42,22 +47,54 @@ class ExtensionIncludes(Protocol):
         """The members that the answer gets."""
 
 
-# By the name of the function in `include`.
-EXTENSION_INCLUDES: dict[str, Callable[[Sequence[Call], Query, Values], ExtensionIncludes]] = {
-    "counters": CounterIncludes,
-    "revisions": RevisionIncludes,
-    "timeseries": SeriesIncludes,
+BeginExtension = Callable[[], ExtensionIncludes]
+
+# What reads the arguments of a function in `include`, by its name.
+EXTENSION_INCLUDES: dict[str, Callable[[Sequence[Call], Query, Values], BeginExtension]] = {
+    "counters": read_counter_includes,
+    "revisions": read_revision_includes,
+    "timeseries": read_series_includes,
 }
 
 
+class IncludeArguments(msgspec.Struct, frozen=True):
+    """What the functions in `include` ask for. Requests may share this, so none of them changes it."""
+
+    value_paths: Sequence[Path]  # of the keys of compare-exchange values
+    extensions: Mapping[str, BeginExtension]  # by the name of the function
+
+
 class IncludeClause:
-    """The `include` of a query, sorted by kind. It holds no values, so the requests of a prepared query share one."""
+    """The `include` of a query, sorted by kind. The requests of a prepared query share one, in any thread."""
 
     def __init__(self, query: Query) -> None:
         self.query = query
         self.paths = tuple(item.without(query.source.alias) for item in query.includes if isinstance(item, Path))
-        self.value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
-        self.extension_calls = {name: calls for name in EXTENSION_INCLUDES if (calls := included(query, name))}
+        self._value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
+        self._extension_calls = {name: calls for name in EXTENSION_INCLUDES if (calls := included(query, name))}
+        self._is_constant = not any(_may_vary(node) for item in query.includes for node in walk(item))
+        self._constant_arguments: IncludeArguments | None = None
+
+    def read_arguments(self, values: Values) -> IncludeArguments:
+        """Return the arguments for a request. They are read only once if all of them are written in the query."""
+        if self._constant_arguments is not None:
+            return self._constant_arguments
+        value_paths = []
+        for argument in self._value_arguments:
+            path = as_path(argument) or Path(split_path(values.text(argument, "the path of cmpxchg()")))
+            value_paths.append(path.without(self.query.source.alias))
+        extensions = {}
+        for name, calls in self._extension_calls.items():
+            extensions[name] = EXTENSION_INCLUDES[name](calls, self.query, values)
+        arguments = IncludeArguments(value_paths, extensions)
+        if self._is_constant:
+            self._constant_arguments = arguments
+        return arguments
+
+
+def _may_vary(node: Expression) -> bool:
+    """Return whether a node may have another value in the next request."""
+    return isinstance(node, Parameter) or (isinstance(node, Call) and node.name in FUNCTIONS)
 
 
 class Includes:
@@ -70,19 +107,15 @@ class Includes:
 
         are_whole: results are whole documents, so none of them is needed again.
         """
-        query = clause.query
-        self._query = query
+        arguments = clause.read_arguments(values)
         self._by_scripts = by_scripts
         self._are_whole = are_whole
         self.paths = clause.paths
         self._values = values
-        self._value_paths: list[Path] = []
-        for argument in clause.value_arguments:
-            path = as_path(argument) or Path(split_path(values.text(argument, "the path of cmpxchg()")))
-            self._value_paths.append(path.without(query.source.alias))
+        self._value_paths = arguments.value_paths
         self._extensions: dict[str, ExtensionIncludes] = {}
-        for name, calls in clause.extension_calls.items():
-            self._extensions[name] = EXTENSION_INCLUDES[name](calls, query, values)
+        for name, begin in arguments.extensions.items():
+            self._extensions[name] = begin()
         self._value_keys: dict[str, None] = {}
         self._ids: dict[str, str] = {}  # as written, by lower case, in the order in which they were met
         self._results: set[str] = set()
@@ -149,7 +182,7 @@ class Includes:
         extensions = self._extensions
         if self._by_scripts and any(kind == "revisions" for kind, _ in self._by_scripts):
             extensions = dict(extensions)
-            revisions = extensions.pop("revisions", None) or RevisionIncludes((), self._query, self._values)
+            revisions = extensions.pop("revisions", None) or RevisionIncludes()
             assert isinstance(revisions, RevisionIncludes)
             revisions.add_from_scripts(self._by_scripts)
             extensions["revisions"] = revisions

@@ -19,7 +19,17 @@ from pynori.queries.results.projection import Fields, Sources
 from pynori.queries.results.series_filter import value_at
 from pynori.queries.results.series_query import SeriesQuery, SeriesResult
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Expression, Path, Query, TimeSeriesDeclaration, TimeSeriesQuery, is_id
+from pynori.rql.ast import (
+    Call,
+    Expression,
+    Literal,
+    Path,
+    Query,
+    TimeSeriesDeclaration,
+    TimeSeriesQuery,
+    declared_functions,
+    is_id,
+)
 
 ID: Final = ("@metadata", "@id")
 UNNAMED: Final = "__timeSeriesQueryFunction"  # with a number, the name of a result that has none
@@ -67,7 +77,7 @@ class SeriesFunctions:
     def run(self, node: Expression, row: Row) -> SeriesResult:
         reads_document = isinstance(node, Call) or self._query.source.alias is not None
         document = decode(row.json or b"{}") if reads_document else None
-        documents = decode(encode(row.loaded))
+        documents = decode(encode(row.loaded)) if row.loaded else {}
         if self._query.source.alias is not None:
             documents[self._query.source.alias] = document
         if not isinstance(node, Call):
@@ -83,21 +93,40 @@ class SeriesFunctions:
         return self.call(row.snapshot, row.id, node.name, list(map(argument, node.arguments)))
 
 
-class SeriesFields:
-    """A `select` with time series among its fields. One that stands alone and has no name is the whole result."""
+class SeriesLayout:
+    """The fields of a `select` that has time series. One that stands alone and has no name is the whole result."""
 
     def __init__(self, query: Query, functions: SeriesFunctions, sources: Sources, request: QueryRequest) -> None:
         assert query.select is not None
         if query.group_by:
             raise InvalidQuery("a query with group by cannot select time series")
         fields = list(query.select.fields)
-        self._is_whole = len(fields) == 1 and fields[0].alias is None and not request.streams
+        self.is_whole = len(fields) == 1 and fields[0].alias is None and not request.streams
         inline = [at for at, each in enumerate(fields) if isinstance(each.expression, TimeSeriesQuery)]
         for number, at in enumerate(inline):
             fields[at] = replace(fields[at], alias=fields[at].alias or f"{UNNAMED}{number}")
         named = zip(names_of(fields, query), fields, strict=True)
-        self._series = {name: each.expression for name, each in named if functions.answers(each.expression)}
-        self._others = Fields(query, [each for each in fields if not functions.answers(each.expression)], sources)
+        self.series = {name: each.expression for name, each in named if functions.answers(each.expression)}
+        other_fields = [field for field in fields if not functions.answers(field.expression)]
+        self.others = Fields(query, other_fields, sources)
+        # Whether it serves other values of the parameters too.
+        self.is_constant = all(_is_plain(field.expression, query) for field in other_fields)
+
+
+def _is_plain(expression: Expression, query: Query) -> bool:
+    """Return whether a selected expression is a path, a literal or `id()`."""
+    if is_id(expression):
+        return expression.name not in declared_functions(query)
+    return isinstance(expression, Path | Literal)
+
+
+class SeriesFields:
+    """Makes the results of a `select` with time series among its fields."""
+
+    def __init__(self, layout: SeriesLayout, functions: SeriesFunctions, request: QueryRequest) -> None:
+        self._is_whole = layout.is_whole
+        self._series = layout.series
+        self._others = layout.others
         self._functions = functions
         self._request = request
 

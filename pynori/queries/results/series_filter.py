@@ -13,10 +13,10 @@ import operator
 import re
 from array import array
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from functools import lru_cache, reduce
 from typing import Any, Final
 
+import msgspec
 from pynori_core.series import order_cells
 
 from pynori.documents.series.reads import Chunk, Series
@@ -39,15 +39,13 @@ NEGATION: Final = bytes.maketrans(b"\0\1", b"\1\0")
 EXAMPLES_OF_ORDERS: Final = ((0.0, 1.0), (0.0, 0.0), (1.0, 0.0), (None, 0.0), (0.0, None), (None, None))
 
 
-@dataclass(frozen=True, slots=True)
-class Column:
+class Column(msgspec.Struct, frozen=True):
     """An operand that is the timestamp or one of the values. `of_chunk` gives NaN where an entry lacks it."""
 
     of_chunk: Callable[[Chunk], array[Any]]
 
 
-@dataclass(frozen=True, slots=True)
-class TagValue:
+class TagValue(msgspec.Struct, frozen=True):
     """An operand that is the same for all entries of one tag."""
 
     of_tag: Callable[[str | None], Any]
@@ -84,7 +82,10 @@ class EntryScope:
 
     def of_tag(self, node: Expression) -> Callable[[str | None], Any] | None:
         """What gives `Tag`, or a field of the document that a tag names; None for anything else."""
-        if self._word(node) == "tag":
+        return self._of_tag(node, self._word(node))
+
+    def _of_tag(self, node: Expression, word: str) -> Callable[[str | None], Any] | None:
+        if word == "tag":
             return lambda tag: tag
         load = self._query.load
         if load is not None and isinstance(node, Path) and node.parts[0] == load.alias:
@@ -112,9 +113,11 @@ class EntryScope:
         raise InvalidQuery("the where of a time series takes comparisons, between, in, and, or, not")
 
     def _comparison(self, node: Comparison) -> Condition:
-        is_time = "timestamp" in (self._word(node.left), self._word(node.right))
-        left = self._operand(node.left, is_time)
-        right = self._operand(node.right, is_time)
+        left_word = self._word(node.left)
+        right_word = self._word(node.right)
+        is_time = "timestamp" in (left_word, right_word)
+        left = self._operand(node.left, left_word, is_time)
+        right = self._operand(node.right, right_word, is_time)
         order = ORDERS.get(node.operator)
 
         def test(one: Any, other: Any) -> bool:
@@ -127,10 +130,11 @@ class EntryScope:
     def _among(self, node: In) -> Condition:
         given = [self.constant(each) for each in node.options]
         options = [one for each in given for one in (each if isinstance(each, list) else [each])]
-        if self._word(node.value) == "timestamp":
+        word = self._word(node.value)
+        if word == "timestamp":
             options = list(map(self._time_of, options))
         known = {each for each in options if not isinstance(each, list | dict)}
-        operand = self._operand(node.value)
+        operand = self._operand(node.value, word)
 
         def is_known(value: Any) -> bool:
             return not isinstance(value, list | dict) and value in known
@@ -153,12 +157,11 @@ class EntryScope:
     def _word(self, node: Expression) -> str:
         return node.without(self._query.alias).text.lower() if isinstance(node, Path) and not node.quoted else ""
 
-    def _operand(self, node: Expression, is_time: bool = False) -> Column | TagValue:
-        """Return one side of a comparison. With `is_time`, it is compared with the timestamp."""
-        word = self._word(node)
+    def _operand(self, node: Expression, word: str, is_time: bool = False) -> Column | TagValue:
+        """Return one side of a comparison, given its `_word`. With `is_time`, it is compared with the timestamp."""
         if word == "timestamp":
             return Column(lambda chunk: chunk.times)
-        if (of_tag := self.of_tag(node)) is not None:
+        if (of_tag := self._of_tag(node, word)) is not None:
             if is_time:
                 return TagValue(lambda tag: (text := of_tag(tag)) and self._time_of(text))
             return TagValue(of_tag)
@@ -235,7 +238,7 @@ def value_at(value: Any, parts: Sequence[str]) -> Any:
     """What stands at a path below JSON values; None where there is nothing."""
     for part in parts:
         name, index = split_part(part)
-        value = value.get(name) if isinstance(value, Mapping) else None
+        value = value.get(name) if isinstance(value, dict) else None
         if isinstance(index, int):
             value = value[index] if isinstance(value, list) and index < len(value) else None
     return value

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from pynori.errors import InvalidQuery
 from pynori.queries.values import Values
@@ -27,8 +28,7 @@ UNASKED: Final = ("first", "last", "min", "max", "sum", "avg")  # what a query w
 NEED_ENTRIES: Final = frozenset(("Percentile", "StandardDeviation"))  # a rollup cannot tell them
 
 
-@dataclass(frozen=True, slots=True)
-class Aggregations:
+class Aggregations(msgspec.Struct, frozen=True):
     """What a query computes for each group."""
 
     members: tuple[str, ...] = ()  # of a result, beginning with Count; none if the query returns entries

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -16,7 +16,7 @@ from pynori.documents.series.commands import ROLLUP_SEPARATOR, ROLLUP_WIDTH
 from pynori.documents.series.configuration import CollectionPolicies, Configuration
 from pynori.documents.series.reads import Chunk, Series
 from pynori.documents.series.rollups import Levels, chunks_of
-from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, Range, offset_of, time_of
+from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, Range, offset_of, time_at
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.queries.json_text import METADATA, encode
@@ -28,8 +28,7 @@ from pynori.rql.series import duration
 from pynori.runtime.scheduling import jobs
 
 
-@dataclass(frozen=True, slots=True)
-class SeriesResult:
+class SeriesResult(msgspec.Struct, frozen=True):
     """The result for one document: the number of entries, a JSON array of entries or groups, and the names of the
     values.
     """
@@ -49,7 +48,7 @@ class SeriesQuery:
         self._query = query
         self._values = values
         self._configuration = configuration
-        self._now = time_of(values.now.isoformat())
+        self._now = time_at(values.now)
         self._aggregations = aggregations_of(query.select, values) if query.select or query.group_by else Aggregations()
         self._members = self._aggregations.members
         self._scale = None if query.scale is None else values.number(query.scale, "scale")
