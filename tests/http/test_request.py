@@ -79,6 +79,12 @@ def test_bad_values_name_their_key() -> None:
     ):
         with pytest.raises(InvalidArgument, match="'x'"):
             read(request(query))
+    with pytest.raises(InvalidArgument, match=r"^Query string value 'x' is mandatory, but wasn't specified\.$"):
+        request("y=1").required("x")
+    with pytest.raises(InvalidArgument, match=r"^query string value 'x' must be between 1 and 9, got 10$"):
+        request("x=10").number("x", 0, minimum=1, maximum=9)
+    assert request("x=%20-9223372036854775808").number("x", 0, minimum=-(2**63)) == -(2**63)
+    assert request("x=9223372036854775807&x=1").number("x", 0) == 2**63 - 1
     assert request("x=&y=7").number("x", 5) == 5
     assert request("x=&y=7").number("y", 5) == 7
 

@@ -1,9 +1,16 @@
 """The attributes of a request, and what most handlers ask of them: its query string and its conditions."""
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
+from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport free, malloc
 from libc.string cimport memchr, memcmp
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+
+cdef enum:
+    NUMBER_CHARACTERS_MAX = 20         # of a 64-bit integer with its sign
+
+cdef frozenset TRUE_WORDS = frozenset(("true", "1", "yes"))
+cdef frozenset FALSE_WORDS = frozenset(("false", "0", "no", ""))
 
 
 cdef class RequestBase:
@@ -57,6 +64,37 @@ cdef class RequestBase:
         """All values of a query key."""
         return request_query(self).get(key) or []
 
+    def required(self, key):
+        """The first value of a query key that must be there and not empty."""
+        cdef str value = request_text(self, key)
+        if not value:
+            self.refuse_missing(key)
+        return value
+
+    def number(self, key, default, minimum=0, maximum=INT64_MAX):
+        """A query key as an integer within bounds; missing or empty gives the default."""
+        cdef str text = request_text(self, key).strip()
+        if not text:
+            return default
+        value = integer_of(text)
+        if value is None:
+            self.refuse_value(key, f"must be a number, got '{text[:40]}'")
+        if not minimum <= value <= maximum:
+            self.refuse_value(key, f"must be between {minimum} and {maximum}, got {value}")
+        return value
+
+    def flag(self, key, default=False):
+        """A query key as a boolean in any of the spellings that clients use; a key without a value is true."""
+        cdef str word
+        if key not in request_query(self):
+            return default
+        word = request_text(self, key).strip().lower()
+        if word in TRUE_WORDS:
+            return True
+        if word not in FALSE_WORDS:
+            self.refuse_value(key, f"must be true or false, got '{word[:40]}'")
+        return word == "" and f"{key}=" not in self.query_text.lower()
+
     def has_cached(self, str etag not None):
         """Whether `If-None-Match` asks for a 304 in place of a response with this etag."""
         cdef bytes given = self.fields.get(b"if-none-match")
@@ -86,6 +124,22 @@ cdef dict request_query(RequestBase request):
         except UnicodeDecodeError as error:
             request.refuse_escapes(error.object)
     return request.parsed_query
+
+
+cdef str request_text(RequestBase request, key):
+    """Return the first value of a query key, or "" if it has none."""
+    cdef list values = request_query(request).get(key)
+    return values[0] if values else ""
+
+
+cdef object integer_of(str text):
+    """Return the integer that a string spells in ASCII digits, or None."""
+    if len(text) > NUMBER_CHARACTERS_MAX or not text.isascii() or "_" in text:
+        return None
+    try:
+        return int(text)
+    except ValueError:
+        return None
 
 
 cdef dict query_read(str query_text):

@@ -83,8 +83,6 @@ REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a cha
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
-TRUE_WORDS = frozenset(("true", "1", "yes"))
-FALSE_WORDS = frozenset(("false", "0", "no", ""))
 # Raised before a request changes anything, by what this node knows of the cluster's state.
 NOT_SERVED_HERE = (DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseDisabled)
 REFUSED = (BadRequest, OperationFailed)  # the same where a request is about that state
@@ -358,44 +356,17 @@ class Request(RequestBase):
         """Raises: InvalidArgument for a part of the query string."""
         raise InvalidArgument(f"a percent-encoded string must be UTF-8, got '{quote(decoded)}'") from None
 
-    def required(self, key: str) -> str:
-        """The first value of a query key that must be there and not empty."""
-        value = self.text(key)
-        if not value:
-            raise InvalidArgument(f"Query string value '{key}' is mandatory, but wasn't specified.")
-        return value
+    def refuse_value(self, key: str, complaint: str) -> NoReturn:
+        """Raise InvalidArgument for the value of a query key."""
+        raise InvalidArgument(f"query string value '{key}' {complaint}")
+
+    def refuse_missing(self, key: str) -> NoReturn:
+        """Raise InvalidArgument for a query key that must be there, in RavenDB's words."""
+        raise InvalidArgument(f"Query string value '{key}' is mandatory, but wasn't specified.")
 
     def named_database(self, key: str = "name") -> str:
         """The name of a database in a query key that must be there."""
         return one_spelling(self.required(key))
-
-    def number(self, key: str, default: int, minimum: int = 0, maximum: int = 2**63 - 1) -> int:
-        """A query key as an integer within bounds; missing or empty gives the default."""
-        text = self.text(key).strip()
-        if not text:
-            return default
-        try:
-            value = int(text) if len(text) <= 20 and text.isascii() else None
-        except ValueError:
-            value = None
-        if value is None or "_" in text:
-            raise InvalidArgument(f"query string value '{key}' must be a number, got '{text[:40]}'")
-        if not minimum <= value <= maximum:
-            bounds = f"{minimum} and {maximum}"
-            raise InvalidArgument(f"query string value '{key}' must be between {bounds}, got {value}")
-        return value
-
-    def flag(self, key: str, default: bool = False) -> bool:
-        """A query key as a boolean in any of the spellings that clients use; a key without a value is true."""
-        values = self.query.get(key)
-        if not values:
-            return default
-        word = values[0].strip().lower()
-        if word in TRUE_WORDS:
-            return True
-        if word in FALSE_WORDS:
-            return word == "" and f"{key}=" not in self.query_text.lower()
-        raise InvalidArgument(f"query string value '{key}' must be true or false, got '{word[:40]}'")
 
     def etag(self, name: bytes) -> str | None:
         """A field that holds an etag, without its quotes; None when it is not there."""
