@@ -43,6 +43,25 @@ def test_bounds_in_both_directions(store: Store, integer: bool) -> None:
         assert list(tree) == [key for key, _ in expected]
 
 
+def test_a_page_of_values_is_a_slice_of_the_items(store: Store) -> None:
+    """Skipped entries may cross leaves, the end of the range and the end of the tree."""
+    dice = random.Random(4)
+    expected = [(b"%06d" % number, b"%d" % number * 40) for number in range(1000, 2000)]
+    with store.write() as txn:
+        tree = TreeView(txn, b"x", create=True)
+        assert tree.values(None, None, 3, 5) == []
+        for item in expected:
+            tree.put(*item)
+    with store.read() as txn:
+        tree = TreeView(txn, b"x")
+        for _ in range(500):
+            start, end = (dice.choice((None, b"%06d" % dice.randrange(900, 2100))) for _ in range(2))
+            skip = dice.choice((0, 1, 63, 64, 65, dice.randrange(1100), 2**63 - 1))
+            count = dice.choice((0, 1, 25, 2**63 - 1))
+            wanted = [value for _, value in bounded(expected, start, end)]
+            assert tree.values(start, end, skip, count) == wanted[skip : skip + count]
+
+
 def test_empty_and_single(store: Store) -> None:
     """A tree without entries, and one with a single entry, answer every question."""
     with store.write() as txn:

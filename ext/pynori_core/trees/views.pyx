@@ -7,6 +7,9 @@ from pynori_core.base cimport (
 )
 from pynori_core.storage cimport TREE_INTEGER, Env, env_confirm_or_raise
 
+cdef enum:
+    UNCHECKED_MOVES_MAX = 64           # While entries are passed over, one in so many is compared with the bounds.
+
 
 cdef int raise_code(Transaction owner, int code) except -1:
     """The exception of a code that is not OK: what the transaction keeps, or, for an answer, one without detail."""
@@ -137,6 +140,23 @@ cdef class TreeView:
         iterator.bound(start, end)
         return iterator
 
+    def values(self, start, end, uint64_t skip, uint64_t count):
+        """Return up to `count` values with start <= key < end, after passing over `skip` entries."""
+        cdef TreeIterator iterator = self.items(start, end)
+        cdef list values = []
+        cdef tuple item
+        live(self.owner)
+        try:
+            iterator.pass_over(skip)
+            while <uint64_t>len(values) < count:
+                item = iterator.step()
+                values.append(item[1])
+        except StopIteration:
+            pass
+        finally:
+            confirmed(self.owner, None)
+        return values
+
 
 cdef class TreeIterator:
     """Items of a TreeView in key order, or against it."""
@@ -184,16 +204,33 @@ cdef class TreeIterator:
         finally:
             confirmed(self.view.owner, None)
 
-    cdef tuple step(self):
-        cdef Value value
-        cdef int code
+    cdef int move(self) except? -1:
+        """Put the cursor on the next entry, and return its code."""
         if not self.started:
             self.started = True
-            code = self.position()
-        elif self.reverse:
-            code = cursor_previous(&self.cursor)
-        else:
-            code = cursor_next(&self.cursor)
+            return self.position()
+        if self.reverse:
+            return cursor_previous(&self.cursor)
+        return cursor_next(&self.cursor)
+
+    cdef int pass_over(self, uint64_t count) except -1:
+        """Move on by `count` entries without copying them. Raises StopIteration if there are fewer."""
+        cdef uint64_t passed
+        cdef int code
+        for passed in range(count):
+            if passed % UNCHECKED_MOVES_MAX == UNCHECKED_MOVES_MAX - 1:
+                self.step()
+                continue
+            code = self.move()
+            if code == E_NOT_FOUND:
+                raise StopIteration
+            if code != OK:
+                raise_code(self.view.owner, code)
+        return 0
+
+    cdef tuple step(self):
+        cdef Value value
+        cdef int code = self.move()
         if code == OK:
             code = cursor_value(&self.cursor, &value)
         if code == E_NOT_FOUND:

@@ -232,6 +232,14 @@ class Store:
             for key, value in itertools.islice(itertools.islice(items, skip, None), limit):
                 yield key.decode("utf-8"), value
 
+    def page(self, table: str, prefix: str, skip: int, limit: int, start: str = "") -> list[bytes]:
+        """Return the values that `scan` would yield. Skipped entries and keys are not copied."""
+        begin = prefix.encode("utf-8")
+        first = max(begin, start.encode("utf-8"))
+        with self._env.read() as txn:
+            values: list[bytes] = txn.tree(self._tree(table)).values(first, begin + b"\xff", skip, limit)
+        return values
+
     # ---- the whole state, for a node that has fallen too far behind
 
     def position(self) -> tuple[int, int, Membership]:

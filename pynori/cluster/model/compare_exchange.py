@@ -67,7 +67,7 @@ class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
     document: str | None
 
 
-class _Cell(msgspec.Struct, array_like=True, frozen=True):
+class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The bytes of a stored value."""
 
     index: int
@@ -76,8 +76,8 @@ class _Cell(msgspec.Struct, array_like=True, frozen=True):
     expires: int = 0
 
 
-_decode_cell = msgspec.json.Decoder(_Cell).decode
-_decode_cells = msgspec.json.Decoder(list[_Cell]).decode
+_decode_cell = msgspec.json.Decoder(Cell).decode
+_decode_cells = msgspec.json.Decoder(list[Cell]).decode
 read_transaction = msgspec.json.Decoder(Transaction).decode
 
 
@@ -88,12 +88,16 @@ def read_stored(data: bytes) -> StoredValue:
 
 def read_all_stored(rows: Sequence[bytes]) -> list[StoredValue]:
     """Return what `read_stored` makes of each row, in one call of the decoder."""
-    cells = _decode_cells(b"[%b]" % b",".join(rows))
-    return [StoredValue(cell.index, cell.key, bytes(cell.value), cell.expires) for cell in cells]
+    return [StoredValue(cell.index, cell.key, bytes(cell.value), cell.expires) for cell in read_cells(rows)]
+
+
+def read_cells(rows: Sequence[bytes]) -> list[Cell]:
+    """Decode rows without copying their values."""
+    return _decode_cells(b"[%b]" % b",".join(rows))
 
 
 def stored_bytes(value: StoredValue) -> bytes:
-    return msgspec.json.encode(_Cell(value.index, value.key, msgspec.Raw(value.value), value.expires))
+    return msgspec.json.encode(Cell(value.index, value.key, msgspec.Raw(value.value), value.expires))
 
 
 def guard_index(change_vector: str, transactions_id: str) -> int:

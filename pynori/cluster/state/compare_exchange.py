@@ -87,10 +87,13 @@ class CompareExchange:
 
     def scan(self, db: str, prefix: str, skip: int, count: int, after: str = "") -> list[StoredValue]:
         """Values whose keys begin with `prefix`, by key: `count` of them, behind the key `after` and `skip` more."""
+        return read_all_stored(self.rows(db, prefix, skip, count, after))
+
+    def rows(self, db: str, prefix: str, skip: int, count: int, after: str = "") -> list[bytes]:
+        """Return the values of `scan` as they are stored."""
         record = self._replica.record(db)
         start = value_place(record, after) + "\0" if after else ""
-        found = self._replica.store.scan(VALUES, value_place(record, prefix), skip, count, start)
-        return read_all_stored([data for _, data in found])
+        return self._replica.store.page(VALUES, value_place(record, prefix), skip, count, start)
 
     def count(self, db: str) -> int:
         """How many values a database has."""

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from pynori.cluster.model.compare_exchange import ExchangeOutcome, StoredValue
+from pynori.cluster.model.compare_exchange import ExchangeOutcome, StoredValue, read_cells
 from pynori.cluster.state import ClusterState
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, StreamResponse, encode_json, json_response
@@ -52,17 +52,17 @@ def values(request: Request) -> Response | StreamResponse:
     prefix = request.text("startswith") if "startswith" in request.query else ""
     start = request.number("start", 0)
     size = request.number("pagesize", COMPARE_EXCHANGE_PAGE_SIZE)
-    return at_once(listed(partial(state.compare_exchange.scan, name, prefix), start, size))
+    return at_once(listed(partial(state.compare_exchange.rows, name, prefix), start, size))
 
 
-def listed(read: Callable[[int, int, str], list[StoredValue]], skip: int, size: int) -> Iterator[bytes]:
+def listed(read: Callable[[int, int, str], list[bytes]], skip: int, size: int) -> Iterator[bytes]:
     """The body of a list, a bounded number of values at a time: there may be any number of them."""
     yield b'{"Results":['
     separator, after = b"", ""
     while size > 0:
-        found = read(skip, min(size, LISTED_VALUES_STEP), after)
+        found = read_cells(read(skip, min(size, LISTED_VALUES_STEP), after))
         if found:
-            shown = [ShownValue(stored.key, stored.index, msgspec.Raw(stored.value)) for stored in found]
+            shown = [ShownValue(cell.key, cell.index, cell.value) for cell in found]
             yield separator + encode_json(shown)[1:-1]
             separator = b","
         if len(found) < LISTED_VALUES_STEP:
