@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Protocol
 
 _FIRST_DAY = datetime(1, 1, 1, tzinfo=UTC)
+_SECONDS_PER_DAY = 86_400
+_TICKS_PER_SECOND = 10_000_000
 
 
 class Clock(Protocol):
@@ -66,4 +68,5 @@ def wire_time(moment: datetime) -> str:
 
 def wire_ticks(moment: datetime) -> int:
     """A moment in units of 100 ns since the year 1, as documents keep it."""
-    return (moment - _FIRST_DAY) // timedelta(microseconds=1) * 10
+    passed = moment - _FIRST_DAY
+    return (passed.days * _SECONDS_PER_DAY + passed.seconds) * _TICKS_PER_SECOND + passed.microseconds * 10

@@ -1,9 +1,11 @@
 """Timestamps: ticks and their text agree with the calendar."""
 
 import random
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
 
 from pynori_core.documents import format_ticks, now_ticks
+
+from pynori.runtime.clock import wire_ticks, wire_time
 
 BEGINNING = datetime(1, 1, 1)
 
@@ -15,6 +17,17 @@ def test_text_is_the_calendars() -> None:
     for ticks in [0, last, *(dice.randrange(last) for _ in range(20_000))]:
         moment = BEGINNING + timedelta(microseconds=ticks // 10)
         assert format_ticks(ticks) == f"{moment:%Y}".zfill(4) + f"{moment:-%m-%dT%H:%M:%S.%f}{ticks % 10}Z"
+
+
+def test_the_ticks_of_a_timestamp_give_its_text() -> None:
+    """This holds for any year and in any time zone."""
+    dice = random.Random(4)
+    for _ in range(2_000):
+        microseconds = dice.randrange(10**11, 3 * 10**17)
+        zone = timezone(timedelta(minutes=dice.randrange(-720, 720)))
+        timestamp = (BEGINNING + timedelta(microseconds=microseconds)).replace(tzinfo=UTC).astimezone(zone)
+        assert wire_ticks(timestamp) == microseconds * 10
+        assert format_ticks(wire_ticks(timestamp)) == wire_time(timestamp)
 
 
 def test_now_is_now() -> None:
