@@ -48,6 +48,12 @@ cdef class DocumentSnapshot:
         if before == 0:
             snapshot_last_out(self)
 
+    def __enter__(self):
+        return self
+
+    def __exit__(self, kind, value, traceback):
+        self.close()
+
     @property
     def closed(self) -> bool:
         """Whether `close` was called, or the snapshot was given back with its only scan."""
@@ -199,6 +205,30 @@ cdef class DocumentSnapshot:
             self.leave()
         return found
 
+    def collection_counts(self, bytes key not None):
+        """Return (documents, tombstones, etag of the last change) of the collection with this key, or None."""
+        cdef Snapshot view
+        cdef CollectionRecord record
+        cdef const uint8_t* name
+        cdef size_t name_size
+        cdef uint32_t number
+        cdef int code
+        if not 0 < len(key) <= ID_KEY_SIZE_MAX:
+            return None
+        self.enter()
+        try:
+            snapshot_view(&self.snapshot, &view)
+            code = collection_find(&view.tables, <const uint8_t*>key, <size_t>len(key), &number)
+            if code == E_NOT_FOUND:
+                return None
+            if code == OK:
+                code = collection_read(&view.tables, number, &record, &name, &name_size)
+            if code != OK:
+                raise snapshot_exception(&view, code)
+            return record.documents, record.tombstones, record.last_etag
+        finally:
+            self.leave()
+
     def departed_since(self, str collection not None, uint64_t etag, *, uint64_t count) -> list:
         """(etag, id, collection where it is now or None) of ids that have left a collection since an etag.
 
@@ -305,7 +335,16 @@ cdef class DocumentSnapshot:
 
     def extension(self, uint8_t kind, str id not None, bytes name not None):
         """The extension of this name, or None."""
-        found = self.extensions(kind, id, name, last=name)
+        cdef Snapshot view
+        cdef ExtensionWalk walk
+        snapshot_enter(self, &view)
+        try:
+            extensions_begin(&walk, &view, kind, id, name)
+            walk.backwards = False
+            walk.deletions = False
+            found = extensions_list(self.store, &view, &walk, name, 0, 1, FORM_FULL)
+        finally:
+            self.leave()
         return found[0] if found else None
 
     def extensions(self, uint8_t kind, str id not None, bytes prefix not None=b"", *, bytes first=None,

@@ -12,6 +12,7 @@ from typing import Literal
 from urllib.parse import quote
 
 import msgspec
+from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.attachments import (
@@ -25,7 +26,7 @@ from pynori.documents.attachments import (
 from pynori.documents.contents import Content, Contents, read_content
 from pynori.documents.database import Database
 from pynori.documents.uploads import Uploads, check_size
-from pynori.errors import Corrupt, InvalidArgument, LimitExceeded, with_our_errors
+from pynori.errors import Corrupt, InvalidArgument, LimitExceeded, from_engine, with_our_errors
 from pynori.http.core.conditions import expected_version, needs_version
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
@@ -145,7 +146,7 @@ def get_many(request: Request) -> Reply:
 @with_our_errors
 def joined_response(database: Database, named: Sequence[NamedAttachment]) -> Response | None:
     """Return the listing and the contents as one body, which costs far less than a stream. None: they are large."""
-    with closing(DocumentSnapshot(database.store)) as snapshot:
+    with DocumentSnapshot(database.store) as snapshot:
         listing, contents = find_many(snapshot, named)
         if sum([content.size_bytes for content in contents]) > LOOP_BODY_SIZE_BYTES_MAX:
             return None
@@ -197,20 +198,20 @@ def download(request: Request, find: Finder) -> Reply:
     return found or slow_download(request, database, find)
 
 
-@with_our_errors
 def small_download(request: Request, database: Database, find: Finder) -> Response | None:
     """None: the content is large. Any thread may call it."""
-    snapshot = database.snapshot()
     try:
-        attachment = find(snapshot, request.required("id"), request.required("name"))
-        response, span = planned(request, attachment)
-        if span is not None:
+        with DocumentSnapshot(database.store) as snapshot:
+            response, span = planned(request, find(snapshot, request.required("id"), request.required("name")))
+            if span is None:
+                return response
             content, start, end = span
             if content.size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
                 return None
-            response.body, response.is_encodable = read_content(snapshot, content)[start:end], False
-    finally:
-        snapshot.close()
+            response.body = read_content(snapshot, content)[start:end]
+    except EngineError as error:
+        raise from_engine(error) from error
+    response.is_encodable = False
     return response
 
 

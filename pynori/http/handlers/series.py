@@ -103,18 +103,24 @@ def stream(request: Request) -> Reply:
 def statistics(request: Request) -> Reply:
     """Return the number of entries, and the first and last timestamp, of each time series of a document."""
     id = request.required("docid")
+    database = request.open_database().database
+    if database.cold_reads.are_likely:
+        return asyncio.to_thread(statistics_response, request, database, id)
+    return statistics_response(request, database, id)
 
-    def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+
+@with_our_errors
+def statistics_response(request: Request, database: Database, id: str) -> Response:
+    """Any thread may call it."""
+    shown = []
+    with DocumentSnapshot(database.store) as snapshot:
         if snapshot.head(id, conflict_raises=True) is None:
-            return
-        shown = [
-            {"Name": each.name, "NumberOfEntries": count, "StartDate": time_text(first), "EndDate": time_text(last)}
-            for each in series_of(snapshot, id)
-            for count, first, last in [each.extent()]
-        ]
-        yield encode_json({"DocumentId": id, "TimeSeries": shown})
-
-    return answer(request, pieces)
+            return Response(404)
+        for series in series_of(snapshot, id):
+            count, first, last = series.extent()
+            dates = {"StartDate": time_text(first), "EndDate": time_text(last)}
+            shown.append({"Name": series.name, "NumberOfEntries": count, **dates})
+    return tagged(request, encode_json({"DocumentId": id, "TimeSeries": shown}))
 
 
 def exists(series: Series) -> bool:
