@@ -127,5 +127,16 @@ def imported(state: Mapping[str, Any]) -> dict[str, Any]:
 
 def shown(entry: Entry) -> dict[str, Any]:
     """RavenDB's SubscriptionState, as clients and dumps have it."""
-    fields = ("SubscriptionId", "SubscriptionName", *_SETTINGS, "LastBatchAckTime", "LastClientConnectionTime")
-    return {field: entry[field] for field in fields} | {"ChangeVectorForNextBatchStartingPoint": entry["Seen"] or None}
+    return {
+        "SubscriptionId": entry["SubscriptionId"],
+        "SubscriptionName": entry["SubscriptionName"],
+        "Query": entry["Query"],
+        "MentorNode": entry["MentorNode"],
+        "PinToMentorNode": entry["PinToMentorNode"],
+        "Disabled": entry["Disabled"],
+        "IncludeDeletions": entry["IncludeDeletions"],
+        "ArchivedDataProcessingBehavior": entry["ArchivedDataProcessingBehavior"],
+        "LastBatchAckTime": entry["LastBatchAckTime"],
+        "LastClientConnectionTime": entry["LastClientConnectionTime"],
+        "ChangeVectorForNextBatchStartingPoint": entry["Seen"] or None,
+    }

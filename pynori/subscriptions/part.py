@@ -313,9 +313,8 @@ class Subscriptions(Part):
     def statuses(self, entries: Sequence[Entry]) -> list[dict[str, Any]]:
         """The state of each with its lag and its workers. They share one budget for counting."""
         steps_max = max(1, limits.SUBSCRIPTION_LAG_ITEMS_MAX // max(1, len(entries)))
-        with closing(self.database.snapshot()) as snapshot:
-            collections = {key_of(record[0]): record for record in snapshot.collections()}
-            return [self._status(entry, self._lag(entry, snapshot, collections, steps_max)) for entry in entries]
+        with DocumentSnapshot(self.database.store) as snapshot:
+            return [self._status(entry, self._lag(entry, snapshot, steps_max)) for entry in entries]
 
     def _status(self, entry: Entry, lag: Backlog) -> dict[str, Any]:
         key = entry["SubscriptionName"].lower()
@@ -336,14 +335,12 @@ class Subscriptions(Part):
             "CurrentPendingConnections": [each.shown() for each in feed.waiting] if feed else [],
         }
 
-    def _lag(
-        self, entry: Entry, snapshot: DocumentSnapshot, collections: Mapping[bytes, object], steps_max: int
-    ) -> Backlog:
+    def _lag(self, entry: Entry, snapshot: DocumentSnapshot, steps_max: int) -> Backlog:
         """Count what a subscription has yet to deliver, unless nothing that the last count depends on has changed."""
         key = entry["SubscriptionName"].lower()
         feed = self._feeds.get(key)
         position = feed.position if feed else Position.of(entry, self.database)
-        source_state = _source_state(entry, snapshot, collections)
+        source_state = _source_state(entry, snapshot)
         basis = (entry, position, steps_max, source_state)
         counted = self._lags.get(key)
         if counted is None or source_state is None or counted.basis != basis:
@@ -412,18 +409,17 @@ def _collection_key(entry: Entry) -> bytes:
     return key_of(criteria.collection) if is_of_one else EVERY_COMMIT
 
 
-def _source_state(entry: Entry, snapshot: DocumentSnapshot, collections: Mapping[bytes, object]) -> object | None:
+def _source_state(entry: Entry, snapshot: DocumentSnapshot) -> object | None:
     """Return a value that changes whenever a row comes or goes that a subscription's lag is counted over.
 
     A new row raises an etag, and a row that goes without a successor lowers a count. Nothing counts the departures from
     a collection, so the result is None for a subscription that delivers them.
-    collections: the counts and the last etag of each, by its key.
     """
     key = _collection_key(entry)
     if key != EVERY_COMMIT and entry["IncludeDeletions"]:
         return None
-    if key != EVERY_COMMIT and key in collections:
-        return collections[key]
+    if key != EVERY_COMMIT and (counts := snapshot.collection_counts(key)) is not None:
+        return counts
     return snapshot.counts(), snapshot.extension_counts(Kind.REVISION)
 
 

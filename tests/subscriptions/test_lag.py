@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from pynori.subscriptions import part
+from pynori.subscriptions import definitions, part
 from tests.http.conftest import opened_api
 from tests.subscriptions.test_wire import DB, run  # noqa: F401
 
@@ -60,3 +60,9 @@ def test_the_lag_follows_writes_and_a_new_position(run: Callable, monkeypatch: p
             assert (await lags())["users"] == 0
 
     run(main())
+
+
+def test_clients_are_shown_every_setting() -> None:
+    entry = {field: field for field in (*definitions.DEFAULTS, "Query", "SubscriptionId", "SubscriptionName")}
+    expected = {field: field for field in entry if field not in ("Seen", "Etags")}
+    assert definitions.shown(entry) == expected | {"ChangeVectorForNextBatchStartingPoint": "Seen"}
