@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -63,6 +64,15 @@ class BatchReport(msgspec.Struct, frozen=True):
             "DurationInMs": round(self.duration_ms, 2),
             "BatchIsFull": self.more,
         }
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenSummary:
+    """The JSON of an index's line in the statistics, with all that it depends on."""
+
+    definition: Definition
+    status: tuple[object, ...]
+    json: msgspec.Raw
 
 
 class Index:
@@ -124,6 +134,7 @@ class Index:
         self._covered: tuple[int, IndexProgress, float] | None = None
         # The cache of `disk_size_bytes`: the progress and the time of the measurement, and its result.
         self._measured: tuple[IndexProgress, float, int] | None = None
+        self.written_summary: WrittenSummary | None = None  # the cache of `statistics.summary_json`
         self._snapshots: SharedWeakSet[IndexSnapshot] = SharedWeakSet()  # the snapshots that `read` has handed out
         self.progress = IndexProgress()
         # How many changes of compare-exchange values it has seen. -1 means that those made while it was closed are
@@ -309,12 +320,23 @@ class Index:
         """
         if self.feeder is None or self._misses_values(value_changes):
             return True
-        # Every query and every waiting save asks. The answer holds until something is written or indexed.
-        last_etag, progress, covered = self._database.last_etag, self.progress, self._covered
+        return self._covered_etag(self._database.last_etag) < (math.inf if cutoff_etag is None else cutoff_etag)
+
+    def is_stale_at(self, last_etag: int) -> bool:
+        """Return what `is_stale()` does, for a caller that has just read the database's last etag."""
+        if self.feeder is None or (self.feeder.reads_values and self._misses_values(None)):
+            return True
+        return self._covered_etag(last_etag) < math.inf
+
+    def _covered_etag(self, last_etag: int) -> float:
+        """Return the etag up to which no document is missing, or infinity if none is."""
+        # Every query and every waiting save asks. The result holds until something is written or indexed.
+        progress = self.progress
+        covered = self._covered
         if covered is None or covered[0] != last_etag or covered[1] is not progress:
             etag = min((reached for *_, reached in self._lags(progress)), default=math.inf)
             self._covered = covered = last_etag, progress, etag
-        return covered[2] < (math.inf if cutoff_etag is None else cutoff_etag)
+        return covered[2]
 
     def staleness_reasons(self, cutoff_etag: int | None = None) -> list[str]:
         """The reasons why the index is stale, for people; none when it is not."""
@@ -348,14 +370,14 @@ class Index:
         ]
         return [position for position in positions if position[2] > position[3]]
 
-    def source_etags(self, changed: dict[str, int]) -> dict[str, int]:
+    def source_etags(self, changed: Mapping[str, int]) -> Mapping[str, int]:
         """Return the etag up to which it has to read each collection. changed: the last document etag of each."""
         if not isinstance(self.feeder, ExtensionFeeder):
             return changed
         with closing(self._database.snapshot()) as documents:
             return dict.fromkeys(changed, self.feeder.last_etag(documents))
 
-    def _names(self, changed: dict[str, int]) -> list[str]:
+    def _names(self, changed: Mapping[str, int]) -> list[str]:
         if self.collections is None:
             return [name for name in changed if name != HILO]
         return [lower(name) for name in self.collections]

@@ -105,6 +105,8 @@ class Indexes:
 
     def all(self) -> list[Index]:
         """All indexes in the order of their names, with those that are being built beside others."""
+        if not self._replacements:
+            return [index for _, index in sorted(self._indexes.items())]
         return sorted([*self._indexes.values(), *self._replacements.values()], key=lambda each: each.name.lower())
 
     def automatic(self) -> list[Index]:

@@ -4,22 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+
 from pynori.errors import PynoriError
 from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.index import Index, WrittenSummary
 from pynori.indexes.settings import passed_over
 from pynori.runtime.clock import wire_time
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
-    from pynori.indexes.index import Index
 
 
-def summary(index: Index) -> dict[str, Any]:
+def summary(index: Index, is_stale: bool) -> dict[str, Any]:
     """The index's line in the database's statistics."""
     return {
         "Name": index.name,
-        "IsStale": index.is_stale(),
+        "IsStale": is_stale,
         "State": index.state,
         "LockMode": index.definition.lock_mode,
         "Priority": index.definition.priority,
@@ -27,6 +29,17 @@ def summary(index: Index) -> dict[str, Any]:
         "LastIndexingTime": index.progress.last_indexing,
         "SourceType": index.definition.source_type,
     }
+
+
+def summary_json(index: Index, last_etag: int) -> msgspec.Raw:
+    """Return `summary` as JSON, which is written again only after a change. last_etag: of the database, just read."""
+    is_stale = index.is_stale_at(last_etag)
+    status = (is_stale, index.state, index.is_replacement, index.progress.last_indexing)
+    written = index.written_summary
+    if written is None or written.definition is not index.definition or written.status != status:
+        json = msgspec.Raw(msgspec.json.encode(summary(index, is_stale)))
+        written = index.written_summary = WrittenSummary(index.definition, status, json)
+    return written.json
 
 
 def full(index: Index, database: Database) -> dict[str, Any]:
@@ -43,7 +56,7 @@ def full(index: Index, database: Database) -> dict[str, Any]:
             entries = 0  # one that has failed is not read any more
     reduced = index.is_map_reduce
     return {
-        **summary(index),
+        **summary(index, index.is_stale()),
         "MapAttempts": done.map_attempts,
         "MapSuccesses": done.map_attempts - done.map_errors,
         "MapErrors": done.map_errors,

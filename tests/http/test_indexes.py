@@ -114,6 +114,32 @@ def test_a_locked_index_stays(open_api: Callable[..., Any], run: Run) -> None:
     run(steps())
 
 
+def test_the_statistics_follow_each_change_of_an_index(open_api: Callable[..., Any], run: Run) -> None:
+    """The lines of the database's statistics are kept between requests, and agree with those of each index."""
+
+    async def steps() -> None:
+        async with open_api() as api:
+
+            async def lines() -> list[dict[str, Any]]:
+                short = (await api.json("GET", f"{DB}/stats/essential"))["Indexes"]
+                full = (await api.json("GET", f"{DB}/indexes/stats"))["Results"]
+                assert short == [{key: stats[key] for key in short[0]} for stats in full]
+                return list(short)
+
+            await api.json("PUT", f"{DB}/admin/indexes", {"Indexes": [PEOPLE, {**PEOPLE, "Name": "adults"}]}, 201)
+            await save(api, put("users/1", Name="Ann", Age=1), wait=WAIT)
+            await api.json("POST", f"{DB}/admin/indexes/stop", None, 204)
+            assert [(line["Name"], line["IsStale"]) for line in await lines()] == [("adults", False), ("People", False)]
+            await save(api, put("users/2", Name="Bo", Age=2))
+            assert [line["IsStale"] for line in await lines()] == [True, True]
+            await api.json("POST", f"{DB}/indexes/set-priority", {"IndexNames": ["People"], "Priority": "Low"}, 204)
+            assert [line["Priority"] for line in await lines()] == ["Normal", "Low"]
+            await api.json("POST", f"{DB}/admin/indexes/disable?name=adults", None, 204)
+            assert [line["State"] for line in await lines()] == ["Disabled", "Normal"]
+
+    run(steps())
+
+
 def test_definitions_come_together(open_api: Callable[..., Any], run: Run) -> None:
     """Of several definitions, one that is refused keeps out all."""
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import Any
+
+from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents import contents, counters
 from pynori.documents.kinds import Kind, noted_count
@@ -50,11 +51,11 @@ def essential(request: Request) -> Response:
 def essential_shape(request: Request) -> dict[str, Any]:
     """Return the counts and the indexes, for which no file has to be looked at."""
     opened = request.open_database()
-    indexes = [index_statistics.summary(index) for index in opened.indexes.all()]
     store = opened.database.store
-    document_count, tombstone_count, _, _ = store.counts()
+    document_count, tombstone_count, last_etag, _ = store.counts()
+    indexes = [index_statistics.summary_json(index, last_etag) for index in opened.indexes.all()]
     conflict_count, version_count = store.conflict_counts()
-    with closing(opened.database.snapshot()) as snapshot:
+    with DocumentSnapshot(store) as snapshot:
         return {
             "CountOfIndexes": len(indexes),
             "CountOfDocuments": document_count,
@@ -71,8 +72,10 @@ def essential_shape(request: Request) -> dict[str, Any]:
 
 
 def summary_shape(request: Request) -> dict[str, Any]:
-    database = request.open_database().database
+    opened = request.open_database()
+    database = opened.database
     counts = essential_shape(request)
+    indexing_times = [index.progress.last_indexing or "" for index in opened.indexes.all()]
     last_etag = database.last_etag
     return {
         "LastDocEtag": last_etag,
@@ -82,7 +85,7 @@ def summary_shape(request: Request) -> dict[str, Any]:
         "DatabaseId": database.id,
         "Is64Bit": True,
         "Pager": "mmap",
-        "LastIndexingTime": max((each["LastIndexingTime"] or "" for each in counts["Indexes"]), default="") or None,
+        "LastIndexingTime": max(indexing_times, default="") or None,
         "SizeOnDisk": size_shape(database.size_bytes()),
         "TempBuffersSizeOnDisk": size_shape(0),
         "NumberOfTransactionMergerQueueOperations": database.queue_count(),
