@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -131,6 +131,8 @@ class Database:
         self.cold_reads = ColdReads(store)
         self._streams: SharedWeakSet[DocumentStream] = SharedWeakSet()
         self._snapshots: SharedWeakSet[DocumentSnapshot] = SharedWeakSet()
+        # The cache of `collection_etags`: the last etag and the result, in one value so that no thread sees half.
+        self._collection_etags: tuple[int, Mapping[str, int]] = -1, {}
         self._clock = clock
         self._scripts = options.scripts or Scripts()
         # An embedding program, which owns the store, creates this on its first patch to save the import.
@@ -415,9 +417,15 @@ class Database:
             return snapshot.extension_counts(kind)[0]
 
     @with_our_errors
-    def collection_etags(self) -> dict[str, int]:
+    def collection_etags(self) -> Mapping[str, int]:
         """Etag of the last change of each collection, by its lower-case name."""
-        return {lower(name): last_etag for name, _, _, last_etag in self._store.collections()}
+        # Every index asks after a commit. The etag is read first, so a result is never older than its etag says.
+        last_etag = self._store.last_etag
+        read_at, etags = self._collection_etags
+        if read_at != last_etag:
+            etags = {lower(name): etag for name, _, _, etag in self._store.collections()}
+            self._collection_etags = last_etag, etags
+        return etags
 
     def listen(self, listener: Callable[[], None]) -> None:
         """Call `listener()` on the loop soon after each commit.
@@ -772,6 +780,10 @@ class Database:
     ) -> Reservation:
         """Begin `next_hilo`, for a caller that waits without a task."""
         return self._hilo.reserve(tag, last_batch_size, last_range_at, separator, last_max)
+
+    def is_hilo_overtaken(self, tag: str, end: int) -> bool:
+        """Return True if `return_hilo` would certainly change nothing, because a later range has been given out."""
+        return self._hilo.is_overtaken(tag, end)
 
     def return_hilo(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""

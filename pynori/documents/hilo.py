@@ -9,7 +9,8 @@ position of the database, and the higher of the two numbers counts. A range also
 documents.
 
 Requests for one tag wait in a queue. Those that have arrived during one commit share the next one, and none of them
-gets its range before that commit is durable.
+gets its range before that commit is durable. The return of a range that a later one has overtaken changes nothing,
+so the server does not queue it.
 """
 
 from __future__ import annotations
@@ -21,13 +22,13 @@ from datetime import UTC, datetime
 from typing import Any, Protocol
 
 import msgspec
-from pynori_core.documents import Batch
+from pynori_core.documents import Batch, format_ticks
 
 from pynori import limits
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
-from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.clock import Clock, wire_ticks
 from pynori.text.filters import lower
 
 RANGE_SIZE_MIN = 32
@@ -60,7 +61,8 @@ class Reservation(msgspec.Struct, frozen=True):
 
     def range_up_to(self, high: int) -> HiloRange:
         """Return the range, given the result of the future."""
-        return HiloRange(self.prefix, high - self.size + 1, high, self.size, self.server_tag, wire_time(self.asked_at))
+        asked_at = format_ticks(wire_ticks(self.asked_at))
+        return HiloRange(self.prefix, high - self.size + 1, high, self.size, self.server_tag, asked_at)
 
 
 class HiloDatabase(NumberedDocuments, Protocol):
@@ -108,6 +110,12 @@ class HiloRanges:
             return first + size - 1
 
         return Reservation(self._change(tag, advance), tag + separator, size, node_tag, now)
+
+    def is_overtaken(self, tag: str, end: int) -> bool:
+        """Return whether a later range than the one up to `end` has been given out, and no change of the tag waits."""
+        if not tag or lower(tag) in self._queues or self._database.conflict_count:  # `give_back` may have to fail
+            return False
+        return self._database.position(POSITION_PREFIX + tag) > end
 
     def give_back(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Take back the unused numbers from `last` + 1 to `end`, unless a later range has been given out."""

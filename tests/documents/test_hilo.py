@@ -66,6 +66,24 @@ def test_times_as_clients_write_them() -> None:
     assert range_size(64, "None", START) == range_size(64, "", START) == 64
 
 
+def test_only_a_range_before_a_durable_later_one_is_overtaken() -> None:
+    """Returning an overtaken range changes nothing. A waiting change may still make the range the last one again."""
+
+    async def body(database: Database) -> None:
+        assert not database.is_hilo_overtaken("users", 0) and not database.is_hilo_overtaken("", -1)
+        await database.next_hilo("users", 0, None, "/", 0)
+        assert not database.is_hilo_overtaken("users", 32)
+        await database.next_hilo("users", 0, None, "/", 0)
+        assert database.is_hilo_overtaken("Users", 32)
+        assert await database.return_hilo("users", 32, 5) == 64
+        returned = database.return_hilo("users", 64, 32)
+        assert not database.is_hilo_overtaken("Users", 32)
+        assert await returned == 32
+        assert not database.is_hilo_overtaken("users", 32)
+
+    with_database(body)
+
+
 def test_a_tag_that_ends_with_a_slash() -> None:
     """No document has the id of its state, for the server would complete it. The numbers go on all the same."""
 

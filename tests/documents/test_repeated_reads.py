@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from pynori_core.documents import DocumentSnapshot, StreamItem
+from pynori_core.documents import DocumentSnapshot, StreamItem, key_of
 
 from pynori.documents import flagged_revisions
 from pynori.documents.counters import CounterAction, counter_command
@@ -155,3 +155,25 @@ def test_pages_of_flagged_revisions_follow_the_rows(seed: int, monkeypatch: pyte
 
     with_two(body)
     assert len(+seen) == 4, seen
+
+
+def test_the_etags_and_counts_of_collections_follow_writes() -> None:
+    async def main() -> None:
+        dice = random.Random(5)
+        database = await Database.create(None, "test", DatabaseOptions())
+        try:
+            for _ in range(ROUNDS):
+                await change(database, dice)
+                await remove_rows(database, dice)
+                with database.snapshot() as snapshot:
+                    collections = snapshot.collections()
+                    for name, *counts in collections:
+                        assert snapshot.collection_counts(key_of(name)) == tuple(counts)
+                    assert snapshot.collection_counts(b"others") is None and snapshot.collection_counts(b"") is None
+                assert snapshot.closed
+                assert database.collection_etags() == {name.lower(): etag for name, _, _, etag in collections}
+                assert database.collection_etags() is database.collection_etags()
+        finally:
+            await database.close()
+
+    asyncio.run(main())

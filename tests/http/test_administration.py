@@ -215,6 +215,8 @@ def test_hilo_and_identities(run, open_api) -> None:
             target = f"/databases/db/hilo/return?tag=users&end={second['High']}&last=35"
             assert (await api.call("PUT", target)).status == 204
             assert (await api.json("GET", f"/databases/db/hilo/next?{query}"))["Low"] == 36
+            assert (await api.call("PUT", "/databases/db/hilo/return?tag=users&end=32&last=5")).status == 204
+            assert (await api.json("GET", f"/databases/db/hilo/next?{query}"))["Low"] == 68
             next_target = "/databases/db/identity/next?name=users|"
             assert (await api.json("POST", next_target))["NewIdentityValue"] == 1
             seeded = await api.json("POST", "/databases/db/identity/seed?name=users&value=100")

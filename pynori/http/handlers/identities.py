@@ -240,8 +240,12 @@ def next_range(request: Request) -> Deferred:
     return Deferred(reservation.high, lambda high: json_response(reservation.range_up_to(high)))
 
 
-def return_range(request: Request) -> Deferred:
+def return_range(request: Request) -> Response | Deferred:
     """Return the unused end of a HiLo range."""
     database = request.open_database().database
-    returned = database.return_hilo(request.required("tag"), request.number("end", 0), request.number("last", 0))
-    return Deferred(returned, lambda _: Response(204))
+    tag = request.required("tag")
+    end = request.number("end", 0)
+    last = request.number("last", 0)
+    if database.is_hilo_overtaken(tag, end):
+        return Response(204)
+    return Deferred(database.return_hilo(tag, end, last), lambda _: Response(204))
