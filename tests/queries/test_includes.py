@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
+from pynori.queries.results.includes import IncludeClause
+from pynori.queries.values import Values
+from pynori.rql.parser import parse
 from tests.queries.conftest import Desk
 
 Run = Any
@@ -70,3 +74,18 @@ def test_loads_and_queries_include_the_same(desk: Run, path: str, expected: list
         assert sorted(loaded["Includes"]) == sorted(queried["Includes"]) == expected
 
     desk(test)
+
+
+@pytest.mark.parametrize(
+    ("includes", "is_constant"),
+    [
+        ("cmpxchg('Email'), counters('Views'), timeseries('Heat', last(1))", True),
+        ("cmpxchg($name)", False),
+        ("timeseries('Heat', last($count))", False),
+        ("revisions(now())", False),
+    ],
+)
+def test_only_constant_arguments_are_read_once(includes: str, is_constant: bool) -> None:
+    clause = IncludeClause(parse(f"from Users include {includes}"))
+    values = Values({"name": "Email", "count": 1}, datetime(2026, 1, 1, tzinfo=UTC))
+    assert (clause.read_arguments(values) is clause.read_arguments(values)) == is_constant

@@ -26,7 +26,7 @@ from pynori.queries.results.extensions import (
     read_series_includes,
 )
 from pynori.queries.values import FUNCTIONS, Values
-from pynori.rql.ast import Call, Expression, Parameter, Path, Query, as_path, included, split_path, walk
+from pynori.rql.ast import Call, Expression, Parameter, Path, Query, as_path, children, included, split_path, walk
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
@@ -72,7 +72,8 @@ class IncludeClause:
         self.paths = tuple(item.without(query.source.alias) for item in query.includes if isinstance(item, Path))
         self._value_arguments = [argument for (argument,) in (call.arguments for call in included(query, "cmpxchg"))]
         self._extension_calls = {name: calls for name in EXTENSION_INCLUDES if (calls := included(query, name))}
-        self._is_constant = not any(_may_vary(node) for item in query.includes for node in walk(item))
+        arguments = [argument for item in query.includes for argument in children(item)]
+        self._is_constant = not any(_may_vary(node) for argument in arguments for node in walk(argument))
         self._constant_arguments: IncludeArguments | None = None
 
     def read_arguments(self, values: Values) -> IncludeArguments:
