@@ -7,7 +7,7 @@ from array import array
 from decimal import Decimal
 
 import pytest
-from pynori_core.series import Folder, order_cells, scale_cells, select_cells, write_entries
+from pynori_core.series import Folder, map_tags, order_cells, scale_cells, select_cells, select_tags, write_entries
 
 
 def rounded_text(value: float) -> str:
@@ -57,3 +57,20 @@ def test_columns_of_the_wrong_length_or_type_are_refused() -> None:
     for call in calls:
         with pytest.raises((ValueError, TypeError)):
             call()
+
+
+def test_a_function_is_called_once_for_each_distinct_tag() -> None:
+    asked = []
+
+    def describe(tag: str | None) -> str | None:
+        asked.append(tag)
+        return tag and tag.upper()
+
+    assert map_tags(["b", None, "a", "b", None, ""], describe) == ["B", None, "A", "B", None, ""]
+    assert asked == ["b", None, "a", ""]
+
+
+def test_a_mask_selects_tags_and_must_have_their_number() -> None:
+    assert select_tags(["a", None, "c"], b"\0\1\1") == [None, "c"]
+    with pytest.raises(ValueError, match="one item for each of 3 entries"):
+        select_tags(["a", None, "c"], b"\1")

@@ -1,6 +1,6 @@
 from array import array
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol, final
+from typing import Any, Protocol, TypeVar, final
 
 from pynori_core.documents import DocumentSnapshot
 
@@ -11,6 +11,8 @@ class _Period(Protocol):
     def months(self) -> int: ...
     def frame(self, time: int) -> tuple[int, int]: ...
 
+_Result = TypeVar("_Result")
+
 def order_cells(left_column: array[Any], right_column: array[Any]) -> bytes:
     """Return a byte for each pair of cells.
 
@@ -19,6 +21,12 @@ def order_cells(left_column: array[Any], right_column: array[Any]) -> bytes:
 
 def select_cells(column: array[Any], mask: bytes) -> bytes:
     """Return the bytes of the cells that a mask selects."""
+
+def select_tags(tags: list[str | None], mask: bytes) -> list[str | None]:
+    """Return the tags that a mask selects."""
+
+def map_tags(tags: list[str | None], function: Callable[[str | None], _Result]) -> list[_Result]:
+    """Return what a function gives for each tag. It is called once for each distinct tag, in their order."""
 
 def scale_cells(column: array[float], factor: float) -> bytearray:
     """Return the bytes of the cells, each multiplied by a factor."""

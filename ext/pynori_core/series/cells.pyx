@@ -1,4 +1,4 @@
-"""Compares, selects and scales columns.
+"""Compares, selects and scales columns, and selects and maps the tags beside them.
 
 A column is an `array` with a *cell* for each entry: either the times, as 64-bit integers, or one of the values, as
 doubles. A cell is NaN where an entry lacks the value. A *mask* has a byte for each entry, which is 1 if it is selected.
@@ -7,6 +7,8 @@ doubles. A cell is NaN where an entry lacks the value. A *mask* has a byte for e
 cimport cython
 from cpython.buffer cimport PyBUF_FORMAT, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_FromStringAndSize
+from cpython.dict cimport PyDict_GetItemWithError
+from cpython.object cimport PyObject
 from libc.math cimport isnan
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport strcmp
@@ -123,3 +125,25 @@ def scale_cells(column, double factor):
     for position in range(cells.count):
         target[position] = cells.values[position] * factor
     return scaled
+
+
+def select_tags(list tags not None, bytes mask not None):
+    cdef const uint8_t* is_selected = mask
+    cdef Py_ssize_t position
+    check_count(len(mask), len(tags))
+    return [tags[position] for position in range(len(mask)) if is_selected[position]]
+
+
+def map_tags(list tags not None, function):
+    cdef dict results_by_tag = {}
+    cdef list results = []
+    cdef PyObject* known
+    for tag in tags:
+        known = PyDict_GetItemWithError(results_by_tag, tag)
+        if known == NULL:
+            result = function(tag)
+            results_by_tag[tag] = result
+        else:
+            result = <object>known
+        results.append(result)
+    return results

@@ -28,7 +28,7 @@ def frames_of(
     """
     folder = Folder(period, offset_ms, keeps)
     for chunk in chunks:
-        keys = None if key_of is None else list(chunk.map_tags(key_of))
+        keys = None if key_of is None else chunk.map_tags(key_of)
         completed = folder.add(chunk.times, chunk.columns, keys, chunk.is_rollup, chunk.period)
         if folder.most_kept > SERIES_PERCENTILE_VALUES_MAX:
             limit = f"SERIES_PERCENTILE_VALUES_MAX ({SERIES_PERCENTILE_VALUES_MAX})"

@@ -10,7 +10,7 @@ import math
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import compress, repeat
+from itertools import repeat
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
@@ -22,7 +22,7 @@ from pynori_core.documents import (
     measure_series,
     read_series,
 )
-from pynori_core.series import select_cells, write_entries, write_range
+from pynori_core.series import map_tags, select_cells, select_tags, write_entries, write_range
 
 from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR, is_incremental
@@ -72,12 +72,11 @@ class Chunk:
         """Return the entries whose byte in the mask is 1."""
         times = array("q", select_cells(self.times, mask))
         columns = [array("d", select_cells(column, mask)) for column in self.columns]
-        return Chunk(times, columns, list(compress(self.tags, mask)), self.is_rollup, self.period)
+        return Chunk(times, columns, select_tags(self.tags, mask), self.is_rollup, self.period)
 
-    def map_tags(self, function: Callable[[str | None], Result]) -> Iterator[Result]:
+    def map_tags(self, function: Callable[[str | None], Result]) -> list[Result]:
         """Return what a function gives for the tag of each entry. It is called once for each distinct tag."""
-        results = {tag: function(tag) for tag in dict.fromkeys(self.tags)}
-        return map(results.__getitem__, self.tags)
+        return map_tags(self.tags, function)
 
     def json(self, offset_ms: int | None = None) -> bytes:
         """Return the entries as the items of a JSON array, without its brackets. An offset gives local times."""
