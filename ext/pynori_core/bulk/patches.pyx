@@ -147,7 +147,7 @@ cdef bint operation_run(Run* run, Container* operation, Value holder) noexcept n
         name.data = slash + 1
         slash = <const uint8_t*>memchr(name.data, c'/', end - name.data)
         name.size = (end if slash == NULL else slash) - name.data
-        member = pointed_member(opened(run, holder), holder.kind, name)
+        member = pointed_member(opened(run, holder), <Kind>holder.kind, name)
         if slash == NULL:
             break
         holder = member_value(run, member)

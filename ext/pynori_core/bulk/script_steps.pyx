@@ -227,6 +227,9 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return scalar(UNDEFINED, 0)
     if operation == OP_SCOPE:
         return run.scope
+    if operation == OP_MEMBER and step.operands[0].operation == OP_SCOPE:      # a variable, the most frequent step
+        run.work += 1 + run.scope.container.count
+        return member_value(run, member_find(run.scope.container, step.text))
     if operation == OP_JSON:
         run.work += step.text.size
         return value_of(run, step.text)

@@ -48,7 +48,7 @@ cdef enum Kind:
     OBJECT
 
 cdef struct Value:
-    Kind kind
+    int64_t kind                   # a Kind. Padding after it would make the C compiler copy values through the stack.
     double number                  # 0 or 1 of a boolean; 1 of a string that is the JSON of a Date
     Span text                      # of a string, without its quotes
     Container* container
