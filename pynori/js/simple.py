@@ -49,7 +49,7 @@ SUBSTRING_METHODS: Final = ("substring", "substr")
 EXTREMES: Final = ("min", "max")
 CALLBACK_METHODS: Final = ("filter", "map", "find", "findIndex", "some", "every")
 REMOVING_METHODS: Final = ("shift", "pop")
-CHANGING_METHODS: Final = ("push", "unshift", "splice")  # accepted only as statements
+STATEMENT_METHODS: Final = ("push", "unshift", "splice", "forEach")  # accepted only as statements
 ARGUMENT_COUNTS: Final = {  # of the methods that take no function
     **dict.fromkeys(TEXT_METHODS + REMOVING_METHODS, (0,)),
     **dict.fromkeys(SUBSTRING_METHODS, (1, 2)),
@@ -320,6 +320,9 @@ class _Compiler:
         if self._steps[read][0] in REMOVING_METHODS:
             return read
         require(not self._removes_since(start))  # `+=` evaluates the owner twice
+        operation, method, operands = self._steps[read]
+        if operation == "." and method == b"forEach" and self._next == "(":
+            return self._for_each(operands[0])
         owner, name = self._target(read)
         if name == "unshift" and self._next == "(":
             return self._step("unshift", owner, self._in_parentheses())
@@ -336,6 +339,9 @@ class _Compiler:
             require(self._takes("="))
             value = self._expression()
         return self._step("=", owner, value, text=name)
+
+    def _for_each(self, array: int) -> int:
+        raise NotSimple
 
     def _pushes(self, owner: int) -> int:
         """Each item is appended before the next is computed, so the later ones must be arguments of the script."""
@@ -418,11 +424,18 @@ class _Compiler:
             if brackets == "[]":
                 made = self._step("push", made, self._expression())
             else:
-                name = _inside(self._take()) if _is_string(self._next) else self._name()
-                require(self._takes(":"))
-                made = self._step("=", made, self._expression(), text=_property(name))
+                name, value = self._entry()
+                made = self._step("=", made, value, text=_property(name))
             require(self._takes(",") or self._next == brackets[1])
         return made
+
+    def _entry(self) -> tuple[str, int]:
+        """The name and the value of a property in a literal. A variable alone stands for both."""
+        if self._next in self._names and self._next != "this" and self._tokens[self._at + 1][1] in (",", "}"):
+            return self._next, self._head()
+        name = _inside(self._take()) if _is_string(self._next) else self._name()
+        self._expect(":")
+        return name, self._expression()
 
     def _call_or_chain(self) -> int:
         if self._takes("id"):
@@ -468,7 +481,7 @@ class _Compiler:
         """Where a projection reads through null by other rules than its usual ones (null_safe.py), null gives up."""
         while access := self._takes(".", "["):
             name = self._name() if access == "." else ""
-            is_call = access == "." and self._next == "(" and name not in CHANGING_METHODS
+            is_call = access == "." and self._next == "(" and name not in STATEMENT_METHODS
             if self._is_projection:
                 if not begins_at_name or (follows_call and name == "length"):
                     read = self._step("present", read)
@@ -504,8 +517,17 @@ class _Compiler:
         return self._step(method, owner, *values)
 
     def _callback(self, parameter_count: int) -> tuple[list[str], int]:
-        """The variables and the body of `item => value`, or of a function that only returns, and so has no `this`."""
-        outer, start = self._names, len(self._steps)
+        """The variables and the body of `item => value`, or of a function, which has no `this`."""
+        outer = self._names
+        start = len(self._steps)
+        slots, has_block = self._callback_head(parameter_count)
+        body = self._callback_block() if has_block else self._expression()
+        require(not self._removes_since(start))
+        self._names = outer
+        return slots, body
+
+    def _callback_head(self, parameter_count: int) -> tuple[list[str], bool]:
+        """Declare the parameters of a callback. Return their variables, and whether a block follows."""
         is_function = bool(self._takes("function"))
         if is_function or self._next == "(":
             self._expect("(")
@@ -518,17 +540,17 @@ class _Compiler:
         require(len(slots) == parameter_count)
         if is_function:
             self._names.pop("this", None)
-            require(self._takes("{") and self._takes("return") and not self._begins_line)
-            body = self._expression()
-            self._takes(";")
-            require(self._takes("}"))
         else:
             require(not self._begins_line and self._takes("=") and self._tokens[self._at] == ("", ">"))
-            require(self._take() and self._next != "{")
-            body = self._expression()
-        require(not self._removes_since(start))
-        self._names = outer
-        return slots, body
+            self._take()
+        return slots, is_function or self._next == "{"
+
+    def _callback_block(self) -> int:
+        """A block that only returns."""
+        require(self._takes("{") and self._takes("return") and not self._begins_line)
+        value = self._expression()
+        self._takes(";")
+        return self._closed(value, "}")
 
     def _head(self) -> int:
         name = self._take()
@@ -625,18 +647,17 @@ class _ProjectionCompiler(_Compiler):
     def _call(self, name: str, arguments: list[int]) -> int:
         """Read a declared function, which sees none of its caller's names."""
         require(name not in self._calling)
-        caller = (self._tokens, self._at, self._names, self._hoisted, self._result_slot)
+        caller = (self._tokens, self._at, self._names)
         self._calling.append(name)
         self._unread.discard(name)
         self._tokens = self._functions[name]
         self._at = 0
         self._names = {}
-        self._hoisted = set()
         self._expect("function", name)
         call = self._function_body(self._parameters(arguments))
         require(self._next == END)
         self._calling.pop()
-        self._tokens, self._at, self._names, self._hoisted, self._result_slot = caller
+        self._tokens, self._at, self._names = caller
         return call
 
     def _parameters(self, arguments: list[int]) -> int:
@@ -658,12 +679,39 @@ class _ProjectionCompiler(_Compiler):
 
     def _function_body(self, start: int) -> int:
         """The step that runs `start` and a block, and gives what that returns."""
+        outer_slot = self._result_slot
+        outer_hoisted = self._hoisted
         slot = f"return {len(self._steps)}"
         self._result_slot = slot
+        self._hoisted = set()
         start = self._step(";", start, self._step("=", self._scope, self._step("undefined"), text=slot))
         self._expect("{")
         block = self._closed(self._statements("}"), "}")
+        self._result_slot = outer_slot
+        self._hoisted = outer_hoisted
         return self._step("call", self._step(";", start, block), self._member(self._scope, slot))
+
+    def _callback_block(self) -> int:
+        """It may change nothing outside itself, since operands are not always evaluated in their order."""
+        outer_variables = self._variables
+        outer_own = self._own
+        self._variables = set()
+        self._own = set()
+        body = self._function_body(self._step("undefined"))
+        self._variables = outer_variables
+        self._own = outer_own
+        return body
+
+    def _for_each(self, array: int) -> int:
+        """The loop reads a copy, since `forEach` does not visit what is appended. No item may move meanwhile."""
+        outer = self._names
+        start = len(self._steps)
+        self._expect("(")
+        (item,), has_block = self._callback_head(1)
+        body = self._function_body(self._step("undefined")) if has_block else self._change()
+        require(not any(operation in ("unshift", "splice") for operation, _, _ in self._steps[start:]))
+        self._names = outer
+        return self._closed(self._step("of", self._step("slice", array), body, text=item), ")")
 
     def _return(self) -> int:
         has_value = self._next not in (";", "}") and not self._begins_line

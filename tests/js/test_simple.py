@@ -189,6 +189,11 @@ class FunctionDice(ArrayDice):
             method = self.choice(["startsWith", "endsWith"])
             affix = self.choice(["d.t", "d.s", "'n'", "'b'", "''", "'f'", "$s"])
             return f"{self.choice(['d.word', 'd.s', '(d.s + d.t)', 'd.any'])}.{method}({affix})"
+        if depth > 0 and self.random() < 0.2:
+            item, local = f"x{len(names)}", f"y{len(names)}"
+            inner = self.value(depth - 1, (*names, item, local))
+            block = f"{{ let {local} = {item}; if ({inner}) return {{{local}}}; {local} = 0; return {inner} }}"
+            return f"{self.array(0, names)}.{self.choice(CALLBACK_METHODS)}({item} => {block})"
         if depth > 0 and self.callees and self.random() < 0.4:
             arguments = ["d", *(self.value(0, names) for _ in range(self.randrange(3)))]
             return f"{self.choice(self.callees)}({', '.join(arguments)}){self.choice(['', '', '', '.n', '.length'])}"
@@ -197,6 +202,12 @@ class FunctionDice(ArrayDice):
     def action(self, depth: int, names: tuple[str, ...]) -> str:
         if self.random() < 0.3:
             return f"if ({self.value(1, names)}) return {self.choice(['', 'made', 'total', self.value(1, names)])};"
+        if depth > 0 and self.random() < 0.3:
+            item = f"v{len(names)}"
+            inner = self.action(depth - 1, (*names, item))
+            callbacks = [f"{item} => {{ {inner} }}", f"function ({item}) {{ {inner} }}", f"{item} => {inner[:-1]}"]
+            array = self.choice([self.array(0, names), "made"])
+            return f"made.push(1); {array}.forEach({self.choice(callbacks)});"
         return super().action(depth, names)
 
     def function(self, name: str) -> str:
@@ -251,6 +262,18 @@ def test_random_scripts_give_the_results_of_the_engine(dice_class: type[Dice], s
 def test_everyday_patches_need_no_engine(source: str) -> None:
     program, document = Program("patch", (source,)), b'{"n":1,"rows":[{"n":1.0},{"n":2}],"tags":["a"]}'
     assert steps_for_writer(source) is not None
+    assert [steps_of(program).run(document, ARGUMENTS)] == by_engine(program, [document])
+
+
+@pytest.mark.parametrize("body", [
+    "let sum = 0; d.rows.forEach(row => { if (row.n == 1) return; sum += row.n }); return { sum }",
+    "var found = []; d.rows.forEach(row => found.push(row.n)); found.forEach(n => found.push(n)); return found",
+    "return d.rows.map(function (row) { const twice = row.n * 2; return { twice, row }; })",
+    "for (var i = 0, n = d.rows.length; i < n; i++) if (d.rows[i].n > 1) return i; return -1",
+])  # fmt: skip
+def test_everyday_functions_need_no_engine(body: str) -> None:
+    program = Program("project", ("f(d)", f"function f(d) {{ {body} }}"), ("d",))
+    document = b'{"rows":[{"n":1.0},{"n":2}]}'
     assert [steps_of(program).run(document, ARGUMENTS)] == by_engine(program, [document])
 
 
@@ -315,6 +338,8 @@ def test_a_doubtful_script_is_left_to_the_engine(source: str) -> None:
     ["function f(d) { var n = 1; return g() }", "function g() { return n }"], ["function f(d) { return this.n }"],
     ["function f(d) { var x = g(); var g = 1; return x }", "function g() { return 1 }"], ["function f(d, d) {}"],
     ["function f(d) { var a = 1, a = 2 }"], ["function f(d) { return 1 } 2"],
+    ["function f(d) { var n = 0; return d.a.map(x => { n++; return n })[0] > n }"],
+    ["function f(d) { var a = [1]; a.forEach(x => a.unshift(x)) }"], ["function f(d) { return d.a.forEach(x => x) }"],
 ], ids=" ".join)  # fmt: skip
 def test_doubtful_functions_are_left_to_the_engine(functions: list[str]) -> None:
     assert steps_of(Program("project", ("f(d)", *functions), ("d",))) is None
