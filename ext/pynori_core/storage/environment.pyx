@@ -220,9 +220,14 @@ cdef object page_bytes(Txn* txn, uint64_t page, uint32_t pages):
     return copy
 
 
+cdef object tree_view_type = None      # Trees are a higher layer, which is imported when the first one is opened.
+
+
 cdef object open_tree(Transaction txn, bytes name, bint create, bint integer):
-    # Trees stand above this floor; they are found when somebody asks for one.
-    return importlib.import_module("pynori_core.trees").TreeView(txn, name, create, integer)
+    global tree_view_type
+    if tree_view_type is None:
+        tree_view_type = importlib.import_module("pynori_core.trees").TreeView
+    return tree_view_type(txn, name, create, integer)
 
 
 @cython.final
