@@ -154,7 +154,8 @@ class Includes:
         for row in rows:
             jobs.check()
             for path in self._value_paths:
-                self._value_keys.update(dict.fromkeys(self._at(row, result, path.parts)))
+                for key in self._at(row, result, path.parts):
+                    self._value_keys[key] = None
 
     def _at(self, row: Row, result: bytes, parts: tuple[str, ...]) -> list[str]:
         if parts == ("id()",):
@@ -163,9 +164,9 @@ class Includes:
             loaded = row.loaded[parts[0]]
             documents = loaded if isinstance(loaded, list) else [] if loaded is None else [loaded]
             return [id for each in documents for id in ids_at(each, parts[1:])]
-        found = list(ids_at(row.fields, parts))
+        found = ids_at(row.fields, parts)
         if not found and not self._are_whole and result.startswith(b"{"):
-            return list(ids_at(fields_of(result), parts))
+            return ids_at(fields_of(result), parts)
         return found
 
     def compare_exchange_values(self) -> dict[str, Any] | None:
@@ -230,39 +231,40 @@ class Includes:
             separator = b","
 
 
-def ids_at(fields: RawObject, parts: tuple[str, ...]) -> Iterator[str]:
+def ids_at(fields: RawObject, parts: tuple[str, ...]) -> list[str]:
     """The ids at a path. It has the forms of a load's path (`pynori_core/documents/includes.pxd`), and `[n]`."""
     prefix = suffix = ""
     if parts[-1].endswith((")", "]")) and (affixed := AFFIXED.fullmatch(".".join(parts))):
         parts, prefix, suffix = split_path(affixed["path"]), affixed["prefix"] or "", affixed["suffix"] or ""
-    for text in _texts_in_object(fields, parts, is_entered=False):
-        if prefix or suffix:
-            yield prefix + text + suffix
-        yield text
+    texts: list[str] = []
+    _add_texts_in_object(texts, fields, parts, is_entered=False)
+    if not (prefix or suffix):
+        return texts
+    return [id for text in texts for id in (prefix + text + suffix, text)]
 
 
-def _texts_in_object(fields: RawObject, parts: tuple[str, ...], is_entered: bool) -> Iterator[str]:
-    """is_entered: the path has `[]` behind this object."""
+def _add_texts_in_object(texts: list[str], fields: RawObject, parts: tuple[str, ...], is_entered: bool) -> None:
+    """Append the texts at a path in an object. is_entered: the path has `[]` after this object."""
     name, entered = (parts[0], None) if parts[0] in fields else split_part(parts[0])
     if name in fields:
         found = cut(fields, parts[:1]) if isinstance(entered, int) else bytes(fields[name])
-        yield from _texts(found or b"null", parts[1:], entered == "[]")
+        _add_texts(texts, found or b"null", parts[1:], entered == "[]")
     elif name == "$Keys" and len(parts) == 1:
-        yield from fields
+        texts.extend(fields)
     elif name == "$Values" or is_entered:
-        for each in fields.values():
-            yield from _texts(bytes(each), parts[1:] if name == "$Values" else parts)
+        for value in fields.values():
+            _add_texts(texts, bytes(value), parts[1:] if name == "$Values" else parts)
 
 
-def _texts(json: bytes, parts: tuple[str, ...], is_entered: bool = False) -> Iterator[str]:
-    """The strings and whole numbers at a path below a value."""
+def _add_texts(texts: list[str], json: bytes, parts: tuple[str, ...], is_entered: bool = False) -> None:
+    """Append the strings and whole numbers at a path below a value."""
     if json.startswith(b"["):
         for item in _items_of(json):
-            yield from _texts(bytes(item), parts)
+            _add_texts(texts, bytes(item), parts)
     elif parts:
         if json.startswith(b"{"):
-            yield from _texts_in_object(fields_of(json), parts, is_entered)
+            _add_texts_in_object(texts, fields_of(json), parts, is_entered)
     elif json.startswith(b'"'):
-        yield decode(json)
+        texts.append(decode(json))
     elif json.removeprefix(b"-").isdigit():
-        yield json.decode()
+        texts.append(json.decode())
