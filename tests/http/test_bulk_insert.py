@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import socket
+import struct
 import zlib
 
 import pytest
@@ -193,6 +195,29 @@ def test_a_broken_insert_ends_only_after_its_last_commit(run, open_api, monkeypa
             _, writer = await api.door.connect()
             writer.write(head("/databases/db/bulk_insert?id=3") + chunk(body_of(commands)[:-1] + b","))
             await until(lambda: submitted)
+            writer.transport.abort()
+            await asyncio.sleep(0.2)
+            operations = api.server.databases.find("db").operations
+            assert operations.state(3)["Status"] == "InProgress"
+            commit.set_exception(Unavailable("the disk is gone"))
+            await until(lambda: operations.state(3)["Status"] == "Faulted")
+
+    run(main())
+
+
+def test_an_insert_that_fails_and_then_loses_its_client_ends_after_its_last_commit(run, open_api, monkeypatch) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            commit = asyncio.get_running_loop().create_future()
+            submitted = []
+            monkeypatch.setattr(Database, "submit", lambda _, batch: submitted.append(batch) or commit)
+            _, writer = await api.door.connect()
+            writer.write(head("/databases/db/bulk_insert?id=3") + chunk(body_of(1)[:-1] + b","))
+            await until(lambda: submitted)
+            writer.write(chunk(b'{"Type":"Unknown"},'))
+            await asyncio.sleep(0.2)
+            reset_on_close = struct.pack("ii", 1, 0)
+            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, reset_on_close)
             writer.transport.abort()
             await asyncio.sleep(0.2)
             operations = api.server.databases.find("db").operations

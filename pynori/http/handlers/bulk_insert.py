@@ -96,6 +96,16 @@ async def end_when_killed(operation: Operation, stream: BodyStream) -> None:
     stream.fail(OperationCanceled(f"operation {operation.id} was canceled"))
 
 
+async def outlast(commit: asyncio.Future[Any]) -> None:
+    """Wait for the end of a commit, whatever its outcome. A cancellation is passed on only after that."""
+    ending = asyncio.gather(commit, return_exceptions=True)
+    try:
+        await asyncio.shield(ending)
+    except asyncio.CancelledError:
+        await ending
+        raise
+
+
 class Insert:
     """One bulk insert under way."""
 
@@ -133,7 +143,7 @@ class Insert:
             await self.read_and_write(stream)
         finally:
             if self.under_way is not None:
-                await asyncio.gather(self.under_way, return_exceptions=True)
+                await outlast(self.under_way)
 
     async def read_and_write(self, stream: BodyStream) -> None:
         self.body = BulkBody(stream)
