@@ -169,7 +169,6 @@ def test_a_member_that_catches_up_just_after_its_refusal_takes_the_refusal_back(
         catch_up = databases.catch_up
 
         async def catch_up_after_the_deployment(*arguments):
-            databases.catch_up = catch_up
             await call(leader, "PUT", "/databases/db/admin/indexes", {"Indexes": [index]})
             await until(lambda: databases.find("db").indexes.get("Users/ByName"))
             return await catch_up(*arguments)
