@@ -121,16 +121,25 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
 
 
 def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
-    """Whether each write replaces a known version, and leaves its unique fields as they are."""
+    """Whether each write replaces a known version, and leaves its unique fields as they are.
+
+    An expired version has given up its values, and another node may already have passed them on. Its renewal
+    therefore claims them again.
+    """
     if not all(command.expected for command, _, _ in writes):
         return False
     texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
-    versions = {(folded(each.id), each.change_vector): members_of(each.json) for each in map(received, texts) if each}
-    return all(
-        (before := versions.get((folded(command.id), command.expected or ""))) is not None
-        and all(before.get(name) == members.get(name) for fields in rules for name in fields)
-        for command, rules, members in writes
-    )
+    versions = {(folded(each.id), each.change_vector): each.json for each in map(received, texts) if each}
+    for command, rules, members in writes:
+        stored = versions.get((folded(command.id), command.expected or ""))
+        if stored is None:
+            return False
+        if is_due(stored) and not is_due(command.body or b"{}"):
+            return False
+        stored_members = members_of(stored)
+        if any(stored_members.get(name) != members.get(name) for fields in rules for name in fields):
+            return False
+    return True
 
 
 def _value_of(
@@ -203,7 +212,7 @@ def check(
 def _release_expired(backend: Backend, owners: list[_Owner]) -> _Owner | None:
     """Delete the owners if all have expired. Return one that keeps its value, or None if all values are free now.
 
-    A renewal keeps its values without a check, and the deletion makes it fail. It may also have come first.
+    A renewal that began before the expiry has no check, and the deletion makes it fail. It may also have come first.
     """
     for attempt in range(limits.UPDATE_TRIES_MAX):
         if live := [owner for owner in owners if not is_due(owner.document.json)]:

@@ -7,12 +7,21 @@ import pytest
 from pynori_core.tools import check
 
 import pynori
+from pynori.parts.runner import Host
+from pynori.server.tasks.responsible import ClusterHost
 from pynori.testing.server import LocalServer
 
 
 @pytest.fixture(autouse=True)
 def own_cache(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
+
+
+@pytest.fixture
+def late_first_sweep(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a whole interval pass before the first sweep of expired documents, which could race with a test's writes."""
+    for host in (Host, ClusterHost):
+        monkeypatch.setattr(host, "catch_up_ms", 3_600_000)
 
 
 @pytest.fixture(scope="module")

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import os
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import uvloop
 import pynori
 from pynori import errors
 from pynori.client.http import HttpClient
+from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from tests.api.relay import Relay
 from tests.cluster.cluster_of_nodes import Cluster, roles
@@ -250,3 +252,33 @@ def test_the_child_of_a_fork_has_its_own_ids(relays: list[Relay]) -> None:
         assert rows.put({}) == "rows/2-A"
         assert in_child(lambda: rows.put({"by": os.getpid()})) == 0
         assert rows.put({}) == "rows/3-A" and len(rows) == 4
+
+
+@pytest.mark.usefixtures("late_first_sweep")
+def test_a_lagging_node_does_not_renew_a_document_whose_unique_value_was_taken(relays, monkeypatch) -> None:
+    a, b, _ = relays
+    url = made_on(a, "AB")
+    is_held = threading.Event()
+    send = OutgoingLink._send
+
+    async def send_when_released(link, *arguments):
+        await until(lambda: not is_held.is_set(), 120)
+        await send(link, *arguments)
+
+    monkeypatch.setattr(OutgoingLink, "_send", send_when_released)
+    with pynori.open(url) as taker, pynori.open(url) as renewer:
+        taker.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
+        users_on_a = taker.collection("Users", unique=["email"])
+        users_on_b = renewer.collection("Users", unique=["email"])
+        users_on_a.put({"email": "x"}, id="users/old", ttl=-60)
+        wait_until(lambda: has(b, taker, b"users/old"))
+        version = renewer.backend.read_latest("users/old").change_vector
+        router = renewer.backend.router
+        router.nodes = sorted(router.nodes, key=lambda node: node.url != b.url)
+        is_held.set()
+        try:
+            users_on_a.put({"email": "x"}, id="users/new")
+            with pytest.raises((errors.DuplicateValue, errors.ConcurrencyError)):
+                users_on_b.put({"email": "x"}, id="users/old", ttl=3_600, expected_change_vector=version)
+        finally:
+            is_held.clear()

@@ -98,6 +98,7 @@ def put_if_missing(session: Session, uploads: Any, get: Callable[[str], object])
 
 
 @pytest.mark.parametrize("way", ["insert", "put", "upsert", "session", "transaction", "past the session"])
+@pytest.mark.usefixtures("late_first_sweep")
 def test_a_new_document_has_nothing_of_an_expired_one(db: pynori.Database, way: str) -> None:
     db.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 3_600})
     uploads, new = db.collection("Uploads", unique=["name"]), {"name": "a", "user": "bob"}

@@ -10,6 +10,8 @@ import pytest
 import pynori
 from pynori import errors
 
+pytestmark = pytest.mark.usefixtures("late_first_sweep")
+
 STEPS = ("read", "read_latest", "ask", "put", "write")
 
 
