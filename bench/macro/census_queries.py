@@ -109,6 +109,9 @@ ORDERS_AND_PAGES = {
     "filter by a function": query(
         "declare function isLarge(o, least) { return o.Lines.some(l => l.Quantity * l.Price > least * 45); }"
         f" {ORDERS} as o where o.Store = $store filter isLarge(o, $amount) limit 10"),
+    "filter by a function that is not simple": query(
+        "declare function isLarge(o, least) { return !!o.Lines.findLast(l => l.Quantity * l.Price > least * 45); }"
+        f" {ORDERS} as o where o.Store = $store filter isLarge(o, $amount) limit 10"),
 }
 GROUPS = {
     "top ten of a map-reduce index": query(
