@@ -8,7 +8,7 @@ sees.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
@@ -80,8 +80,11 @@ class QueryScripts:
         """An expression to run over rows. further: the name of a value that comes with each row."""
         program = query_program(self._query, text, further, self._realm)
         arguments = encode(self._parameters)
-        plain = PlainCalls(self._process, program, arguments, self.load, self._documents)
-        return Expression(program, arguments, self, plain)
+        return Expression(program, arguments, self, self.plain_calls(program, arguments))
+
+    def plain_calls(self, program: Program, arguments: bytes) -> PlainCalls:
+        """Return the plain calls of a program, which load documents from the query's snapshot."""
+        return PlainCalls(self._process, program, arguments, self.load, self._documents)
 
     def find(self, pattern: str, texts: Sequence[str]) -> Sequence[bool]:
         """Tells of each text whether the regular expression is found in it. Raises JavaScriptError."""
@@ -108,8 +111,11 @@ class QueryScripts:
 
     def run(
         self, program: Program, arguments: bytes, rows: Sequence[Row], further: Sequence[bytes] = ()
-    ) -> list[bytes]:
-        """The JSON that the program gives for each row. further: JSON, one for each row. Raises JavaScriptError."""
+    ) -> Iterator[bytes]:
+        """Yield the JSON that the program gives for each row, and raise JavaScriptError at a row for which it fails.
+
+        further: JSON, one for each row.
+        """
         inputs = [
             document_input(
                 row.json or b"{}", row.id or None, arguments, [*self.loaded(row), *further[at : at + 1]],
@@ -118,7 +124,7 @@ class QueryScripts:
             for at, row in enumerate(rows)
         ]  # fmt: skip
         try:
-            return self._call(program, inputs)
+            yield from self._call(program, inputs)
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the query contains an invalid script: {error}") from error
 
@@ -126,15 +132,13 @@ class QueryScripts:
         """The JSON of the documents that `load` names; None: there is none."""
         return [None if each is None else encode(each) for each in map(row.loaded.get, self._loaded_aliases)]
 
-    def _call(self, program: Program, inputs: Sequence[Input]) -> list[bytes]:
+    def _call(self, program: Program, inputs: Sequence[Input]) -> Iterator[bytes]:
         """Raises JavaScriptError, and ScriptWouldBlock on the event loop when the calls belong into a child."""
-        results = []
         for outcome in call_all(self._process, program, inputs, self.load, self._value_of):
             if isinstance(outcome, JavaScriptError):
                 raise outcome
             self.included.update(dict.fromkeys(outcome.includes))
-            results.append(bytes(outcome.value) or b"null")
-        return results
+            yield bytes(outcome.value) or b"null"
 
 
 class Expression:
@@ -160,13 +164,17 @@ class Expression:
             return False
         return self._plain.begin([row.json or b"{}" for row in rows])
 
-    def run(self, rows: Sequence[Row], further: Sequence[bytes] = ()) -> list[bytes]:
-        """The JSON that it gives for each row. further: as in QueryScripts.run.
+    def run(self, rows: Sequence[Row]) -> list[bytes]:
+        """Return the JSON that it gives for each row."""
+        return list(self.results(rows))
+
+    def results(self, rows: Sequence[Row], further: Sequence[bytes] = ()) -> Iterator[bytes]:
+        """Yield the JSON for each row, up to an error, as QueryScripts.run does with `further`.
 
         A projection, which has none, reads the fields that it names from the index where that stores them.
         """
         if not rows:
-            return []
+            return iter(())
         if rows[0].is_group:
             return self._scripts.run(self._program, self._arguments, rows, further)
         if further:
@@ -245,14 +253,14 @@ class Expression:
         # A result with such a name may hold the whole document, to which the loaded ones were added.
         return [b"" if b'"@' in result else result for result in self._plain.run_steps(lines)]
 
-    def _completed(self, rows: Sequence[Row], results: list[bytes], further: Sequence[bytes] = ()) -> list[bytes]:
+    def _completed(self, rows: Sequence[Row], results: list[bytes], further: Sequence[bytes] = ()) -> Iterator[bytes]:
         """The engine makes the results that are missing."""
         if all(results):
-            return results
+            return iter(results)
         left = [row for row, result in zip(rows, results, strict=True) if not result]
         further_left = [value for value, result in zip(further, results, strict=False) if not result]
-        made = iter(self._scripts.run(self._program, self._arguments, left, further_left))
-        return [result or next(made) for result in results]
+        made = self._scripts.run(self._program, self._arguments, left, further_left)
+        return (result or next(made) for result in results)
 
 
 @lru_cache(SCRIPT_CONTEXTS_MAX)

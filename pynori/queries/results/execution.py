@@ -21,7 +21,7 @@ from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import encode
-from pynori.queries.match.candidates import Outcome, RowCandidates, passed_rows
+from pynori.queries.match.candidates import Candidates, Outcome, RowCandidates, passed_rows
 from pynori.queries.match.found import Found
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
@@ -174,6 +174,7 @@ class Execution:
         self._includes = Includes(IncludeClause(query), values, included, are_whole=are_whole)
         self._distinct = Distinct() if query.select is not None and query.select.distinct else None
         self._filter = filter
+        self._result_count = 0  # that `_made` has yielded
         self._paged_late = filter is not None or self._distinct is not None  # matching gives the rows of all pages
         limit = query.filter_limit
         self._filter_limit = None if limit is None else values.count(limit, "filter_limit")
@@ -276,7 +277,7 @@ class Execution:
         results and the skipped ones misses none.
         """
         for outcomes in self._ahead(self._looked_at(), passed_rows):
-            results = iter(self._rendered(passed_rows(outcomes)))
+            results = self._rendered_for_page(passed_rows(outcomes))
             for row in self._counted(outcomes):
                 result = next(results)
                 several = result if isinstance(result, list) else [result]
@@ -285,7 +286,18 @@ class Execution:
                     if one is None or (self._distinct is not None and not self._distinct.is_new(one)):
                         self.facts.skipped += 1
                     else:
+                        self._result_count += 1
                         yield row, one
+
+    def _rendered_for_page(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
+        """As `_rendered`. A filter may pass more rows than the page needs, and no script may fail for those."""
+        if self._filter is None or self._distinct is not None or self._page.take == 0:
+            yield from self._rendered(rows)
+            return
+        while rows:
+            lacking_count = self._page.take - self._result_count
+            yield from self._rendered(rows[:lacking_count])
+            rows = rows[lacking_count:]
 
     def _looked_at(self) -> Iterator[Sequence[Outcome]]:
         """The matches from the start of the page on, in batches. Those that fail the filter are only counted.
@@ -298,12 +310,19 @@ class Execution:
                 self._learn(self._batches(islice(found.rows, self._page.skip)), self._distinct)
             return self._batches(found.rows)
         candidates = RowCandidates(found.rows) if found.candidates is None else found.candidates()
-        test = partial(self._filter.test, candidates)
         if self._distinct is None:
             candidates.skip(self._page.skip)
         else:
-            self._learn(self._read_batches(test, self._page.skip), self._distinct)
-        return self._read_batches(test, self._filter_limit, self._filter.batch_size_max)
+            self._learn(self._tested(self._filter, candidates, self._page.skip, QUERY_ROWS_BATCH), self._distinct)
+        return self._tested(self._filter, candidates, self._filter_limit, self._filter.batch_size_max)
+
+    def _tested(
+        self, filter: Filter, candidates: Candidates, count_max: int | None, size_max: int
+    ) -> Iterator[list[Outcome]]:
+        """Test matches in batches. Raise the error of a script only when the matches before it were not enough."""
+        for outcomes in self._read_batches(partial(filter.test, candidates), count_max, size_max):
+            yield outcomes
+            filter.raise_failure()
 
     def _learn(self, batches: Iterator[Sequence[Outcome]], known: Distinct) -> None:
         """Take in the results of earlier pages."""

@@ -2,7 +2,8 @@
 
 Conditions run natively (match/filter.py), but for declared functions and regex(), which are JavaScript. In `filter
 dear(p) and p.Stock > 0` the native ones are asked first, and the script sees only the rows that are left. Scripts like
-many rows in one call, so these are decided some at a time.
+many rows in one call, so these are decided some at a time. A script's error counts only when its row is reached, since
+RavenDB tests nothing after the end of the page.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from pynori.errors import InvalidQuery
+from pynori.errors import InvalidQuery, JavaScriptError
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
 from pynori.queries.match.candidates import Candidates, Outcome, RowCandidates, passed_rows
@@ -106,6 +107,7 @@ class Filter:
         self._first = split.first.bind(values)
         self._given = [condition.bind(values) for condition in split.given]
         self._runner = None if split.script is None else scripts.runner(split.script, GIVEN)
+        self._failure: JavaScriptError | None = None  # of the match after the outcomes of the last test
 
     @property
     def batch_size_max(self) -> int:
@@ -113,7 +115,10 @@ class Filter:
         return SHORT_SCRIPT_BATCH if self._runner is not None and self._runner.is_short else QUERY_ROWS_BATCH
 
     def test(self, candidates: Candidates, count: int) -> list[Outcome]:
-        """Test the next `count` matches, and return nothing if there are none."""
+        """Test the next `count` matches, and return nothing if there are none.
+
+        The outcomes end before a match for which the script fails. A caller that needs more calls `raise_failure`.
+        """
         outcomes = candidates.test(self._first, count)
         if self._runner is None or not outcomes:
             return outcomes
@@ -122,14 +127,28 @@ class Filter:
         given = [b"[]"] * len(rows)
         if self._given:
             given = [encode([condition.holds(row) for condition in self._given]) for row in rows]
-        answers = self._runner.run(rows, given)
-        rejected = {row for row, answer in zip(rows, answers, strict=True) if answer != b"true"}
-        return [1 if outcome in rejected else outcome for outcome in outcomes]
+        values = self._runner.results(rows, given)
+        decided: list[Outcome] = []
+        try:
+            for outcome in outcomes:
+                is_rejected = isinstance(outcome, Row) and next(values) != b"true"
+                decided.append(1 if is_rejected else outcome)
+        except JavaScriptError as error:
+            if not decided:
+                raise
+            self._failure = error
+        return decided
+
+    def raise_failure(self) -> None:
+        """Raise the error that has cut the last test short, if there is one."""
+        if self._failure is not None:
+            raise self._failure
 
     def passing(self, rows: Iterable[Row]) -> list[Row]:
         """Return the rows that pass."""
         candidates = RowCandidates(iter(rows))
         passed: list[Row] = []
         while outcomes := self.test(candidates, QUERY_ROWS_BATCH):
+            self.raise_failure()
             passed += passed_rows(outcomes)
         return passed
