@@ -134,6 +134,20 @@ class PlainCalls:
         self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
         return results
 
+    def run_joined(self, lines: bytes) -> bytes:
+        """As `run_in_engine` for the lines of one part, with line breaks between them. The arguments must be plain.
+
+        Each result follows a line break. From the first call that was not made, the results are empty or missing.
+        """
+        call = self._call([lines])
+        if len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX:  # smaller parts may still run in this process
+            return b"\n".join([b"", *self._run_few(lines.split(b"\n"))])
+        try:
+            (answer,) = self._answers_loading(self._scripts, call)
+        except JavaScriptError:
+            return b""
+        return b"" if isinstance(answer, JavaScriptError) else answer
+
     def run_steps(self, documents: Sequence[bytes]) -> list[bytes]:
         """As `run`, with native steps only."""
         if self._steps is None:
@@ -170,15 +184,18 @@ class PlainCalls:
         return results + [b""] * (len(documents) - len(results))
 
     def _run_loading(self, runner: ProgramRunner, part: Sequence[bytes], call: ProgramCall) -> list[bytes]:
+        """Return the JSON for each document of a part, as `_answers_loading` makes it."""
+        return _results([part], partial(self._answers_loading, runner, call))
+
+    def _answers_loading(self, runner: ProgramRunner, call: ProgramCall) -> list[bytes | JavaScriptError]:
         """Make the call of a part, which may load documents up to the limits of one part."""
         self._loaded_bytes = 0
-        run = partial(runner.run, self._program, [call])
         if self._snapshot is None:
-            return _results([part], run)
+            return runner.run(self._program, [call])
         limits = (SCRIPT_SHORT_INPUT_SIZE_MAX, SCRIPT_MANY_LOADS_SIZE_BYTES, SCRIPT_FETCH_COST_BYTES)
         with ScriptLoads(self._snapshot, *limits) as loader:
             call.loader = loader
-            return _results([part], run)
+            return runner.run(self._program, [call])
 
     def _fetch(self, part: str, id: str) -> bytes | None:
         """Return a document that a call loads, or None to make the call not plain. No such call fetches values."""

@@ -41,6 +41,7 @@ def without_python(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("pynori.queries.prepared.rows.RowResults.__call__", decline)
     monkeypatch.setattr("pynori.queries.prepared.projections.ScriptProjection.__call__", decline)
+    monkeypatch.setattr("pynori.js.many.PlainCalls.run_joined", decline)
     monkeypatch.setattr("pynori.js.simple.steps_of", lambda program: None)
 
 

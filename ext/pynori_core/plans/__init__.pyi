@@ -104,10 +104,12 @@ class DocumentFilter:
         reads_metadata: bool,
         script: BoundScript | None = None,
         inner: tuple[DocumentFilter, ...] = (),
+        open_batches: Callable[[DocumentSnapshot], Callable[[bytes], bytes]] | None = None,
     ) -> None:
         """With `reads_metadata`, the condition also sees the metadata that the server adds to a document.
 
         A match also has to pass `script`, which gets the outcomes of `inner`. Only a prepared query may have one.
+        For a script that is not simple, `open_batches` instead returns a function like `PlainCalls.run_joined`.
         """
     def test_entries(
         self, index: IndexSnapshot, documents: DocumentSnapshot, ids: Matches | Ordered, are_groups: bool
@@ -221,8 +223,13 @@ class PreparedQuery:
         It gets the snapshots, the values, and how many matches to skip and to take. It returns the entries, the number
         of all matches, and a column or None each for the scores and the distances of the entries.
         """
-    def filter_by(self, filter_for: Callable[[dict[str, Any], bytes], DocumentFilter], limit: Slot) -> None:
-        """Leave out the matches that fail the filter for a request's parameters and body. Test at most `limit`."""
+    def filter_by(
+        self, filter_for: Callable[[dict[str, Any], bytes], DocumentFilter], limit: Slot, in_batches: bool = False
+    ) -> None:
+        """Leave out the matches that fail the filter for a request's parameters and body. Test at most `limit`.
+
+        `in_batches` must be set if the filters have `open_batches`.
+        """
     def highlight_by(self, highlights_for: Callable[[dict[str, Any]], tuple[Highlighted, ...] | None]) -> None:
         """Highlight some fields of the results of an index. If the function returns None, `finish_by` takes over."""
     def explain_by(self, explain: Callable[[bytes], bytes]) -> None:

@@ -4,7 +4,8 @@ The condition is a program of `pynori_core.expressions`. A `DocumentFilter` hold
 and never changes. A `Filtering` is the memory that one thread needs to evaluate it.
 
 The filter of a prepared query may also have a simple script, which decides about the matches that meet the condition.
-A test fails with E_BUSY where that script needs the script engine.
+A test fails with E_BUSY where that script needs the script engine. Any other script runs in batches
+(script_batches.pyx).
 """
 
 cimport cython
@@ -60,10 +61,11 @@ cdef class DocumentFilter:
     cdef BlittableValue parameters_root
     cdef bint reads_metadata
     cdef BoundScript script            # or None
+    cdef object open_batches           # or None; returns what runs a script that is not simple on a snapshot
     cdef tuple inner                   # a DocumentFilter for each condition within the script
 
     def __cinit__(self, Program program not None, parameters not None, bint reads_metadata, BoundScript script=None,
-                  tuple inner not None=()):
+                  tuple inner not None=(), open_batches=None):
         if program.is_map:
             raise TypeError("a filter needs the program of a condition, got that of a map")
         document_view(parameters, &self.parameters_root)
@@ -72,6 +74,7 @@ cdef class DocumentFilter:
         self.reads_metadata = reads_metadata
         self.script = script
         self.inner = inner
+        self.open_batches = open_batches
 
     def test_entries(self, IndexSnapshot index not None, DocumentSnapshot documents not None, ids not None,
                      bint are_groups):
@@ -144,11 +147,12 @@ cdef int filtering_open(Filtering* filtering, DocumentFilter condition) except -
     filtering.reads_metadata = condition.reads_metadata
     if evaluation_open(&filtering.evaluation, &condition.program.code) != OK:
         raise MemoryError()
-    if condition.script is None:
+    if condition.script is not None:
+        scripting_open(&filtering.scripting, condition.script)
+    if not condition.inner:
         return 0
-    scripting_open(&filtering.scripting, condition.script)
     filtering.inner = <Filtering*>calloc(len(condition.inner), sizeof(Filtering))
-    if filtering.inner == NULL and condition.inner:
+    if filtering.inner == NULL:
         raise MemoryError()
     for inner in condition.inner:
         filtering.inner_count += 1
@@ -234,16 +238,11 @@ cdef int condition_test(Filtering* filtering, Snapshot* documents, Text id, cons
     return code or json_test(filtering, documents, id, Text(json.data, json.size), passes)
 
 
-cdef int match_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item, Text group,
-                    bint* passes) noexcept nogil:
-    """As `condition_test`, but a match that meets the condition also has to pass the script."""
-    cdef const Output* value = &filtering.scripting.value
+cdef int inner_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item, Text group) noexcept nogil:
+    """Evaluate the conditions within the script, and write the array of their outcomes to `filtering.json`."""
     cdef Output* outcomes = &filtering.json
     cdef bint holds = False
     cdef size_t index
-    cdef int code = condition_test(filtering, documents, id, item, group, passes)
-    if code != OK or not passes[0] or filtering.scripting.script == NULL:
-        return code
     output_clear(outcomes)
     output_byte(outcomes, c'[')
     for index in range(filtering.inner_count):
@@ -256,8 +255,20 @@ cdef int match_test(Filtering* filtering, Snapshot* documents, Text id, const It
         else:
             append(outcomes, b"false")
     output_byte(outcomes, c']')
-    if outcomes.failure != OK:
-        return E_NO_MEMORY
+    return OK if outcomes.failure == OK else E_NO_MEMORY
+
+
+cdef int match_test(Filtering* filtering, Snapshot* documents, Text id, const Item* item, Text group,
+                    bint* passes) noexcept nogil:
+    """As `condition_test`, but a match that meets the condition also has to pass the simple script."""
+    cdef const Output* value = &filtering.scripting.value
+    cdef const Output* outcomes = &filtering.json
+    cdef int code = condition_test(filtering, documents, id, item, group, passes)
+    if code != OK or not passes[0] or filtering.scripting.script == NULL:
+        return code
+    code = inner_test(filtering, documents, id, item, group)
+    if code != OK:
+        return code
     if not scripting_run(&filtering.scripting, documents, item, group, Text(outcomes.data, outcomes.size)):
         return E_BUSY
     passes[0] = value.size == 4 and memcmp(value.data, b"true", 4) == 0

@@ -4,7 +4,8 @@ A `PreparedQuery` holds what all requests of one shape share, a `Call` holds the
 one attempt to execute a call. A run has three steps:
 
 1. `run_begin` binds the parameters to the plan. It needs the GIL.
-2. `work_execute` finds the matches and writes the results. It touches no Python object.
+2. `work_execute` finds the matches and writes the results. It touches no Python object, except that it takes the GIL
+   for each batch of a filter's script that is not simple.
 3. `run_end` completes the response. It needs the GIL.
 
 If the plan cannot take a query's conditions, its order or its values, Python finds the page in step 1.
@@ -36,6 +37,7 @@ cdef enum:
     PLAIN_FACETS_MAX = 32              # with more facets, Python computes them
     THREAD_SCAN_NS_MAX = 1000000000    # a read without an index cannot be cancelled, so it ends after this time
     LISTED_ENTRIES_MAX = 128           # no deadline ends the listing of their terms
+    FALLBACK_RUNS = 1024               # in a slower form, after which the engine tries its own again
     FILTER_STEPS_MAX = 50000           # for one document, about 2 ms; the general path allows more
 
 cdef bytes NO_INCLUDES = b'],"Includes":{}'
@@ -109,6 +111,8 @@ cdef class PreparedQuery:
     cdef bint is_volatile              # the slots take their parameters from those Values, which compute some
     # How results are written.
     cdef Form form
+    cdef Form fastest_form             # which `form` was before a result has needed a slower one
+    cdef uint64_t fallback_runs_left   # until it is tried again; 0 while it is in use
     cdef tuple fields                  # of `select`; None for whole documents
     cdef tuple loads                   # the documents in which some of the fields lie, or None
     cdef object script_for             # returns the BoundScript of `select` for a request; None unless it is simple
@@ -137,6 +141,7 @@ cdef class PreparedQuery:
     cdef list spare_snapshots          # of finished runs; the trees that they have opened can be used again
     cdef object filter_for             # returns the DocumentFilter for a request; None without a filter
     cdef object filter_limit           # a slot
+    cdef bint filters_in_batches       # the filter has a script that is not simple
 
     def __cinit__(self, DocumentStore documents not None, skip, take, bytes score not None, size_t size_bytes_max):
         self.documents = documents
@@ -174,9 +179,10 @@ cdef class PreparedQuery:
     def match_by(self, match not None):
         self.match = match
 
-    def filter_by(self, filter_for not None, limit):
+    def filter_by(self, filter_for not None, limit, bint in_batches=False):
         self.filter_for = filter_for
         self.filter_limit = limit
+        self.filters_in_batches = in_batches
 
     def highlight_by(self, highlights_for not None):
         self.highlights_for = highlights_for
@@ -258,6 +264,7 @@ cdef class Run:
     cdef DocumentSnapshot documents    # None if the run has begun a bare snapshot in `work.answer.documents`
     cdef tuple keys                    # keeps the bytes alive that `work.source.keys` points to
     cdef DocumentFilter filter         # likewise for `work.answer.filtering`
+    cdef BatchCaller batch_caller      # and for `work.answer.batch`
     cdef BoundScript script            # and for `work.answer.projection`
     cdef tuple highlighted             # and for `work.highlighted`
     cdef list facet_owners             # and for the aggregations of `facets`
@@ -323,7 +330,7 @@ cdef Run run_open_on_loop(Call call, uint64_t deadline_ns, bint is_for_worker):
         if query.index is not None:
             run.index = query_open_snapshot(query)
             run.index.deadline_ns = deadline_ns
-        if ends_in_python(query, form) or form == AS_LINES:
+        if ends_in_python(query, form) or form == AS_LINES or query.filters_in_batches:
             run.documents = DocumentSnapshot(query.documents)
         elif snapshot_begin(query.documents, &run.work.answer.documents) != OK:
             raise NotNative("the documents cannot be read")
@@ -453,6 +460,8 @@ cdef int run_bind_filter(Run run) except -1:
     answer.is_filtered = True
     filtering_open(&answer.filtering, run.filter)
     filtering_limit_steps(&answer.filtering, FILTER_STEPS_MAX)
+    if run.filter.open_batches is not None:
+        run.batch_caller = script_batch_open(&answer.batch, run.filter, run.documents)
     return 0
 
 
@@ -652,6 +661,8 @@ cdef PreparedResult run_end(Run run):
     env_confirm_or_raise(call.query.documents.env)
     if run.index is not None:
         env_confirm_or_raise(<Env*>run.index.txn.memory.env)
+    if run.batch_caller is not None and run.batch_caller.error is not None:
+        raise batch_caller_take_error(run.batch_caller)
     if run.work.code != OK or output.failure != OK:
         run_decline(run, run.work.code)
     if answer.form == AS_LINES:
@@ -682,6 +693,7 @@ cdef PreparedResult run_end(Run run):
         run_add_members(run)
     if response_end_write(answer, run.work.source.access, run.limit, run.etag, call.response_fields) != OK:
         raise NotNative("the general path has to answer")
+    query_count_run(call.query)
     return result_new(output.data[:output.size], run.etag, call.query.is_volatile)
 
 
@@ -718,12 +730,30 @@ cdef int run_explain(Run run) except -1:
 cdef int run_decline(Run run, int code) except -1:
     """Raise NotNative. E_INVALID means that the engine cannot write such results, so later runs leave it to Python."""
     if code == E_INVALID and run.work.answer.form == AS_PROJECTED and run.call.query.project is not None:
-        run.call.query.form = AS_LINES
+        query_fall_back(run.call.query, AS_LINES)
     elif code == E_INVALID and run.call.query.finish is not None:
-        run.call.query.form = AS_ROWS
+        query_fall_back(run.call.query, AS_ROWS)
     if code == E_INVALID and run.call.query.aggregate is not None:
         run.call.query.form = AS_MATCHES
     raise NotNative("the general path has to answer, or to word the error")
+
+
+cdef void query_fall_back(PreparedQuery query, Form form) noexcept:
+    """Use a slower form for the next runs, but not for ever, since a single unusual document may be the cause."""
+    if not query.fallback_runs_left:
+        query.fastest_form = query.form
+    query.fallback_runs_left = FALLBACK_RUNS
+    query.form = form
+
+
+cdef inline void query_count_run(PreparedQuery query) noexcept:
+    """Count a successful run, and return to the fastest form when that is due."""
+    cdef uint64_t runs_left = query.fallback_runs_left     # read once, because a thread may change it
+    if runs_left == 0:
+        return
+    if runs_left == 1:
+        query.form = query.fastest_form
+    query.fallback_runs_left = runs_left - 1
 
 
 cdef void run_close(Run run) noexcept:
@@ -732,6 +762,7 @@ cdef void run_close(Run run) noexcept:
     cdef Answering* answer = &run.work.answer
     if answer.is_filtered:
         filtering_close(&answer.filtering)
+    script_batch_close(&answer.batch)
     scripting_close(&answer.projection)
     if answer.output != NULL:
         finding_release(&answer.finding)

@@ -240,6 +240,8 @@ cdef bint should_use_workers(PreparedRequests requests, CacheEntry entry, Worker
         return False
     if entry.query.form == AS_MATCHES or entry.query.needed_match or is_mostly_python(entry.query):
         return False                   # Python takes most of their time
+    if entry.query.filters_in_batches:
+        return False                   # a worker has no job that could limit or cancel a script
     if entry.query.form == AS_LINES and entry.mean_ms > requests.brief_ms_max / SCRIPT_TIME_DIVISOR:
         return False
     cdef bint is_loop_busy = monotonic_ns() - requests.brief_run_ended_ns < entry.mean_ms * 1e6

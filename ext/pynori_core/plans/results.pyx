@@ -66,6 +66,7 @@ cdef struct Answering:
     # With a `filter` clause, `skip` counts matches whether they pass or not, and `take` counts those that pass.
     bint is_filtered
     Filtering filtering
+    ScriptBatch batch                  # the matches that wait for the filter's script, unless that is simple
     uint64_t tested_max                # of `filter_limit`
     uint64_t tested                    # matches from `skip` on
     uint64_t passed
@@ -83,7 +84,11 @@ cdef inline int answer_grow(Answering* answer, size_t read_bytes) noexcept nogil
     return E_BUSY if answer.read_bytes > answer.size_bytes_max or answer.output.size > answer.size_bytes_max else OK
 
 
-cdef int kept_text_write(Answering* answer, Text id) noexcept nogil:
+cdef inline int kept_text_write(Answering* answer, Text id) noexcept nogil:
+    return kept_text_write_to(answer, id, answer.output)
+
+
+cdef int kept_text_write_to(Answering* answer, Text id, Output* output) noexcept nogil:
     """Write the JSON of a document, which is only copied if the document is read often. E_NOT_FOUND: it is gone."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef char vector_text[VECTOR_TEXT_MAX]
@@ -91,7 +96,7 @@ cdef int kept_text_write(Answering* answer, Text id) noexcept nogil:
     if not 0 < id.size <= ID_SIZE_MAX:
         return E_NOT_FOUND
     return snapshot_write(&answer.documents, key, identifier_key(id.data, id.size, key), answer.size_bytes_max,
-                          answer.output, vector_text, &vector_size)
+                          output, vector_text, &vector_size)
 
 
 cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:

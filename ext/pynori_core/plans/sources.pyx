@@ -1,15 +1,15 @@
 """Where the results of a prepared query come from: an index, a collection, some ids, or a prefix of ids.
 
-Nothing here needs the GIL. The codes are those of results.pyx.
+Nothing here needs the GIL, except for the batches of a filter's script. The codes are those of results.pyx.
 """
 
 from libc.stddef cimport size_t
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from pynori_core.base cimport E_BUSY, E_CLOSED, E_NOT_FOUND, OK, output_byte
+from pynori_core.base cimport E_BUSY, E_CLOSED, E_CONFLICT, E_NOT_FOUND, OK, error_clear, output_byte
 from pynori_core.documents cimport (
-    ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, monotonic_ns,
-    snapshot_find, walk_collection, walk_next, walk_prefix,
+    FORM_FULL, ITEM_DOCUMENT, CollectionRecord, Cover, Item, Text, Walk, collection_find, collection_read, item_write,
+    monotonic_ns, snapshot_find, walk_collection, walk_next, walk_prefix,
 )
 from pynori_core.index cimport EntryView, IdList, entry_read, ids_add, ids_init, ids_release, trees_in_time, trees_step
 from pynori_core.trees cimport Cursor, IndexEntry, Value, cursor_init, cursor_next, cursor_seek, cursor_value
@@ -56,7 +56,9 @@ cdef int source_write(Answering* answer, const Source* source) noexcept nogil:
         code = named_write(answer, source, number)
     elif code == OK:
         code = beginning_write(answer, source, number)
-    return OK if code == E_NOT_FOUND else code
+    if code != OK and code != E_NOT_FOUND:
+        return code
+    return OK if answer.batch.caller == NULL else batch_decide(answer, NULL)
 
 
 cdef inline bint filter_is_done(const Answering* answer) noexcept nogil:
@@ -81,6 +83,88 @@ cdef inline bint test_count(Answering* answer, bint passes) noexcept nogil:
     return passes and answer.take != 0
 
 
+# ---- with a script that runs in batches. `positions` is as in `page_test`, and NULL without an index.
+
+cdef int batch_add(Answering* answer, Text id, const Item* item, Text group, size_t position,
+                   IdList* positions) noexcept nogil:
+    """Add a document, or a group if `item` is NULL, to the batch, and decide the batch if it is full."""
+    cdef ScriptBatch* batch = &answer.batch
+    cdef bint holds = False
+    cdef int code = OK
+    if condition_test(&answer.filtering, &answer.documents, id, item, group, &holds) != OK:
+        return E_BUSY
+    if not holds:
+        batch.rejected_after += 1
+        return OK
+    script_batch_begin_line(batch)
+    if item == NULL:
+        append_text(&batch.lines, group)
+    elif item.body_size > answer.size_bytes_max:
+        return E_BUSY
+    elif answer.is_scan:
+        code = item_write(&answer.documents.tables, item, FORM_FULL, &batch.lines, NULL, NULL)
+    else:
+        code = kept_text_write_to(answer, id, &batch.lines)
+    if (code or inner_test(&answer.filtering, &answer.documents, id, item, group)
+            or script_batch_end_line(batch, &answer.filtering.json, item, position)):
+        return E_BUSY
+    return batch_decide(answer, positions) if script_batch_is_full(batch, answer.take, answer.passed) else OK
+
+
+cdef int batch_add_entry(Answering* answer, const EntryView* entry, size_t position, IdList* positions) noexcept nogil:
+    """As `batch_add`, for an entry of an index. A document that is gone or in conflict fails the filter."""
+    cdef Text id = Text(entry.id, entry.id_size)
+    cdef Text group = EMPTY_GROUP
+    cdef Item item
+    cdef int code
+    if answer.is_reduced:
+        if entry.stored != NULL and entry.stored_size:
+            group = Text(entry.stored, entry.stored_size)
+        return batch_add(answer, Text(<const uint8_t*>b"", 0), NULL, group, position, positions)
+    code = document_find(answer, id, &item)
+    if code == E_NOT_FOUND or code == E_CONFLICT:
+        error_clear(&answer.documents.txn.error)
+        answer.batch.rejected_after += 1
+        return OK
+    return code or batch_add(answer, id, &item, Text(NULL, 0), position, positions)
+
+
+cdef int batch_decide(Answering* answer, IdList* positions) noexcept nogil:
+    """Run the script, and count the matches of the batch up to the end of the page. Note or write the results."""
+    cdef ScriptBatch* batch = &answer.batch
+    cdef const Candidate* candidate
+    cdef bint passes = False
+    cdef size_t number
+    cdef int code
+    if batch.count and script_batch_run(batch) != OK:
+        return E_BUSY
+    for number in range(batch.count):
+        if filter_is_done(answer):
+            break
+        candidate = <const Candidate*>batch.candidates.data + number
+        rejected_count(answer, candidate.rejected_before)
+        if script_batch_next(batch, &passes) != OK:
+            return E_BUSY
+        if not test_count(answer, passes):
+            continue
+        if positions != NULL:
+            ids_add(positions, candidate.position)
+            continue
+        code = result_write(answer, &candidate.item, Text(NULL, 0), candidate.position)
+        if code != OK:
+            return E_BUSY if code == E_NOT_FOUND else code
+    if not filter_is_done(answer):
+        rejected_count(answer, batch.rejected_after)
+    script_batch_clear(batch)
+    return OK
+
+
+cdef inline void rejected_count(Answering* answer, uint64_t count) noexcept nogil:
+    """Count matches that have failed the filter."""
+    answer.tested += count
+    answer.skipped += count
+
+
 # ---- without an index
 
 cdef int document_write(Answering* answer, const Source* source, const Item* item, size_t index) noexcept nogil:
@@ -89,6 +173,8 @@ cdef int document_write(Answering* answer, const Source* source, const Item* ite
     cdef bint passes = False
     if (answer.is_filtered or answer.form == AS_PROJECTED) and monotonic_ns() > source.deadline_ns:
         return E_CLOSED
+    if answer.batch.caller != NULL:
+        return batch_add(answer, id, item, Text(NULL, 0), index, NULL)
     if answer.is_filtered:
         if document_test(&answer.filtering, &answer.documents, id, item, &passes) != OK:
             return E_BUSY
@@ -214,11 +300,18 @@ cdef int page_test(Answering* answer, IdList* positions) noexcept nogil:
     for position in range(answer.tested, finding.page.count):
         if filter_is_done(answer):
             break
-        if (trees_in_time(finding.trees) or entry_read(finding.trees, &cursor, finding.page.ids[position], &entry)
-                or entry_test(&answer.filtering, &answer.documents, &entry, answer.is_reduced, &passes)):
+        if trees_in_time(finding.trees) or entry_read(finding.trees, &cursor, finding.page.ids[position], &entry):
+            return E_BUSY
+        if answer.batch.caller != NULL:
+            if batch_add_entry(answer, &entry, position, positions) != OK:
+                return E_BUSY
+            continue
+        if entry_test(&answer.filtering, &answer.documents, &entry, answer.is_reduced, &passes) != OK:
             return E_BUSY
         if test_count(answer, passes):
             ids_add(positions, position)
+    if answer.batch.caller != NULL and batch_decide(answer, positions) != OK:
+        return E_BUSY
     return E_BUSY if positions.failed else OK
 
 

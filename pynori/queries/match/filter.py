@@ -18,8 +18,9 @@ from pynori.rql.ast import Between, Call, Comparison, Expression, In, Parameter,
 from pynori.rql.lower import Lowering
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.plans import BoundScript
 
     from pynori.queries.match.rows import Row
@@ -79,6 +80,16 @@ class Condition:
         compiled = self._compiled
         inner_filters = tuple(condition.native for condition in inner)
         return DocumentFilter(compiled.program, self._parameters, compiled.reads_metadata, script, inner_filters)
+
+    def with_batches(
+        self, open_batches: Callable[[DocumentSnapshot], Callable[[bytes], bytes]], inner: Sequence[Condition]
+    ) -> DocumentFilter:
+        """As `with_script`, for a script that is not simple."""
+        compiled = self._compiled
+        inner_filters = tuple(condition.native for condition in inner)
+        return DocumentFilter(
+            compiled.program, self._parameters, compiled.reads_metadata, inner=inner_filters, open_batches=open_batches
+        )
 
     def holds(self, row: Row) -> bool:
         """Return whether the condition holds for the document or the group of a row."""

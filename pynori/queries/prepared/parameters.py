@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from pynori.limits import SCRIPT_SHORT_INPUT_SIZE_MAX
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import require
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
 
 class SentParameters(msgspec.Struct, rename="pascal", gc=False):
@@ -39,3 +41,18 @@ def exact_parameters(names: Iterable[str], parameters: Mapping[str, Any], body: 
             if name in sent:  # otherwise it is a short literal of the query's text
                 require(msgspec.json.format(bytes(sent[name]), indent=-1) == encode(exact[name]))
     return exact
+
+
+class ScriptArguments:
+    """The parameters that the sources of a script name. The constructor declines a script that reads all of them."""
+
+    def __init__(self, sources: Sequence[str]) -> None:
+        text = " ".join(sources)
+        require(not re.search(r"\bargs\b", text))
+        self._names = sorted(set(re.findall(r"\$(\w+)", text)))
+
+    def encode(self, parameters: Mapping[str, Any], body: bytes) -> bytes:
+        """Return the JSON of those parameters of a request. Decline if it is long, or not exact."""
+        arguments = encode(exact_parameters(self._names, parameters, body))
+        require(len(arguments) <= SCRIPT_SHORT_INPUT_SIZE_MAX)
+        return arguments

@@ -44,9 +44,7 @@ from pynori.rql.ast import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from pynori_core.plans import DocumentFilter, Selected
+    from pynori_core.plans import Selected
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
@@ -87,29 +85,15 @@ class PreparedPlan:
         self.may_need_much_memory = self._has_facets or self._is_distinct
         self.reads_series = has_series_queries(query) or bool(included(query, "timeseries"))
         require(query.filter is not None or query.filter_limit is None)
-        self._has_scripted_filter = not declared_functions(query).isdisjoint(_calls_in_filter(query))
-        self._filter_for = None if query.filter is None else self._compile_filter()
+        self._has_scripted_filter = not (declared_functions(query) | {"regex"}).isdisjoint(_calls_in_filter(query))
+        if query.filter is not None:
+            require(not (self._has_facets or self._is_distinct))
+            require(all(name not in FUNCTIONS for name in _calls_in_filter(query)))
         conditions = () if query.where is None else walk(query.where)
         require(not any(is_call(node, "embedding.text") for node in conditions))  # the model takes most of the time
         if request.streams:  # a stream states its total before its results, and these would count it from them
             require(not self._is_distinct)
             require(query.filter is None or self._plan.access in (Access.INDEX, Access.AUTO_INDEX))
-
-    def _compile_filter(self) -> Callable[[dict[str, Any], bytes], DocumentFilter]:
-        """Return a function that gives the filter for a request. `now()` and all but simple scripts are declined."""
-        from pynori.queries.match.filter import CompiledFilter
-
-        query = self._query
-        assert query.filter is not None
-        require(not (self._has_facets or self._is_distinct))
-        require(all(name not in FUNCTIONS for name in _calls_in_filter(query)))
-        now = self._clock.now()
-        if self._has_scripted_filter:
-            from pynori.queries.prepared.simple_scripts import SimpleFilter
-
-            return SimpleFilter(query, self.request.parameters, now)
-        compiled = CompiledFilter(query, Values(self.request.parameters, now))
-        return lambda parameters, body: compiled.bind(Values(parameters, now)).native
 
     def _values_for(self, parameters: dict[str, Any]) -> Values:
         """Return the values of one request, at the present time."""
@@ -141,8 +125,8 @@ class PreparedPlan:
         take = slot_of(query.take)
         prepared = PreparedQuery(database.store, skip, take, score_json, QUERY_PREPARED_SIZE_BYTES_MAX)
         prepared.resolve_by(self._values_for, self.is_volatile)
-        if self._filter_for is not None:
-            prepared.filter_by(self._filter_for, slot_of(query.filter_limit))
+        if query.filter is not None:
+            self._configure_filter(prepared, database)
         if index is None:
             self._configure_results(prepared, database, None)
             self._configure_document_source(prepared)
@@ -157,6 +141,22 @@ class PreparedPlan:
         if not (self._has_facets or included(query, "highlight")):  # these need more of a plan than its page
             prepared.match_by(PythonMatching(self._plan, plans, database))
         return prepared
+
+    def _configure_filter(self, prepared: PreparedQuery, database: Database) -> None:
+        """Tell the query how to get the filter for a request."""
+        from pynori.queries.match.filter import CompiledFilter
+
+        query = self._query
+        limit = slot_of(query.filter_limit)
+        now = self._clock.now()
+        if self._has_scripted_filter:
+            from pynori.queries.prepared.filters import ScriptedFilter
+
+            scripted = ScriptedFilter(query, self.request, database, now)
+            prepared.filter_by(scripted, limit, scripted.runs_in_batches)
+            return
+        compiled = CompiledFilter(query, Values(self.request.parameters, now))
+        prepared.filter_by(lambda parameters, body: compiled.bind(Values(parameters, now)).native, limit)
 
     def _configure_document_source(self, prepared: PreparedQuery) -> None:
         """Tell a query without an index which documents to read: by ids, by a prefix of ids, or a whole collection."""

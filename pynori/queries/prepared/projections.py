@@ -4,7 +4,7 @@ This serves the scripts, and the documents, that are too much for native steps (
 
 The engine writes one of them on each line, in a worker if the event loop is busy. A line is empty if its document was
 deleted after it was indexed. Only the usual case is handled here: each call of the script gives an object and does
-nothing else. Otherwise the projection returns None, and later requests of the shape are left to rows.py.
+nothing else. Otherwise the projection returns None, and the next requests of the shape are left to rows.py.
 """
 
 from __future__ import annotations

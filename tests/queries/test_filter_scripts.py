@@ -1,0 +1,185 @@
+"""Prepared queries test the matches of a script that is not simple in batches, and respond as the general path does."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from pynori_core.plans import Fallback, PreparedResult
+
+from pynori.js.many import PlainCalls
+from pynori.limits import SCRIPT_SHORT_CALLS_MAX
+from pynori.queries.prepared.projections import ScriptProjection
+from tests.queries.conftest import Desk
+from tests.queries.helpers import Run
+from tests.queries.test_prepared import TIMES, run_prepared, settled
+from tests.queries.test_prepared import ample_time as ample_time
+from tests.queries.test_simple_scripts import GENERAL, ORDERS, fill
+
+FUNCTIONS = """
+    declare function isLarge(order, least) { return !!order.Lines.findLast(line => line.Price * line.Count > least) }
+    declare function mentions(value, word) { return JSON.stringify(value).includes(word) }
+    declare function hasBoss(order) { return mentions(load(order.Buyer), 'people/1') }
+"""
+DATE_FUNCTION = "declare function isEarly(order) { return new Date(2020, 0, order.Number).getMonth() === 0 }"
+FALLBACK_RUNS = 1024  # as in prepared.pyx
+
+
+def body_of(text: str, **parameters: object) -> bytes:
+    return json.dumps({"Query": text, "QueryParameters": parameters}).encode()
+
+
+def run_in_thread(desk: Desk, text: str, **parameters: object) -> Any:
+    """Return a coroutine that runs the prepared query in a thread, and gives None if that is declined."""
+    opened = desk.api.server.databases.find("db")
+    queries = opened.prepared_queries
+    body = body_of(text, **parameters)
+    queries.try_run(body)  # the shape is noted
+    call = queries.call_for_thread(body, False, True)
+    assert call is not None
+    return queries.run_in_pool(desk.api.server.query_threads, opened.running_queries, call, body, False)
+
+
+async def put_numbers(desk: Desk, count: int, **members: object) -> None:
+    for number in range(count):
+        await desk.put(f"a/{number:03}", "A", n=number, **members)
+    await desk.define("Numbers", "from d in docs.A select new { d.n }")
+    await settled(desk)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{ORDERS} filter isLarge(o, $least) limit 2, 5",
+        f"{ORDERS} order by o.Number as long desc filter isLarge(o, $least) filter_limit 20",
+        f"{ORDERS} filter o.Number < 30 and not isLarge(o, 99.5) select o.Number",
+        f"{ORDERS} filter o.Number in (1, 13, 14, 35) and isEarly(o) limit 2",
+        f"{ORDERS} filter o.Number = 9 or (isLarge(o, $least) and not o.Number > 20) limit 0, 0",
+        f"{ORDERS} filter hasBoss(o) select {{ Twice: o.Number * 2 }} limit 3",
+        f"{ORDERS} filter mentions(o, 'orders/2') include o.Buyer limit 4",
+        "from Orders as o filter o.Number > 3 and isLarge(o, $least) limit 1, 8",
+        "from Orders as o filter o.Number < 20 and isEarly(o) filter_limit 25",
+        "from Orders as o where startsWith(id(), 'orders/1') filter isLarge(o, $least) limit 3",
+        "from Orders as o where id() in ('orders/7', 'none', 'orders/33', 'orders/2') filter isEarly(o)",
+        "from index 'Buyers' as g filter mentions(g, 'people/') and g.Count > 3",
+    ],
+)
+def test_batches_give_the_response_of_the_general_path(desk: Run, text: str) -> None:
+    varying = TIMES
+    if "isEarly" in text:
+        text = f"{DATE_FUNCTION} {text}"
+        varying = TIMES | {"ResultEtag": 0}  # it depends on the time
+    text = FUNCTIONS + text
+
+    async def body(desk: Desk) -> None:
+        await fill(desk)
+        for first, least in [(0, 100), (12, 250.5), (39, 0), (40, 0)]:
+            parameters = {"first": first, "least": least}
+            general = await desk.ask(text, flags=GENERAL, p=parameters)
+            in_thread = await run_in_thread(desk, text, **parameters)
+            assert json.loads(in_thread.body) | varying == general | varying
+            assert run_prepared(desk, text, **parameters) | varying == general | varying
+
+    desk(body)
+
+
+@pytest.mark.parametrize("padding_size", [0, 20_000, 70_000])
+def test_many_and_large_documents_take_several_batches(
+    desk: Run, monkeypatch: pytest.MonkeyPatch, padding_size: int
+) -> None:
+    count = 12 if padding_size else 400
+    text = "declare function f(d) { return [d.n].findLast(n => n % 11 === 0) >= 0 }"
+    text += " from index 'Numbers' as d order by n as long filter f(d) select d.n limit 30"
+    line_counts = []
+    run_joined = PlainCalls.run_joined
+
+    def count_lines(calls: PlainCalls, lines: bytes) -> bytes:
+        line_counts.append(len(lines.splitlines()))
+        return run_joined(calls, lines)
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, count, padding="x" * padding_size)
+        general = await desk.ask(text, flags=GENERAL)
+        monkeypatch.setattr(PlainCalls, "run_joined", count_lines)
+        assert json.loads((await run_in_thread(desk, text)).body) | TIMES == general | TIMES
+        assert max(line_counts) == {0: SCRIPT_SHORT_CALLS_MAX, 20_000: 3, 70_000: 1}[padding_size]
+
+    desk(body)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "declare function f(d) { return /7$/.test(d.n) } from A as d filter f(d) limit 2",
+        "from A as d filter regex(id(d), '7$') limit 2",
+    ],
+)
+def test_a_script_for_a_child_process_leaves_the_event_loop(desk: Run, text: str) -> None:
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 30)
+        result = await run_in_thread(desk, text)
+        assert [document["n"] for document in json.loads(result.body)["Results"]] == [7, 17]
+        assert desk.api.server.databases.find("db").prepared_queries.try_run(body_of(text)) is Fallback.THREAD
+
+    desk(body)
+
+
+@pytest.mark.parametrize("source", ["A as d", "index 'Numbers' as d order by n as long"])
+@pytest.mark.parametrize("value", ["d.n", "JSON.parse(d.n)"], ids=["simple", "batches"])
+@pytest.mark.parametrize("clauses", ["filter f(d) limit $take", "filter d.n >= 2 select { Is: f(d) } limit $take"])
+def test_an_error_after_the_end_of_the_page_fails_on_neither_path(
+    desk: Run, source: str, value: str, clauses: str
+) -> None:
+    function = f"declare function f(d) {{ if (d.n === 4) throw new Error('four'); return {value} >= 2 }}"
+    text = f"{function} from {source} {clauses} filter_limit 6"
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 9)
+        general = await desk.ask(text, flags=GENERAL, p={"take": 2})
+        assert len(general["Results"]) == 2
+        assert run_prepared(desk, text, take=2) | TIMES == general | TIMES
+        assert run_prepared(desk, text, take=3) is None
+        for flags in ("", GENERAL):
+            response = await desk.api.call("POST", f"/databases/db/queries?{flags}", body_of(text, take=3))
+            assert "Error: four" in json.loads(response.body)["Message"]
+
+    desk(body)
+
+
+def test_a_call_sees_nothing_of_the_calls_before_it(desk: Run) -> None:
+    text = """
+        declare function f(d, list) { list.push(JSON.stringify(d.n)); return list.length === 1 }
+        from A as d filter f(d, $list)
+    """
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 5)
+        assert len(run_prepared(desk, text, list=[])["Results"]) == 5
+
+    desk(body)
+
+
+def test_a_projection_returns_to_native_steps_after_an_unusual_document(
+    desk: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = "from A as d where id() = $id select { Next: d.n + 1 }"
+    slower_runs = []
+    project = ScriptProjection.__call__
+
+    def note_run(*arguments: Any) -> bytes | None:
+        slower_runs.append(True)
+        return project(*arguments)
+
+    async def body(desk: Desk) -> None:
+        monkeypatch.setattr(ScriptProjection, "__call__", note_run)
+        await desk.put("a/1", "A", n=1)
+        await desk.put("a/2", "A", n=[1])
+        queries = desk.api.server.databases.find("db").prepared_queries
+        assert run_prepared(desk, text, id="a/1")["Results"][0]["Next"] == 2
+        assert queries.try_run(body_of(text, id="a/2")) is Fallback.GENERAL_PATH
+        for _ in range(FALLBACK_RUNS + 10):
+            assert isinstance(queries.try_run(body_of(text, id="a/1")), PreparedResult)
+        assert len(slower_runs) == FALLBACK_RUNS
+
+    desk(body)
