@@ -1,12 +1,13 @@
 """What becomes of proposals that get lost, and of those that wait when nobody may ever apply them."""
 
 import asyncio
+from contextlib import closing
 
 import pytest
 
 from pynori.cluster.consensus.entries import Recent, decode_proposal
 from pynori.cluster.consensus.proposals import Proposals
-from pynori.errors import RequestTimeout, Unavailable
+from pynori.errors import NoLeader, OutcomeNotKnown, RequestTimeout, Unavailable
 
 SUSPEND = ("supervisor.suspend", 1, {"suspended": True})
 
@@ -51,3 +52,50 @@ def test_only_what_was_never_sent_is_refused() -> None:
         assert not proposals.has_any
 
     asyncio.run(steps())
+
+
+class ManualTimeLoop(asyncio.SelectorEventLoop):
+    """An event loop whose clock moves only when a test sets it."""
+
+    now = 0.0
+
+    def time(self) -> float:
+        return self.now
+
+    async def move_to(self, now: float) -> None:
+        """Set the clock, and let the timers that are due and the tasks that they wake run."""
+        self.now = now
+        for _ in range(4):
+            await asyncio.sleep(0)
+
+
+def test_each_proposal_expires_at_its_own_deadline() -> None:
+    """They share a timer, which was set for one that has been applied since. What has expired is never sent."""
+    loop = ManualTimeLoop()
+
+    async def steps() -> None:
+        proposals = Proposals(process=7, wait_s=10.0)
+        first = proposals.add(*SUSPEND)
+        applied = asyncio.create_task(proposals.result(first))
+        await loop.move_to(1)
+        sent = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
+        proposals.taken(now=1.0)
+        await loop.move_to(2)
+        held = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
+        proposals.settle([(first, (5, None))])
+        await loop.move_to(10.5)
+        assert applied.result() == (5, None)
+        assert not sent.done()
+        await loop.move_to(11.5)
+        assert isinstance(sent.exception(), OutcomeNotKnown)
+        assert not held.done()
+        await loop.move_to(12.5)
+        assert isinstance(held.exception(), NoLeader)
+        assert not proposals.has_any
+        assert proposals.fresh == []
+        late = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
+        await loop.move_to(23)
+        assert isinstance(late.exception(), NoLeader)
+
+    with closing(loop):
+        loop.run_until_complete(steps())

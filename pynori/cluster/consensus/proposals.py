@@ -2,7 +2,8 @@
 
 A proposal carries a number of its own, and waits until the entry with that number is applied on this node: the same on
 a leader and on a follower, whose core sends it on. What gets lost on that way is proposed again, see `entries.py`.
-Without a leader a proposal waits for one, for a bounded time.
+Without a leader a proposal waits for one, for a bounded time. That time is the same for all, so they expire in the
+order of their numbers, and one timer serves them all.
 """
 
 from __future__ import annotations
@@ -23,11 +24,12 @@ Agreed = tuple[int, Any]  # raft index of the command, and what it returned
 class _Waiting:
     """A proposal that is not applied yet."""
 
-    __slots__ = ("future", "proposal", "sent_at")
+    __slots__ = ("deadline", "future", "proposal", "sent_at")
 
-    def __init__(self, proposal: Proposal, future: asyncio.Future[Agreed]) -> None:
+    def __init__(self, proposal: Proposal, future: asyncio.Future[Agreed], deadline: float) -> None:
         self.proposal = proposal
         self.future = future
+        self.deadline = deadline  # by the clock of the event loop
         self.sent_at = 0.0  # when the core took it last; 0: never
 
 
@@ -41,6 +43,7 @@ class Proposals:
         self._last_number = 0
         self._waiting: dict[int, _Waiting] = {}
         self._fresh: dict[int, bytes] = {}  # those that the core is to take, as data of entries
+        self._timer: asyncio.TimerHandle | None = None  # due no later than the first deadline
 
     @property
     def has_any(self) -> bool:
@@ -67,8 +70,12 @@ class Proposals:
                 f"a change of {len(data)} bytes exceeds STATE_COMMAND_SIZE_BYTES_MAX: "
                 f"at most {limits.STATE_COMMAND_SIZE_BYTES_MAX} are allowed"
             )
-        self._waiting[number] = _Waiting(proposal, asyncio.get_running_loop().create_future())
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._wait_s
+        self._waiting[number] = _Waiting(proposal, loop.create_future(), deadline)
         self._fresh[number] = data
+        if self._timer is None:
+            self._timer = loop.call_at(deadline, self._expire, deadline)
         return number
 
     async def result(self, number: int) -> Agreed:
@@ -77,27 +84,39 @@ class Proposals:
         Raises: what the command has raised, NoLeader; OutcomeNotKnown when it is not known whether the command will be
         applied.
         """
-        waiting = self._waiting[number]
         try:
-            async with asyncio.timeout(self._wait_s) as bound:
-                result: Agreed = await waiting.future
-                return result
-        except TimeoutError:
-            if not bound.expired():
-                raise  # what the command itself ended with
-            seconds = f"{self._wait_s:g} s"
-            if not waiting.sent_at:
-                raise NoLeader(
-                    f"the cluster had no leader for {seconds}: nothing was changed. "
-                    "Check that a majority of its voting members can reach each other."
-                ) from None
-            raise OutcomeNotKnown(
-                f"the cluster did not agree on '{waiting.proposal.name}' within {seconds} "
-                "(Cluster.OperationTimeoutInSec); it is not known whether it will"
-            ) from None
+            return await self._waiting[number].future
         finally:
             self._waiting.pop(number, None)
             self._fresh.pop(number, None)
+            if not self._waiting and self._timer is not None:
+                self._timer.cancel()
+                self._timer = None
+
+    def _expire(self, due: float) -> None:
+        """Fail the proposals whose time is up, and set the timer for the next one."""
+        loop = asyncio.get_running_loop()
+        now = max(due, loop.time())  # a timer may fire slightly early
+        self._timer = None
+        for number, waiting in self._waiting.items():
+            if waiting.deadline > now:
+                self._timer = loop.call_at(waiting.deadline, self._expire, waiting.deadline)
+                return
+            if not waiting.future.done():
+                self._fresh.pop(number, None)  # The core must not take it after its proposer is told that none did.
+                waiting.future.set_exception(self._timeout_error(waiting))
+
+    def _timeout_error(self, waiting: _Waiting) -> PynoriError:
+        seconds = f"{self._wait_s:g} s"
+        if not waiting.sent_at:
+            return NoLeader(
+                f"the cluster had no leader for {seconds}: nothing was changed. "
+                "Check that a majority of its voting members can reach each other."
+            )
+        return OutcomeNotKnown(
+            f"the cluster did not agree on '{waiting.proposal.name}' within {seconds} "
+            "(Cluster.OperationTimeoutInSec); it is not known whether it will"
+        )
 
     # ------------------------------------------------------------ of the driver
 
