@@ -97,6 +97,25 @@ def test_a_transaction_whose_client_has_left_does_not_undo_later_writes(tmp_path
     uvloop.run(main())
 
 
+def test_a_caller_is_cancelled_with_the_work_that_it_waits_for(tmp_path: Path) -> None:
+    """Otherwise it would wait for ever."""
+
+    async def main() -> None:
+        server = await started(tmp_path)
+        await server.databases.create({"DatabaseName": "db"}, 1)
+        transactions = server.databases.find("db").transactions
+        proposal: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        request = asyncio.create_task(transactions.run(proposal))
+        await until(transactions.is_busy)
+        proposal.cancel()
+        await until(request.done)
+        assert request.cancelled()
+        assert not transactions.is_busy()
+        await server.stop()
+
+    uvloop.run(main())
+
+
 def test_large_transactions_beside_small_ones(tmp_path: Path) -> None:
     """Threads apply them, in the order of the log; a watcher of the values hears of them."""
 

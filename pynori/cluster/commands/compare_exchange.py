@@ -84,7 +84,8 @@ def store(view: View, place: str, value: StoredValue) -> None:
         )
     if view.get(VALUES, place) is None:
         _count(view, place, 1)
-    forget_expiry(view, place)
+    else:
+        forget_expiry(view, place)
     view.put(VALUES, place, stored_bytes(value))
     if value.expires:
         view.put(EXPIRY, expiry_place(value.expires, place), b"1")

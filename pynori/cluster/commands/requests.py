@@ -68,5 +68,5 @@ def _forget_old(view: View, index: int) -> None:
         at, _, request = key.partition("/")
         if int(at, 16) >= index - limits.REQUESTS_WINDOW:
             return
-        view.delete(TABLE, request)
-        view.delete(ORDER, key)
+        view.delete_existing(TABLE, request)
+        view.delete_existing(ORDER, key)

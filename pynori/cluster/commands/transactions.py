@@ -177,4 +177,4 @@ def forget_applied(view: View, record: Mapping[str, Any]) -> None:
 def _forget(view: View, group: str, until: int) -> None:
     for place in view.keys(TRANSACTIONS, f"{group}/"):
         if transaction_index(place) <= until:
-            view.delete(TRANSACTIONS, place)
+            view.delete_existing(TRANSACTIONS, place)

@@ -66,6 +66,10 @@ class View:
         if self.get(table, key) is not None:
             self.changes[(table, key)] = None
 
+    def delete_existing(self, table: str, key: str) -> None:
+        """Delete a key that is known to exist, without reading its value."""
+        self.changes[(table, key)] = None
+
     def keys(self, table: str, prefix: str = "") -> list[str]:
         """All keys that begin with `prefix`, in no particular order."""
         found = {key for key in self._known(table, prefix) if key.startswith(prefix)}

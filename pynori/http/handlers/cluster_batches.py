@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, starmap
 from typing import Any
 
 from pynori.documents.database import CommandResult
@@ -12,11 +12,13 @@ from pynori.documents.view import key
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
-from pynori.http.core.response import Response, encode_json
+from pynori.http.core.response import Response
 from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 from pynori.server.parts.cluster_transactions import Seen
+
+DOCUMENT_COMMANDS = (Put, Delete)
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
@@ -29,8 +31,9 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     transactions_id = server.state.records.shared(found.name)["Topology"]["ClusterTransactionIdBase64"]
     restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)
     proposal = Proposal(found.database, transactions_id, server.rand, restored_guard)
-    for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
-        commands[place].id = id
+    if names:
+        for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
+            commands[place].id = id
     await gil.run(is_long, partial(propose_all, commands, proposal))
     documents = proposal.documents
     agreement = server.state.transactions.propose(
@@ -47,12 +50,23 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
 
 
 def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:
-    """Whether the commands add something, the ids that need a number by their places, and the keys of all ids."""
-    return (
-        any(isinstance(one, Put | PutValue) for one in commands),
-        {place: str(one.id) for place, one in enumerate(commands) if isinstance(one, Put) and one.needs_identity},
-        {key(one.id) for one in commands if isinstance(one, Put | Delete) and one.id},
-    )
+    """Whether the commands add something, the ids that need a number by their places, and the keys of all ids.
+
+    The keys serve to choose free numbers, so they are left out if no id needs one.
+    """
+    adds = False
+    names: dict[int, str] = {}
+    keys: set[bytes] = set()
+    for place, command in enumerate(commands):
+        if isinstance(command, Put):
+            adds = True
+            if command.needs_identity:
+                names[place] = str(command.id)
+        elif isinstance(command, PutValue):
+            adds = True
+    if names:
+        keys = {key(command.id) for command in commands if isinstance(command, DOCUMENT_COMMANDS) and command.id}
+    return adds, names, keys
 
 
 def propose_all(commands: Sequence[AnyCommand], proposal: Proposal) -> None:
@@ -62,11 +76,11 @@ def propose_all(commands: Sequence[AnyCommand], proposal: Proposal) -> None:
 
 def answer(commands: Sequence[AnyCommand], index: int, applied: Sequence[CommandResult | Seen]) -> Response:
     """applied: the results of the commands for documents."""
-    writes = [command for command in commands if isinstance(command, Put | Delete)]
-    documents = (document_answer(command, result) for command, result in zip(writes, applied, strict=True))
+    writes = [command for command in commands if isinstance(command, DOCUMENT_COMMANDS)]
+    documents = starmap(document_answer, zip(writes, applied, strict=True))
     values = (command.answer(index) for command in commands if isinstance(command, ValueCommand))
     results = gil.encoded(chain(documents, values))
-    return Response(201, gil.joined_object({"Results": results, "TransactionIndex": encode_json(index)}))
+    return Response(201, b"".join((b'{"Results":', results, b',"TransactionIndex":%d}' % index)))
 
 
 def document_answer(command: Put | Delete, result: CommandResult | Seen) -> dict[str, Any]:

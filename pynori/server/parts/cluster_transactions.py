@@ -31,6 +31,8 @@ from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 
+Outcome = tuple[int, list["CommandResult | Seen"]]  # the raft index of a transaction, and the results of its commands
+
 
 class ClusterTransactions(Part):
     """Applies the cluster-wide transactions of one database."""
@@ -44,6 +46,7 @@ class ClusterTransactions(Part):
         self._applied = database.position(POSITION)
         self._reported = self._applied
         self._waiting = 0  # callers of `run`
+        self._runs: dict[asyncio.Future[Outcome], asyncio.Task[None]] = {}  # their tasks; the loop holds tasks weakly
         self._caught_up: asyncio.Event | None = None  # while one of them applies transactions; set when it has ended
         self._results: dict[int, list[CommandResult | Seen]] = {}  # by raft index, while there are callers of `run`
         self._failure = ""  # why they cannot be applied; a retry is waiting
@@ -52,23 +55,34 @@ class ClusterTransactions(Part):
         self._tasks = Tasks()
         database.tombstones.settle = self._settle_tombstones
 
-    async def run(self, proposal: Awaitable[int]) -> tuple[int, list[CommandResult | Seen]]:
+    async def run(self, proposal: Awaitable[int]) -> Outcome:
         """Apply the transaction that is being proposed; returns its raft index and a result for each of its commands.
 
         proposal: gives the raft index once the cluster has agreed. The work outlasts a cancelled caller, or else
         the next one would apply this transaction over what was written meanwhile.
         """
-        task = asyncio.create_task(self._run(proposal))
-        task.add_done_callback(lambda _: task.cancelled() or task.exception())  # perhaps nobody is left to be told
-        return await asyncio.shield(task)
+        loop = asyncio.get_running_loop()
+        outcome: asyncio.Future[Outcome] = loop.create_future()
+        # The task resolves the future itself. `asyncio.shield` would cost three more callbacks of the event loop.
+        self._runs[outcome] = loop.create_task(self._run(proposal, outcome))
+        return await outcome
 
-    async def _run(self, proposal: Awaitable[int]) -> tuple[int, list[CommandResult | Seen]]:
+    async def _run(self, proposal: Awaitable[int], outcome: asyncio.Future[Outcome]) -> None:
         self._waiting += 1
         try:
             index = await proposal
             await self._wait_until_applied(index)
-            return index, self._results.pop(index, [])
+            results = self._results.pop(index, [])
+            if not outcome.cancelled():
+                outcome.set_result((index, results))
+        except Exception as error:
+            if not outcome.cancelled():
+                outcome.set_exception(error)
+        except BaseException:
+            outcome.cancel()
+            raise
         finally:
+            del self._runs[outcome]
             self._waiting -= 1
             if not self._waiting:
                 self._results.clear()
@@ -320,8 +334,10 @@ def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
     """Runs of transactions that may share a commit. What one expects of a document is read before any is written."""
     groups: list[list[Transaction]] = []
     written: set[bytes] | None = None  # by the last group; None: it takes no more
+    are_all_short = not is_long(transactions)
     for transaction in transactions:
-        keys = None if is_long([transaction]) else {key(each.id) for each in transaction.commands}
+        is_short = are_all_short or not is_long([transaction])
+        keys = {key(command.id) for command in transaction.commands} if is_short else None
         if written is not None and keys is not None and written.isdisjoint(keys):
             groups[-1].append(transaction)
             written |= keys
@@ -333,9 +349,15 @@ def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
 
 def is_long(group: Sequence[Transaction]) -> bool:
     """Whether work on all their commands belongs in a thread."""
-    sizes = (len(command.document or "") for each in group for command in each.commands)
-    count = sum(len(each.commands) for each in group)
-    return count > limits.GIL_STEP_ITEMS or sum(sizes) > limits.LOOP_BODY_SIZE_BYTES_MAX
+    count = 0
+    size = 0
+    for transaction in group:
+        count += len(transaction.commands)
+        if count > limits.GIL_STEP_ITEMS:
+            return True
+        for command in transaction.commands:
+            size += len(command.document or "")
+    return size > limits.LOOP_BODY_SIZE_BYTES_MAX
 
 
 def counted(change_vector: str, group: str) -> int:
