@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from typing import Any, TypeVar
 
 import msgspec
@@ -43,7 +43,12 @@ def in_order(texts: Iterable[str]) -> Iterator[str]:
 
 def encoded(items: Iterable[Any]) -> bytes:
     """The JSON of an array."""
-    inside = b",".join(bytes_of(memoryview(msgspec.json.encode(step))[1:-1]) for step in in_steps(items))
+    rest = iter(items)
+    first_step = list(islice(rest, GIL_STEP_ITEMS))
+    if len(first_step) < GIL_STEP_ITEMS:
+        return msgspec.json.encode(first_step)
+    steps = chain([first_step], in_steps(rest))
+    inside = b",".join(bytes_of(memoryview(msgspec.json.encode(step))[1:-1]) for step in steps)
     return b"".join((b"[", inside, b"]"))
 
 
