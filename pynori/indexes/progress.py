@@ -6,7 +6,6 @@ behind its last commit. The thread of a batch changes a copy; readers see that o
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
@@ -66,7 +65,8 @@ class IndexProgress(msgspec.Struct):
         writer.set_meta(PROGRESS_KEY, msgspec.json.encode(self))
 
     def copied(self) -> IndexProgress:
-        return copy.deepcopy(self)
+        collections = {name: msgspec.structs.replace(progress) for name, progress in self.collections.items()}
+        return msgspec.structs.replace(self, collections=collections, references=dict(self.references))
 
     def of(self, collection: str) -> CollectionProgress:
         """The progress of a collection, in any case; made when it is new."""
