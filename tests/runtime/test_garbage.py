@@ -43,3 +43,23 @@ def test_old_garbage_goes_after_a_large_request(request_ends: bool) -> None:
     before = gc.get_threshold()
     asyncio.run(main())
     assert gc.get_threshold() == before
+
+
+def test_young_garbage_waits_for_the_next_poll() -> None:
+    """It outlasts more new objects than Python's own threshold, but not the poll after them."""
+
+    async def main() -> None:
+        usual_threshold = gc.get_threshold()[0]
+        collections = FullCollections(ManualClock())
+        running = asyncio.create_task(collections.run())
+        await asyncio.sleep(0)
+        gc.collect()
+        garbage = weakref.ref(Knot())
+        requests = [[] for _ in range(2 * usual_threshold)]
+        assert garbage() is not None
+        collections.collect_young()
+        assert garbage() is None
+        requests.clear()
+        running.cancel()
+
+    asyncio.run(main())

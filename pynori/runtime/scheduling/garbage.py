@@ -1,7 +1,11 @@
 """Chooses the moments of a server's full garbage collections, each of which holds up every request.
 
 Python starts one when many objects have been made. That is in the middle of a large request, whose objects it then
-walks for nothing: they go by their counts. Here it waits until they have gone. Young objects are collected as always.
+walks for nothing: they go by their counts. Here it waits until they have gone.
+
+The same holds for young objects. A few dozen requests that wait for one sync hold more of them than Python's threshold,
+so each batch would be walked several times. The threshold is raised, and what Python would have collected meanwhile is
+collected at the next poll.
 """
 
 from __future__ import annotations
@@ -14,6 +18,8 @@ from pynori import limits
 from pynori.runtime.clock import Clock
 
 NEVER = 2**31 - 1
+YOUNG_OBJECTS_MAX = 7_000  # above what a batch of small requests holds
+YOUNG_COLLECTIONS_MAX = 1  # before the middle generation is collected too; a low number keeps that pause short
 
 
 class FullCollections:
@@ -29,13 +35,19 @@ class FullCollections:
         """Until cancelled. A Python that collects in increments, and so has no third threshold, is left alone."""
         if not self._thresholds[2]:
             return
-        gc.set_threshold(*self._thresholds[:2], NEVER)
+        gc.set_threshold(max(self._thresholds[0], YOUNG_OBJECTS_MAX), YOUNG_COLLECTIONS_MAX, NEVER)
         try:
             while True:
                 await asyncio.sleep(limits.GARBAGE_POLL_MS / 1_000)
+                self.collect_young()
                 self.look()
         finally:
             gc.set_threshold(*self._thresholds)
+
+    def collect_young(self) -> None:
+        """Collect the young generations if Python's own threshold is passed, since a cycle may hold a large buffer."""
+        if gc.get_count()[0] > self._thresholds[0]:
+            gc.collect(1)
 
     def look(self) -> None:
         """Collect if it is due and cheap, or overdue."""
