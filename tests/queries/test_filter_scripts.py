@@ -147,6 +147,28 @@ def test_an_error_after_the_end_of_the_page_fails_on_neither_path(
     desk(body)
 
 
+@pytest.mark.parametrize(
+    ("statement", "message"),
+    [
+        ("while (true);", "SCRIPT_TIME_MS_MAX"),
+        ("return f(d) + 1", "stack"),
+        ("return new Uint8Array(2 ** 30)", "SCRIPT_MEMORY_SIZE_BYTES_MAX"),
+    ],
+    ids=["time", "stack", "memory"],
+)
+def test_a_batch_keeps_the_limits_of_scripts(desk: Run, statement: str, message: str) -> None:
+    function = f"declare function f(d) {{ if (JSON.parse(d.n) === 2) {{ {statement} }} return true }}"
+    text = f"{function} from A as d filter f(d)"
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 4)
+        assert await run_in_thread(desk, text) is None
+        response = await desk.api.call("POST", f"/databases/db/queries?{GENERAL}", body_of(text))
+        assert message in json.loads(response.body)["Message"]
+
+    desk(body)
+
+
 def test_a_call_sees_nothing_of_the_calls_before_it(desk: Run) -> None:
     text = """
         declare function f(d, list) { list.push(JSON.stringify(d.n)); return list.length === 1 }
