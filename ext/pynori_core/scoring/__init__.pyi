@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from typing import Any, TypeAlias, final
 
 from pynori_core.index import IndexSnapshot, IndexWriter, Matches, Ordered
@@ -60,3 +61,22 @@ def count_with_field(writer: IndexWriter, field: int) -> int:
     """How many entries have the field, with all that was put so far."""
 
 def has_field(writer: IndexWriter, field: int, entry: int) -> bool: ...
+
+# ---- telling
+
+def texts_by_name(document: dict[str, Any], fold: Callable[[str], str], depth_max: int) -> dict[str, list[str]]:
+    """Return the strings of a document, without its metadata, by the folded names of their properties and paths."""
+
+def count_tokens(frequencies: dict[str, int], tokens: list[str]) -> None:
+    """Add 1 to the frequency of each token."""
+
+@final
+class TellingWords:
+    """Rates words. The spread of a word is the number of its entries, and must be within the limits for it to count."""
+
+    def __init__(self, document_count: int, spread_min: int, spread_max: int) -> None: ...
+    def add(self, field: int, tokens: list[str], spreads: list[int], frequencies: dict[str, int]) -> None:
+        """Rate some tokens of a field, each by its spread and by its frequency in the source."""
+
+    def best(self, count_max: int) -> list[tuple[int, str, float]]:
+        """Return the field, the token and the score of the best words. Ties are ordered by token, then by field."""

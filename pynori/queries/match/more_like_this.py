@@ -10,9 +10,7 @@ matches.
 
 from __future__ import annotations
 
-import math
-from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import islice
@@ -21,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from pynori_core.index import Matches
 from pynori_core.plans import counts_by_value
-from pynori_core.scoring import add_column, add_where
+from pynori_core.scoring import TellingWords, add_column, add_where, count_tokens, texts_by_name
 
 from pynori.errors import InvalidQuery
 from pynori.limits import JSON_DEPTH_MAX, QUERY_LIKE_POSTINGS_MAX, QUERY_LIKE_TERMS_MAX, QUERY_LIKE_TOKENS_MAX
@@ -36,13 +34,10 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
     from pynori_core.plans import Condition
 
-METADATA = "@metadata"
-NUMBERS = (int, float)
-RARITY_MIN = 0.01  # of a word that has far more entries than the index has documents
 KEPT_OPTIONS_MAX = 32  # An application sends the same few options again and again.
 KEPT_OPTIONS_SIZE_MAX = 1_024  # characters of their JSON
 
-Tokens = Callable[["IndexField", str], Sequence[str]]
+Tokens = Callable[["IndexField", str], list[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,31 +104,9 @@ class LikeSource:
 
     __slots__ = ("_texts", "entries")
 
-    def __init__(self, document: Mapping[str, Any], entries: Matches) -> None:
+    def __init__(self, document: dict[str, Any], entries: Matches) -> None:
         self.entries = entries  # of the source document in the index; none for JSON
-        self._texts: dict[str, list[str]] = {}
-        self._add_texts(document, (), "", 0)
-
-    def _add_texts(self, value: Any, names: Collection[str], prefix: str, depth: int) -> None:
-        """Add every text of a value under some folded names. Items of an array have the array's names.
-
-        prefix: the path of the value followed by a dot, or nothing for the document itself.
-        """
-        if depth > JSON_DEPTH_MAX:
-            return
-        if isinstance(value, str):
-            for name in names:
-                self._texts.setdefault(name, []).append(value)
-        elif isinstance(value, list):
-            for item in value:
-                if type(item) is not float:  # a vector has many of them
-                    self._add_texts(item, names, prefix, depth + 1)
-        elif isinstance(value, dict):
-            for key, member in value.items():
-                if key == METADATA or isinstance(member, NUMBERS):
-                    continue
-                member_names = {folded(key), folded(prefix + key)} if prefix else (folded(key),)
-                self._add_texts(member, member_names, f"{prefix}{key}.", depth + 1)
+        self._texts = texts_by_name(document, folded, JSON_DEPTH_MAX)
 
     def texts(self, field_name: str) -> list[str]:
         """The texts that stand under a field's name."""
@@ -156,7 +129,7 @@ def read_source(json: Any) -> LikeSource:
 # ---------------------------------------------------------------- the words
 
 
-class Word(msgspec.Struct, frozen=True):
+class Word(msgspec.Struct, frozen=True, gc=False):
     """A telling word of the source. weight: what it adds to the score of an entry."""
 
     field: IndexField
@@ -185,26 +158,22 @@ def telling_words(
         most = min(most, documents * options.document_share_max // 100)
     least = max(options.document_frequency_min, 1)
     may_be_noise = bool(stop_words or options.word_length_min or options.word_length_max)
-    found: list[tuple[float, str, int, IndexField]] = []  # in the order of a sort, so each score is negated
+    rated = TellingWords(documents, least, most)
     for field in fields:
-        number = field.number
         frequencies = _frequencies(snapshot, field, source, options, tokens)
-        candidates = [token for token, frequency in frequencies.items() if frequency >= options.term_frequency_min]
+        candidates = sorted(frequencies)  # neighbouring terms share pages of the index
+        if options.term_frequency_min > 1:
+            candidates = [token for token in candidates if frequencies[token] >= options.term_frequency_min]
         if may_be_noise:
             candidates = [token for token in candidates if not _is_noise(token, options, stop_words)]
-        candidates.sort()  # neighbouring terms share pages of the index
-        for token, spread in zip(candidates, counts_by_value(snapshot, number, candidates), strict=True):
-            if not least <= spread <= most:
-                continue
-            rarity = math.log(documents / (spread + 1)) + 1
-            if rarity < RARITY_MIN:
-                rarity = RARITY_MIN
-            found.append((-frequencies[token] * rarity, token, number, field))
-    found.sort()
-    best = found[0][0] if found else 1.0
+        rated.add(field.number, candidates, counts_by_value(snapshot, field.number, candidates), frequencies)
+    best = rated.best(options.terms_max)
+    fields_by_number = {field.number: field for field in fields}
+    if not (options.boost and best):
+        return [Word(fields_by_number[number], token, 1.0) for number, token, _ in best]
+    _, _, score_max = best[0]
     return [
-        Word(field, token, options.boost_factor * score / best if options.boost else 1.0)
-        for score, token, _, field in found[: options.terms_max]
+        Word(fields_by_number[number], token, options.boost_factor * score / score_max) for number, token, score in best
     ]
 
 
@@ -216,7 +185,7 @@ def _is_noise(token: str, options: LikeOptions, stop_words: frozenset[str]) -> b
 
 def _frequencies(
     snapshot: IndexSnapshot, field: IndexField, source: LikeSource, options: LikeOptions, tokens: Tokens
-) -> Counter[str]:
+) -> dict[str, int]:
     """How often the source has each token of a field.
 
     When no property has the field's name, a map has computed the field, and the index gives its terms.
@@ -224,19 +193,19 @@ def _frequencies(
     texts = source.texts(field.name)
     if not texts and len(source.entries):
         return _indexed_frequencies(snapshot, field, source.entries, options)
-    counted: Counter[str] = Counter()
+    counted: dict[str, int] = {}
     remaining = options.tokens_max
     for text in texts:
-        cut = list(islice(tokens(field, text), remaining))
-        counted.update(cut)
+        cut = tokens(field, text)[:remaining]
+        count_tokens(counted, cut)
         remaining -= len(cut)
     return counted
 
 
 def _indexed_frequencies(
     snapshot: IndexSnapshot, field: IndexField, entries: Matches, options: LikeOptions
-) -> Counter[str]:
-    counted: Counter[str] = Counter()
+) -> dict[str, int]:
+    counted: dict[str, int] = {}
     terms = (term for each in snapshot.values(entries, field.number) for term in each)
     for term in islice(terms, options.tokens_max):
         if not isinstance(term, str):
@@ -303,7 +272,7 @@ def likeness_of(
     values: Values,
     snapshot: IndexSnapshot,
     match: Callable[[Expression], Matches],
-    load: Callable[[str], Mapping[str, Any] | None],
+    load: Callable[[str], dict[str, Any] | None],
     tokens: Tokens,
 ) -> Likeness:
     """`moreLikeThis(condition, $options)`, `moreLikeThis($json, $options)`. Raises InvalidQuery.
@@ -320,7 +289,7 @@ def read_call(
     values: Values,
     snapshot: IndexSnapshot,
     match: Callable[[Expression], Matches],
-    load: Callable[[str], Mapping[str, Any] | None],
+    load: Callable[[str], dict[str, Any] | None],
 ) -> tuple[LikeSource, LikeOptions, frozenset[str]]:
     """Return the source, the options and the stop words of a call. The arguments are those of `likeness_of`."""
     if len(call.arguments) not in (1, 2):
@@ -338,7 +307,7 @@ def read_call(
 
 
 def _source_in_index(
-    snapshot: IndexSnapshot, found: Matches, load: Callable[[str], Mapping[str, Any] | None]
+    snapshot: IndexSnapshot, found: Matches, load: Callable[[str], dict[str, Any] | None]
 ) -> LikeSource:
     """The first document that a condition finds, with all entries that it has in the index."""
     if not len(found):
