@@ -61,6 +61,8 @@ def compare_text(rng: random.Random, snapshot: IndexSnapshot, field: int, texts:
         shuffled = Ordered.of(rng.sample(list(texts), 20))
         for entry, score in zip(shuffled, snapshot.scores(field, query, shuffled), strict=True):
             assert score == pytest.approx(expected.get(entry, 0.0))
+        many_scores = [expected.get(entry, 0.0) for entry in some]
+        assert list(snapshot.scores(field, query, some)) == pytest.approx(many_scores)
     for _ in range(20):
         phrase = [(rng.choice(WORDS[:6]), place) for place in range(rng.choice([1, 2, 3]))]
         expected_entries = [entry for entry, words in sorted(having.items()) if in_row(words, [w for w, _ in phrase])]

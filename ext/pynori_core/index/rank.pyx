@@ -75,12 +75,25 @@ cdef int rank_scores(IndexTrees* trees, uint32_t field, const QueryToken* tokens
         place = 0
         while place < count:
             found = stream_seek(&token.stream, ids[place])
-            if found == ids[place]:
+            place = place_from(ids, count, place, found)
+            if place < count and ids[place] == found:
                 out[place] += token_score(&ranking, token, token.stream.place)
-            place += 1
-            while place < count and ids[place] < found:
                 place += 1
     return ranking_close(&ranking, code)
+
+
+cdef inline size_t place_from(const uint64_t* ids, size_t count, size_t place, uint64_t wanted) noexcept nogil:
+    """Return the first place from `place` on whose id is not below `wanted`, or `count` if there is none."""
+    while place + 16 <= count and ids[place + 15] < wanted:
+        place += 16
+    if place + 16 > count:
+        while place < count and ids[place] < wanted:
+            place += 1
+        return place
+    # Without branches, since no processor predicts them here.
+    place += 4 * (<size_t>(ids[place + 3] < wanted) + <size_t>(ids[place + 7] < wanted)
+                  + <size_t>(ids[place + 11] < wanted))
+    return place + <size_t>(ids[place] < wanted) + <size_t>(ids[place + 1] < wanted) + <size_t>(ids[place + 2] < wanted)
 
 
 cdef int rank_phrase(IndexTrees* trees, uint32_t field, const QueryToken* tokens, size_t token_count, uint32_t slop,
