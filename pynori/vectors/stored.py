@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -20,6 +21,8 @@ FIELDS_KEY: Final = "vectors"
 RECORD_HEAD: Final = struct.Struct("<QI")  # term, serial
 SKETCH_HEAD: Final = struct.Struct("<QII")  # entry, serial, position
 _ROUNDING: Final = 1e-6  # of a likeness, which has 32 bits
+_SHARED_SPACES_MAX: Final = 64  # Each search needs the space of its field, and a space never changes.
+_shared_space = lru_cache(_SHARED_SPACES_MAX)(VectorSpace)
 
 
 class VectorField(msgspec.Struct):
@@ -39,7 +42,7 @@ class VectorField(msgspec.Struct):
 
     @property
     def space(self) -> VectorSpace:
-        return VectorSpace(BITS[self.type], self.dimensions)
+        return _shared_space(BITS[self.type], self.dimensions)
 
     @property
     def centres_key(self) -> str:

@@ -9,7 +9,9 @@ from __future__ import annotations
 import base64
 from array import array
 from collections.abc import Iterator
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+import msgspec
 
 from pynori.limits import VECTOR_DIMENSIONS_MAX
 
@@ -23,13 +25,14 @@ EMBEDDINGS: Final = {
 }  # fmt: skip
 CREATED: Final = "$vector"  # CreateVector gives an object with this one property
 _WRAPPERS: Final = ({CREATED}, {"@vector"})
+_SPELLINGS: Final = (list, str, bytes)  # of one vector
 _MAGNITUDE_SIZE: Final = 4  # the float with which the clients' quantizers end a vector of Int8
 _NUMBERS: Final = {
     SINGLE: ("f", "numbers"), INT8: ("b", "integers from -128 to 127"), BINARY: ("B", "bytes from 0 to 255"),
 }  # fmt: skip
 
 
-class Vector(NamedTuple):
+class Vector(msgspec.Struct, frozen=True, gc=False):
     """type: Single, Int8 or Binary."""
 
     type: str
@@ -49,7 +52,9 @@ def is_created(value: Any) -> bool:
 
 def items_of(value: Any) -> Iterator[Any]:
     """What stands for one vector each in a value. Null, blank texts and empty arrays stand for none."""
-    if isinstance(value, dict) and isinstance(value.get("@vector"), str):
+    if isinstance(value, list) and value and isinstance(value[0], float):  # the usual form
+        yield value
+    elif isinstance(value, dict) and isinstance(value.get("@vector"), str):
         yield value["@vector"].encode()  # Base64, which nobody takes for a text
     elif isinstance(value, dict) and value.keys() in _WRAPPERS:
         yield from items_of(*value.values())
@@ -65,7 +70,7 @@ def read_vector(item: Any, source: str) -> Vector:
     type = SINGLE if source == TEXT else source
     code, numbers = _NUMBERS[type]
     try:
-        if not isinstance(item, str | bytes | list):
+        if not isinstance(item, _SPELLINGS):
             raise TypeError
         data = array(code, item if isinstance(item, list) else base64.b64decode(item, validate=True)).tobytes()
     except (TypeError, ValueError, OverflowError):

@@ -5,8 +5,9 @@ the best so far, the entry's record is compared in full. So the result is exact 
 sketch of a vector that was replaced or deleted costs a look and no more.
 """
 
+from libc.math cimport NAN
 from libc.stdio cimport snprintf
-from libc.stdlib cimport calloc, free
+from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcmp
 
 from pynori_core.base cimport E_NOT_FOUND, OK, load64
@@ -40,7 +41,9 @@ cdef struct Search:
     IdBits within_bits                 # no words: the ids are too far apart
     uint64_t compared                  # sketches so far
     Best best                          # keys: likeness, negated; tags: terms
-    Best first                         # the sketches of a block that were looked at first; tags: their offsets
+    Best first                         # the sketches of a block that were looked at first; tags: their places
+    double* bounds                     # malloc'd; `likeness_max` of each sketch of a block, or NaN outside `within`
+    size_t bounds_capacity
     uint64_t* taken                    # terms that have entered the heap, by their hash; 0: none
     size_t taken_count
     size_t taken_capacity
@@ -117,6 +120,7 @@ cdef int nearest_find(IndexTrees* trees, const Question* question, const uint64_
     else:
         question_write(layout, layout.bits, search.vector, search.question)
         code = search_lists(&search, question.centres, &lists, question.sketches_max)
+    free(search.bounds)
     free(search.taken)
     free(search.question)
     free(search.first.items)
@@ -193,49 +197,73 @@ cdef int search_list(Search* search, uint32_t number) noexcept nogil:
 
 
 cdef int search_block(Search* search, const Value* block) noexcept nogil:
-    cdef size_t size = search.layout.sketch_size, offset = 0, asked = 0
-    cdef const Sketch* sketch
+    cdef size_t count = block.size // search.layout.sketch_size
     cdef Ranked item
-    cdef int code = OK
-    if block.size % size:
+    cdef size_t place
+    cdef int code
+    if block.size % search.layout.sketch_size:
         return trees_corrupt(search.trees, b"a list of vectors ends within a sketch", 0)
+    code = search_bound(search, block, count)
     search.first.count = 0
-    if search.best.count < search.best.capacity:
-        code = search_promising(search, block)
-    while code == OK and offset < block.size:
-        sketch = <const Sketch*>(block.data + offset)
-        item.tag = offset
-        offset += size
-        while asked < min(offset + AHEAD_SIZE, block.size):
+    if code == OK and search.best.count < search.best.capacity:
+        code = search_promising(search, block, count)
+    if code != OK:
+        return code
+    for place in range(count):
+        item.key = -search.bounds[place]
+        item.tag = place
+        if -item.key >= search.likeness_min and not was_first(search, item):
+            code = search_record(search, sketch_at(search, block, place).entry)
+            if code != OK:
+                return code
+    return OK
+
+
+cdef int search_bound(Search* search, const Value* block, size_t count) noexcept nogil:
+    """Fill `bounds` for a block. No branch depends on a bound here, so the processor works on several at once."""
+    cdef const Sketch* sketch
+    cdef void* memory
+    cdef size_t place
+    cdef size_t asked = 0
+    if count > search.bounds_capacity:
+        memory = realloc(search.bounds, count * sizeof(double))
+        if memory == NULL:
+            return out_of_memory(search.trees)
+        search.bounds = <double*>memory
+        search.bounds_capacity = count
+    for place in range(count):
+        while asked < min((place + 1) * search.layout.sketch_size + AHEAD_SIZE, block.size):
             ask_memory(block.data + asked)
             asked += 64
+        sketch = sketch_at(search, block, place)
         if search.within != NULL and not search_admits(search, sketch.entry):
+            search.bounds[place] = NAN     # it reaches no minimum, not even minus infinity
             continue
         search.compared += 1
-        item.key = -likeness_max(search, sketch)
-        if -item.key >= search.likeness_min and not was_first(search, item):
-            code = search_record(search, sketch.entry)
-    return code
+        search.bounds[place] = likeness_max(search, sketch)
+    return OK
 
 
-cdef int search_promising(Search* search, const Value* block) noexcept nogil:
+cdef int search_promising(Search* search, const Value* block, size_t count) noexcept nogil:
     """Fill the heap from the best sketches of a block. Few of the others can then win, so few records are read."""
-    cdef const Sketch* sketch
+    cdef double bound_min = search.likeness_min
     cdef Ranked item
-    cdef size_t index
+    cdef size_t index, place
     cdef int code = OK
-    for index in range(block.size // search.layout.sketch_size):
-        item.tag = index * search.layout.sketch_size
-        sketch = <const Sketch*>(block.data + item.tag)
-        if search.within != NULL and not search_admits(search, sketch.entry):
-            continue
-        item.key = -likeness_max(search, sketch)
-        if -item.key >= search.likeness_min and best_wants(&search.first, item):
+    for place in range(count):
+        item.key = -search.bounds[place]
+        item.tag = place
+        if -item.key >= bound_min and best_wants(&search.first, item):
             best_add(&search.first, item)
+            if search.first.count == search.first.capacity:
+                bound_min = -search.first.items[0].key
     for index in range(search.first.count):
-        sketch = <const Sketch*>(block.data + search.first.items[index].tag)
-        code = code or search_record(search, sketch.entry)
+        code = code or search_record(search, sketch_at(search, block, search.first.items[index].tag).entry)
     return code
+
+
+cdef inline const Sketch* sketch_at(const Search* search, const Value* block, size_t place) noexcept nogil:
+    return <const Sketch*>(block.data + place * search.layout.sketch_size)
 
 
 cdef inline bint was_first(const Search* search, Ranked item) noexcept nogil:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from pynori_core.plans import Question
 
 SEARCH: Final = "vector.search"
+_CANDIDATES: Final = f"the number of candidates of {SEARCH}()"
 RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
 _TIE_WEIGHT: Final = 1e-12  # of the words' score, which orders the entries behind the last rank
 _PLANNED_CANDIDATES_MAX: Final = 1_024  # a native plan does not count its memory
@@ -142,7 +143,7 @@ class Arguments:
         return self._values.number(given, f"the minimum similarity of {SEARCH}()")
 
     def count(self, given: Expression) -> int:
-        count = self._values.count(given, f"the number of candidates of {SEARCH}()")
+        count = self._values.count(given, _CANDIDATES)
         count = min(self._defaults[1] if count is None else max(1, count), self._snapshot.entry_count)
         if count > limits.VECTOR_CANDIDATES_MAX:
             raise LimitExceeded(f"{SEARCH}() asks for more than VECTOR_CANDIDATES_MAX ({limits.VECTOR_CANDIDATES_MAX})")
@@ -164,7 +165,7 @@ class Arguments:
             for each in vectors:
                 if each.dimensions != field.dimensions:
                     raise ValueError(f"'{name}' has {field.dimensions} dimensions, got a vector with {each.dimensions}")
-            return [field.packed(each) for each in vectors]
+            return list(map(field.packed, vectors))
         except ValueError as error:
             raise InvalidQuery(f"{SEARCH}(): {error}") from None
 
