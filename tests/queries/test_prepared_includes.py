@@ -24,6 +24,7 @@ SOURCES = [
 ]
 INCLUDES = [
     "counters()",
+    "counters('a'), counters('b', 'a')",
     "counters('a'), counters(Friend, 'B'), Friend",
     "timeseries('Heat', '2024-01-01T01:00:00.0000000Z', null), timeseries(Friend, '@all_timeseries', last(1))",
     "revisions('2999-01-01'), revisions(Earlier)",

@@ -20,9 +20,11 @@ from pynori.queries.prepared.deadline import run_within_deadline
 from pynori.queries.results.execution import NOTHING_INCLUDED
 from pynori.queries.results.includes import EXTENSION_INCLUDES, IncludeClause, Includes
 from pynori.queries.timings import Timings
-from pynori.rql.ast import Call, Query
+from pynori.rql.ast import Call, Path, Query, included
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.queries.values import Values
@@ -32,6 +34,19 @@ NEED_ONLY_IDS: Final = frozenset(EXTENSION_INCLUDES)
 NEED_WHOLE_DOCUMENTS: Final = frozenset(("cmpxchg", "timings"))  # these look into a projection, or measure it
 
 _decode_ids = msgspec.json.Decoder(list[str]).decode
+
+
+class _RowsOnDemand(msgspec.Struct):
+    """The rows of some documents, which are made when the first include goes through them."""
+
+    documents: DocumentSnapshot
+    ids: list[str]
+    rows: list[Row] | None = None
+
+    def __iter__(self) -> Iterator[Row]:
+        if self.rows is None:
+            self.rows = list(map(Row, repeat(self.documents), self.ids))
+        return iter(self.rows)
 
 
 class FurtherMembers:
@@ -49,6 +64,8 @@ class FurtherMembers:
         self._clause = IncludeClause(query)
         self._clock = clock
         self._is_timed = "timings" in called
+        self._reads_series = "timeseries" in called
+        self._may_read_documents = bool(called & {"cmpxchg", "revisions"}) or _names_owner_of_counters(query)
         self.needs_ids = called != {"timings"}
 
     def __call__(
@@ -58,7 +75,12 @@ class FurtherMembers:
         timings = Timings(self._clock) if self._is_timed else None
         members: dict[str, Any] = {}
         if self.needs_ids:
-            members = run_within_deadline(partial(self._included, _decode_ids(ids_json), documents, values))
+            ids = _decode_ids(ids_json)
+            # A deadline is checked only within a time series and between documents, so nothing else needs one.
+            if self._reads_series or (self._may_read_documents and len(ids) > 1):
+                members = run_within_deadline(partial(self._included, ids, documents, values))
+            else:
+                members = self._included(ids, documents, values)
         if timings is not None:
             timings.add_earlier("Match", matched_ms)
             timings.add_earlier("Retrieve", retrieved_ms)
@@ -69,5 +91,11 @@ class FurtherMembers:
     def _included(self, ids: list[str], documents: DocumentSnapshot, values: Values) -> dict[str, Any]:
         require(len(ids) <= QUERY_ROWS_BATCH)
         includes = Includes(self._clause, values, NOTHING_INCLUDED, are_whole=True)
-        includes.add_for_members(list(map(Row, repeat(documents), ids)))
+        includes.add_for_members(ids, _RowsOnDemand(documents, ids))
         return includes.members(documents)
+
+
+def _names_owner_of_counters(query: Query) -> bool:
+    """Return whether `include counters()` has a path, which may lead through the documents of the results."""
+    arguments = [argument for call in included(query, "counters") for argument in call.arguments]
+    return any(isinstance(argument, Path) and not argument.quoted for argument in arguments)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from functools import partial, reduce
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -32,9 +32,14 @@ if TYPE_CHECKING:
 CounterNames = tuple[str, ...]  # each name once; no names stand for all counters of a document
 
 
+def _is_own(path: Path | None, query: Query) -> bool:
+    """Return whether the owner of an extension is the result's own document."""
+    return path is None or path.parts == (query.source.alias,)
+
+
 def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
     """The ids of the documents that a path leads to; None: the row's own."""
-    if path is None or path.parts == (query.source.alias,):
+    if path is None or _is_own(path, query):
         return [row.id] if row.id else []
     jobs.check()  # the row may have to read its document
     if path.parts[0] in row.loaded:
@@ -74,25 +79,38 @@ def read_counter_includes(calls: Sequence[Call], query: Query, values: Values) -
         if not all(isinstance(name, str) for name in names):
             raise misused(call)
         wanted.append((owner, () if ALL_COUNTERS in names else tuple(dict.fromkeys(map(str, names)))))
-    return partial(CounterIncludes, query, wanted)
+    own_names = None
+    if all(_is_own(owner, query) for owner, _ in wanted):
+        own_names = reduce(_join_names, [names for _, names in wanted])
+    return partial(CounterIncludes, query, wanted, own_names)
 
 
 class CounterIncludes:
     """The counters that the results of one query include."""
 
-    def __init__(self, query: Query, wanted: Sequence[tuple[Path | None, CounterNames]]) -> None:
+    def __init__(
+        self, query: Query, wanted: Sequence[tuple[Path | None, CounterNames]], own_names: CounterNames | None
+    ) -> None:
+        """own_names: all that is wanted, if it belongs to the results' own documents; otherwise None."""
         self._query = query
         self._wanted = wanted
+        self._own_names = own_names
         self._names: dict[str, CounterNames] = {}  # by the id of the document
 
-    def add(self, rows: Sequence[Row]) -> None:
+    def add(self, ids: Sequence[str], rows: Iterable[Row]) -> None:
+        if self._own_names is not None:
+            self._names.update(dict.fromkeys(filter(None, ids), self._own_names))  # a group has no id
+        else:
+            self._add_by_paths(rows)
+        check_included(len(self._names))
+
+    def _add_by_paths(self, rows: Iterable[Row]) -> None:
         for row in rows:
             for owner, names in self._wanted:
                 for id in owner_ids(row, owner, self._query):
                     earlier_names = self._names.setdefault(id, names)
                     if earlier_names is not names:
                         self._names[id] = _join_names(earlier_names, names)
-        check_included(len(self._names))
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         names = self._names.copy()
@@ -136,9 +154,11 @@ class RevisionIncludes:
         self._ids: dict[str, None] = {}
         self._change_vectors: dict[str, None] = {}
 
-    def add(self, rows: Sequence[Row]) -> None:
+    def add(self, ids: Sequence[str], rows: Iterable[Row]) -> None:
+        self._ids.update(dict.fromkeys(ids))
+        if not self._paths:
+            return
         for row in rows:
-            self._ids[row.id] = None
             for path in self._paths:
                 jobs.check()
                 self._change_vectors.update({value: None for value in row.values_at(path) if isinstance(value, str)})
@@ -170,7 +190,7 @@ class SeriesIncludes:
         self._includes = includes
         self._wanted: dict[tuple[str, Include], None] = {}
 
-    def add(self, rows: Sequence[Row]) -> None:
+    def add(self, ids: Sequence[str], rows: Iterable[Row]) -> None:
         for row in rows:
             for owner, include in self._includes:
                 for id in owner_ids(row, owner, self._query):

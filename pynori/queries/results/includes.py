@@ -8,7 +8,7 @@ learns more.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
@@ -40,8 +40,8 @@ _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode
 class ExtensionIncludes(Protocol):
     """What the results of one query include of one kind of the things that documents carry."""
 
-    def add(self, rows: Sequence[Row]) -> None:
-        """Note what some results need."""
+    def add(self, ids: Sequence[str], rows: Iterable[Row]) -> None:
+        """Note what some results need. Their rows may be made only on demand, so use the ids where they suffice."""
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members that the answer gets."""
@@ -129,7 +129,7 @@ class Includes:
     def add(self, row: Row, result: bytes) -> None:
         """Take in the ids that one result names. result: what was made of the row."""
         if self._extensions or self._value_paths:
-            self.add_for_members((row,), result)
+            self.add_for_members((row.id,), (row,), result)
         if not self.paths and not self._by_scripts:
             return
         before = len(self._results) + len(self._ids)
@@ -142,13 +142,13 @@ class Includes:
         memory.hold((len(self._results) + len(self._ids) - before) * memory.VALUE_SIZE_BYTES)
         self._check()
 
-    def add_for_members(self, rows: Sequence[Row], result: bytes = b"") -> None:
+    def add_for_members(self, ids: Sequence[str], rows: Iterable[Row], result: bytes = b"") -> None:
         """Take in the extensions and compare-exchange values that rows name, but not the documents.
 
-        result: what a projection has made of the one row, if keys may be in there.
+        ids: those of the rows. result: what a projection has made of the one row, if keys may be in there.
         """
         for extension in self._extensions.values():
-            extension.add(rows)
+            extension.add(ids, rows)
         if not self._value_paths:
             return
         for row in rows:
@@ -176,8 +176,10 @@ class Includes:
             keys += [key for kind, key in self._by_scripts if kind == "cmpxchg"]
         if not self._value_paths and not keys:
             return None
-        missing = {"Index": -1, "Value": None}
-        return {key: self._values.compare_exchange(key) or {"Key": key, **missing} for key in keys}
+        values = {}
+        for key in keys:
+            values[key] = self._values.compare_exchange(key) or {"Key": key, "Index": -1, "Value": None}
+        return values
 
     def extension_members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members of the answer for what the results' documents carry."""
@@ -195,7 +197,7 @@ class Includes:
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """Return the members of the response for both extensions and compare-exchange values."""
-        members = self.extension_members(snapshot)
+        members = self.extension_members(snapshot) if self._extensions or self._by_scripts else {}
         if (included_values := self.compare_exchange_values()) is not None:
             members["CompareExchangeValueIncludes"] = included_values
         return members
@@ -233,6 +235,8 @@ class Includes:
 
 def ids_at(fields: RawObject, parts: tuple[str, ...]) -> list[str]:
     """The ids at a path. It has the forms of a load's path (`pynori_core/documents/includes.pxd`), and `[n]`."""
+    if len(parts) == 1 and parts[0].isalnum() and (json := bytes(fields.get(parts[0], b""))).startswith(b'"'):
+        return [decode(json)]  # the usual case: a plain name that holds a string
     prefix = suffix = ""
     if parts[-1].endswith((")", "]")) and (affixed := AFFIXED.fullmatch(".".join(parts))):
         parts, prefix, suffix = split_path(affixed["path"]), affixed["prefix"] or "", affixed["suffix"] or ""
