@@ -77,6 +77,9 @@ class _Listed(msgspec.Struct, rename="pascal"):
     hash: bytes  # base64 in JSON
     size: int
 
+    def as_attachment(self, change_vector: str) -> Attachment:
+        return Attachment(self.name, self.content_type, Content(self.hash, self.size), change_vector)
+
 
 class _Metadata(msgspec.Struct):
     attachments: list[_Listed] = msgspec.field(default_factory=list, name="@attachments")
@@ -91,19 +94,21 @@ _decode_revision = msgspec.json.Decoder(_Revision).decode
 
 def listed_attachments(json: bytes, change_vector: str) -> list[Attachment]:
     """The attachments in the metadata of a revision, which has no rows for them."""
-    listed = _decode_revision(json).metadata.attachments
-    return [Attachment(each.name, each.content_type, Content(each.hash, each.size), change_vector) for each in listed]
+    return [listed.as_attachment(change_vector) for listed in _decode_revision(json).metadata.attachments]
 
 
 def find_in_revision(snapshot: DocumentSnapshot, id: str, name: str, change_vector: str) -> Attachment | None:
     revision = snapshot.revision(change_vector, metadata_only=True)
-    if revision is None or revision.deleted or lower(revision.id) != lower(id):
+    if revision is None or revision.deleted or not _is_same_name(revision.id, id):
         return None
-    lower_name = lower(name)
-    for attachment in listed_attachments(revision.json, revision.change_vector):
-        if lower(attachment.name) == lower_name:
-            return attachment
+    for listed in _decode_revision(revision.json).metadata.attachments:
+        if _is_same_name(listed.name, name):
+            return listed.as_attachment(revision.change_vector)
     return None
+
+
+def _is_same_name(left: str, right: str) -> bool:
+    return left == right or lower(left) == lower(right)
 
 
 # ---------------------------------------------------------------- commands

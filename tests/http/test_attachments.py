@@ -327,6 +327,23 @@ def test_a_revision_keeps_its_attachment(run, open_api) -> None:
     run(main())
 
 
+def test_an_attachment_of_a_revision_is_found_by_its_id_and_name_in_any_case(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("POST", f"{DB}/admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": 5}})
+            await api.json("PUT", f"{DB}/docs?id=a", {}, 201)
+            await api.json("PUT", FILE + "x", b"first", 201)
+            await api.json("PUT", FILE + "Y", b"second", 201)
+            document = api.server.databases.find("db").database.get("a")
+            revision = {"Type": "Revision", "ChangeVector": document.change_vector}
+            for query, content in (("id=a&name=x", b"first"), ("id=a&name=Y", b"second"), ("id=A&name=y", b"second")):
+                assert (await api.call("POST", f"{DB}/attachments?{query}", revision)).body == content
+            for query in ("id=a&name=z", "id=b&name=x"):
+                assert (await api.call("POST", f"{DB}/attachments?{query}", revision)).status == 404
+
+    run(main())
+
+
 def test_the_sample_shop_has_pictures_and_revisions(run, open_api) -> None:
     """Each category and each employee has a picture, and an order has its version from before it was shipped."""
 

@@ -7,7 +7,6 @@ import re
 from binascii import b2a_base64
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, closing
-from functools import partial
 from typing import Literal
 from urllib.parse import quote
 
@@ -127,9 +126,10 @@ def post(request: Request) -> Reply:
     source = request.decoded(Source)
     if source.type == "Document":
         return get(request)
-    if not source.change_vector:
+    change_vector = source.change_vector
+    if not change_vector:
         raise InvalidArgument("the body must name the revision in 'ChangeVector'")
-    return download(request, partial(find_in_revision, change_vector=source.change_vector))
+    return download(request, lambda snapshot, id, name: find_in_revision(snapshot, id, name, change_vector))
 
 
 def get_many(request: Request) -> Reply:
