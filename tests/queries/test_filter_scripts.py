@@ -9,7 +9,7 @@ import pytest
 from pynori_core.plans import Fallback, PreparedResult
 
 from pynori.js.many import PlainCalls
-from pynori.limits import SCRIPT_SHORT_CALLS_MAX
+from pynori.limits import SCRIPT_MANY_SIZE_BYTES, SCRIPT_SHORT_CALLS_MAX
 from pynori.queries.prepared.projections import ScriptProjection
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
@@ -104,6 +104,27 @@ def test_many_and_large_documents_take_several_batches(
         monkeypatch.setattr(PlainCalls, "run_joined", count_lines)
         assert json.loads((await run_in_thread(desk, text)).body) | TIMES == general | TIMES
         assert max(line_counts) == {0: SCRIPT_SHORT_CALLS_MAX, 20_000: 3, 70_000: 1}[padding_size]
+
+    desk(body)
+
+
+def test_a_batch_ends_with_the_line_that_reaches_the_size_limit(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """This ties the size in script_batches.pyx to limits.py, as the test above does for the number of calls."""
+    text = "declare function f(d) { return [d.n].findLast(n => n < 0) < 0 } from A as d filter f(d)"
+    batches: list[bytes] = []
+    run_joined = PlainCalls.run_joined
+
+    def note_batch(calls: PlainCalls, lines: bytes) -> bytes:
+        batches.append(lines)
+        return run_joined(calls, lines)
+
+    async def body(desk: Desk) -> None:
+        await desk.put("a/large", "A", n=0, padding="x" * (SCRIPT_MANY_SIZE_BYTES - 2000))
+        await put_numbers(desk, 30)
+        monkeypatch.setattr(PlainCalls, "run_joined", note_batch)
+        await run_in_thread(desk, text)
+        before_last_line, _, _ = batches[0].rpartition(b"\n")
+        assert len(before_last_line) < SCRIPT_MANY_SIZE_BYTES <= len(batches[0])
 
     desk(body)
 
