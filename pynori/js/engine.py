@@ -27,6 +27,7 @@ from pynori_core.scripts import Interpreter, ScriptStopped, load_library
 
 from pynori.errors import JavaScriptError, JavaScriptParseError
 from pynori.js.partial import wanted_names
+from pynori.js.stateless import is_stateless
 from pynori.limits import (
     MIB,
     SCRIPT_CONTEXTS_MAX,
@@ -245,6 +246,7 @@ class ScriptContext:
             "names": [one.text for one in texts[sources:]],
             "limits": (SCRIPT_WRITES_MAX, SCRIPT_INCLUDES_MAX, SCRIPT_OUTPUT_SIZE_MAX),
             "wanted": wanted_names(self._program.sources) if self._reads_partially else [],
+            "stateless": kind in NAMING_KINDS and is_stateless(self._program.sources),
         }
         try:
             answer = self.call("define", msgspec.json.encode(form))

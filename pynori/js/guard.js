@@ -79,6 +79,17 @@ limit(String.prototype, 'localeCompare', (text, given) => isShortToNormalize(tex
 
 const isShortArray = value => isArray(value) && value.length <= ITEMS_MAX;
 
+// As `limit` with `isShortArray`. Scripts call these methods most, so this saves a call and the object `arguments`.
+function limitLength(name) {
+  const method = Array.prototype[name];
+  defineProperty(Array.prototype, name, {
+    value(...given) {
+      if (!isArray(this) || this.length > ITEMS_MAX) giveUp();
+      return apply(method, this, given);
+    },
+  });
+}
+
 // Returns how many items may still be visited after those of this value and of the arrays within it; below 0: too many.
 function itemsLeft(value, depth, budget) {
   if (!isArray(value)) return budget;
@@ -117,8 +128,10 @@ const CHECKS = {
   },
 };
 const arrayMethods = ownKeys(Array.prototype).filter(name => typeof name === 'string' && name !== 'constructor');
-for (const name of arrayMethods)
-  if (typeof Array.prototype[name] === 'function') limit(Array.prototype, name, CHECKS[name] ?? isShortArray);
+for (const name of arrayMethods) {
+  if (name in CHECKS) limit(Array.prototype, name, CHECKS[name]);
+  else if (typeof Array.prototype[name] === 'function') limitLength(name);
+}
 
 // Without a replacer to call, writing is one step, and a small value may contain the same array billions of times.
 const { stringify } = JSON;

@@ -21,14 +21,18 @@ const parse = JSON.parse, stringify = JSON.stringify, evaluate = eval, { hasOwn,
 const { Proxy, RegExp, WeakMap, Float64Array, BigInt64Array, Reflect } = globalThis;   // guard.js hides them from scripts
 // guard.js puts a check before these methods, which costs more than they do. The uses here need none.
 const unbound = method => Function.prototype.call.bind(method);
+const { apply } = Reflect, { isArray } = Array;
 const indexOf = unbound(String.prototype.indexOf), join = unbound(Array.prototype.join);
 // A replacer for values that a script has made. The engine looks at the clock only while `stringify` calls a function.
 const keepValue = (key, value) => value;
 
 let program = null;   // compiled: call(input) -> text
+let script = null;    // of a patch or a projection: what `scripted` takes
+let is_stateless = false;   // calls cannot leave anything in their arguments or declared functions (stateless.py)
 let is_map = false;
 let is_patch = false;
 let name_count = 0;   // of the program
+let parameter_names = [];   // that the program reads as `$name`
 let call = null;      // what the running call has noted
 let exact = null;     // of the running call when it is exact
 let given_up = false; // the running call has done something that guard.js does not allow
@@ -250,7 +254,7 @@ function parse_documents() {
 
 function id(document) {
   if (document === null || typeof document !== 'object') return null;
-  const known = call.ids.get(document);
+  const known = document === call.self ? call.self_id : call.ids.get(document);
   if (known !== undefined) return known;
   const metadata = document['@metadata'];
   return metadata && typeof metadata['@id'] === 'string' ? metadata['@id'] : null;
@@ -270,6 +274,7 @@ function keyOf(id) {
 
 // Whether the call has a document (part: 'loaded') or a compare-exchange value ('values'), or knows that there is none.
 function has(part, name) {
+  call.has_looked_up = true;
   if (hasOwn(call[part], name)) return true;
   if (!call.fetches || !native.fetch(part, stringify(name))) return false;
   // A document that needs an exact call is asked for, so that the repeated call has all long numbers from the start.
@@ -582,6 +587,7 @@ function within(declared, names, before, body, after, is_strict = true) {
   const constants = new Set();
   for (const source of [...declared, body])
     for (const match of source.matchAll(/\$([A-Za-z_][A-Za-z_0-9]*)/g)) constants.add(match[1]);
+  parameter_names = [...constants];
   const head = '(function(args){' + (is_strict ? '"use strict";' : '') +
     [...constants].map(name => `const $${name}=args.${name};`).join('');
   const parts = [head];
@@ -636,26 +642,28 @@ function completed(value, replace) {
 const kinds = {
   // sources: [script, declared functions...]; names: of `this`, then of the documents beside it
   patch(sources, names) {
-    const [script, ...declared] = sources;
-    const make = within(declared, names, '', script, '');
+    const [statements, ...declared] = sources;
     const asks = sources.some(uses_del);
-    return input => {
-      call.uses_del = asks;
-      const self = prepared(input);
-      if (input.id !== null) correct_metadata(self, input.id);
-      make(input.args).call(self, self, ...beside(input, self));
-      return '"document":' + write_document(self);
-    };
+    return scripted({
+      field: '"document":',
+      make: within(declared, names, '', statements, ''),
+      begin(self, id) {
+        call.uses_del = asks;
+        if (id !== null) correct_metadata(self, id);
+      },
+      result: (value, self) => write_document(self),
+    });
   },
 
   // sources: [expression, declared functions...]; names as in patch
   project(sources, names) {
     const [expression, ...declared] = sources;
-    const make = projection(declared, names, expression);
-    return input => {
-      const self = prepared(input);
-      return '"value":' + write(completed(make(input.args).call(self, self, ...beside(input, self)), projected));
-    };
+    return scripted({
+      field: '"value":',
+      make: projection(declared, names, expression),
+      begin: null,
+      result: value => value === true ? 'true' : value === false ? 'false' : write(completed(value, projected)),
+    });
   },
 
   // sources: [statements over the versions of one document]
@@ -697,8 +705,21 @@ const kinds = {
   },
 };
 
+// Returns the program of a patch or a projection, and keeps its parts for `run_many`. `make` takes the arguments and gives
+// the script as a function. `begin` gets the document before the script does, and `result` gives the JSON of the `field`.
+function scripted(parts) {
+  script = parts;
+  const { field, make, begin, result } = parts;
+  return input => {
+    const self = prepared(input);
+    begin?.(self, input.id);
+    return field + result(make(input.args).call(self, self, ...beside(input, self)), self);
+  };
+}
+
 function prepared(input) {
-  if (input.id !== null) call.ids.set(input.self, input.id);
+  call.self = input.self;
+  call.self_id = input.id ?? undefined;
   if (input.kept !== undefined) overlay(input.self, input.kept);
   return input.self;
 }
@@ -806,11 +827,12 @@ function failure(error) {
 }
 
 function define(text) {
-  const { kind, sources, names, limits, wanted } = parse(text);
+  const { kind, sources, names, limits, wanted, stateless } = parse(text);
   [WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX] = limits;
   texts = [...sources, ...names];
   is_map = kind === 'map';
   is_patch = kind === 'patch';
+  is_stateless = stateless;
   name_count = names.length;
   want(wanted);
   const made = kinds[kind](sources, names);
@@ -825,6 +847,7 @@ function run(is_always_exact) {
   call = {
     id: input.id, ids: new WeakMap(), loaded: input.loaded ?? {}, asked: new Set(), values: input.values ?? {},
     asked_values: new Set(), references: new Map(), writes: [], uses_del: false, written: new Map(), includes: [],
+    self: null, self_id: undefined, has_looked_up: false,
     output: [], output_characters: 0, new_ids: input.new_ids ?? null, made: [], fetches: is_always_exact || exact === null,
   };
   let answer;
@@ -851,31 +874,31 @@ const MANY_SIZE_MAX = 524288;   // characters of results, after which no further
 // does not have here.
 function run_many() {
   native.nextLine();
-  const args = native.text(), results = [''];
-  const are_args_exact = native.parse() === undefined;
+  const args = native.text(), parsed_args = native.parse(), results = [''];
+  const are_args_exact = parsed_args === undefined;
   let is_plain = true, room = MANY_SIZE_MAX;
   const refuse = () => { is_plain = false; throw new Error('the call is not plain'); };
   call = {
-    __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false, loaded: null, fetches: false,
-    written: new Map(), references: new Map(), state: null,
+    __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false, loaded: {}, fetches: false,
+    written: new Map(), references: new Map(), state: null, self: null, self_id: undefined, has_looked_up: false,
   };
   try {
+    const shared_function = is_stateless && !are_args_exact ? make_shared_function(parsed_args) : null;
     let has_line = native.nextLine();
     while (room > 0 && has_line) {
-      const answer = run_line(args, are_args_exact);
-      if (answer === null) {
+      const json = run_line(args, are_args_exact, shared_function);
+      if (json === null) {
         if (!is_partial) break;   // The script has kept an object of an earlier call, and engine.py starts anew.
         partial_levels = partial_levels > 1 ? 1 : 0;
         native.sameLine();
       } else if (is_plain) {
-        results[results.length] = answer.slice(indexOf(answer, ':') + 1);
-        room -= answer.length;
+        results[results.length] = json;
+        room -= json.length;
         has_line = native.nextLine();
       }
       if (!is_plain) break;
-      call.ids.clear();
-      call.references.clear();
-      call.state = null;
+      if (call.has_looked_up) forget_loaded();
+      call.state = call.self = null;
       if (reached !== null) put_back();
     }
   } catch {
@@ -884,22 +907,53 @@ function run_many() {
   return join(results, '\n');
 }
 
-// Makes the plain call of the current line. Returns null if it has to be repeated with more of its documents.
-function run_line(args, are_args_exact) {
+function forget_loaded() {
+  call.loaded = {};
+  call.ids.clear();
+  call.references.clear();
+  call.has_looked_up = false;
+}
+
+// Returns the script as one function for all calls, or null if a `$name` is an object, which a call could change.
+function make_shared_function(args) {
+  for (const name of parameter_names) {
+    const is_primitive = hasOwn(args, name) ? typeof args[name] !== 'object' || args[name] === null : !(name in args);
+    if (!is_primitive) return null;
+  }
+  return script.make(args);
+}
+
+// Makes the plain call of the current line, and returns its JSON, or null if it has to be repeated with more of its documents.
+function run_line(args, are_args_exact, shared_function) {
   is_partial = partial_levels > 0 && !are_args_exact;
   exact = are_args_exact ? exactness() : null;
   const line = are_args_exact ? read_exactly(native.text()) : read_first();
-  const is_alone = !Array.isArray(line);
-  const self = is_alone ? line : line[0];
-  const beside = [];
-  if (!is_alone) for (let position = 1; position < name_count; position++) beside[position - 1] = line[position];
-  const kept = is_alone ? undefined : line[name_count];
-  call.loaded = {};
+  const is_alone = !isArray(line);
+  const values = is_alone ? [line] : line;   // of the program's names
+  const self = values[0];
+  let kept;
+  if (!is_alone && line.length > name_count) {
+    kept = line[name_count];
+    line.length = name_count;
+  }
   call.fetches = exact === null;
   try {
-    const metadata = is_alone ? self['@metadata'] : self['@metadata'] ?? {};   // the group of a query has none
-    const answer = program({ self, id: metadata['@id'], args: args === '{}' ? {} : read(args), beside, kept });
-    return native.lacks() ? null : answer;
+    const id = (is_alone ? self['@metadata'] : self['@metadata'] ?? {})['@id'];   // the group of a query has no metadata
+    let json;
+    if (script === null) {
+      const answer = program({ self, id, args: args === '{}' ? {} : read(args), kept });
+      json = answer.slice(indexOf(answer, ':') + 1);
+    } else {
+      // An exact call gives doubles to the numbers of the arguments too, so it has to read them.
+      const is_shared = shared_function !== null && exact === null;
+      const own_args = is_shared ? null : args === '{}' ? {} : read(args);
+      call.self = self;
+      call.self_id = id ?? undefined;
+      if (kept !== undefined) overlay(self, kept);
+      script.begin?.(self, id);
+      json = script.result(apply(is_shared ? shared_function : script.make(own_args), self, values), self);
+    }
+    return native.lacks() ? null : json;
   } catch (error) {
     if (native.lacks()) return null;
     throw error;
