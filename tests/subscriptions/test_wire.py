@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import socket
 import ssl
 from collections.abc import Callable
@@ -140,3 +141,22 @@ def test_a_worker_needs_its_database_for_as_long_as_it_is_connected(certificates
 def test_a_full_disk_does_not_end_a_worker_for_good() -> None:
     statuses = [_last_message(kind("no space"), "A")["Status"] for kind in (DiskFull, StorageFailed, Corrupt)]
     assert statuses == ["Redirect", "Redirect", "None"]
+
+
+def test_a_filter_that_throws_fails_only_its_own_document(run: Callable) -> None:  # noqa: F811
+    query = "declare function f(u) { if (u.n === 2) throw 'two'; return u.n !== 3 } from Users as u where f(u)"
+
+    async def main() -> None:
+        async with opened_api() as api:
+            for number in range(5):
+                user = {"n": number, "@metadata": {"@collection": "Users"}}
+                await api.json("PUT", f"{DB}/docs?id=u/{number}", user, 201)
+            await api.json("PUT", f"{DB}/subscriptions", {"Name": "s", "Query": query}, 201)
+            reader, writer = await api.door.connect()
+            writer.write(text_of(HEADER, {"SubscriptionName": "s"}))
+            items = (await reader.readuntil(b"EndOfBatch")).split(b'{"Type":"Data"')[1:]
+            writer.close()
+            outcomes = [(re.search(rb'"@id":"(.*?)"', item)[1], b'"n":' in item) for item in items]
+            assert outcomes == [(b"u/0", True), (b"u/1", True), (b"u/2", False), (b"u/4", True)]
+
+    run(main())

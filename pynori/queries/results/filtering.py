@@ -140,9 +140,11 @@ class Filter:
         return decided
 
     def raise_failure(self) -> None:
-        """Raise the error that has cut the last test short, if there is one."""
-        if self._failure is not None:
-            raise self._failure
+        """Raise the error that has cut the last test short, if there is one. The filter can then test other rows."""
+        failure = self._failure
+        self._failure = None
+        if failure is not None:
+            raise failure
 
     def passing(self, rows: Iterable[Row]) -> list[Row]:
         """Return the rows that pass."""
