@@ -226,3 +226,16 @@ def test_a_projection_returns_to_native_steps_after_an_unusual_document(
         assert len(slower_runs) == FALLBACK_RUNS
 
     desk(body)
+
+
+def test_a_declared_function_named_id_is_called_on_both_paths(desk: Run) -> None:
+    functions = "declare function id(d) { return 5 } declare function f(d) { return true }"
+    query = {"Query": f"{functions} from A as d filter f(d) select id(d) as x, d.n"}
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 1)
+        for _ in range(4):
+            response = await desk.api.json("POST", "/databases/db/queries", query)
+            assert [result["x"] for result in response["Results"]] == [5]
+
+    desk(body)

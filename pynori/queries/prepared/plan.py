@@ -250,6 +250,7 @@ class PreparedPlan:
         behavior = self.request.projection
         require(not has_series_queries(query))
         require(self._has_scripted_filter or not query.declarations)
+        require("id" not in declared_functions(query))  # The engine would select the built-in function instead.
         if query.loads:
             require(select is not None and not (is_reduced or self._is_distinct or query.includes))
         if self.request.metadata_only:
