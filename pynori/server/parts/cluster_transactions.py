@@ -64,6 +64,7 @@ class ClusterTransactions(Part):
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[Outcome] = loop.create_future()
         # The task resolves the future itself. `asyncio.shield` would cost three more callbacks of the event loop.
+        # Only the end of the event loop cancels the task, and that cancels the caller too.
         self._runs[outcome] = loop.create_task(self._run(proposal, outcome))
         return await outcome
 
