@@ -7,6 +7,8 @@ import json
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import pytest
+
 from pynori import limits
 from pynori.http.handlers import compare_exchange
 from pynori.runtime.clock import wire_time
@@ -259,6 +261,22 @@ def test_values_travel_with_documents_and_queries(run, open_api) -> None:
                 found = await api.json("POST", target, {"Query": text, "WaitForNonStaleResults": True})
                 assert [each["State"] for each in found["Results"]] == ["on"]
                 assert found["CompareExchangeValueIncludes"]["flags/a"]["Value"] == {"Object": "on"}
+
+    run(main())
+
+
+@pytest.mark.parametrize(("key", "included"), [("", []), ("k" * 2_000, [-1])], ids=["empty", "too long"])
+def test_a_string_that_cannot_be_a_key_does_not_fail_an_include(run, open_api, key, included) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            document = {"Flag": key, "@metadata": {"@collection": "Lamps"}}
+            await api.json("PUT", "/databases/db/docs?id=lamps/0", document, 201)
+            responses = [await api.json("GET", "/databases/db/docs?id=lamps/0&cmpxchg=Flag")]
+            for _ in range(3):
+                query = {"Query": "from Lamps include cmpxchg(Flag)"}
+                responses.append(await api.json("POST", "/databases/db/queries", query))
+            for response in responses:
+                assert [value["Index"] for value in response["CompareExchangeValueIncludes"].values()] == included
 
     run(main())
 

@@ -10,6 +10,7 @@ import msgspec
 
 from pynori.cluster.model.compare_exchange import ExchangeOutcome, StoredValue, read_cells
 from pynori.cluster.state import ClusterState
+from pynori.errors import CompareExchangeKeyTooBig
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, StreamResponse, encode_json, json_response
 from pynori.http.core.stream import at_once
@@ -95,7 +96,10 @@ def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str,
     """What reads one value of a database as clients see it; None when there is none. May be called in any thread."""
 
     def find(key: str) -> dict[str, Any] | None:
-        stored = state.compare_exchange.get(database_name, key)
+        try:
+            stored = state.compare_exchange.get(database_name, key)
+        except CompareExchangeKeyTooBig:  # The key may be any string of a document.
+            return None
         if stored is None:
             return None
         return {"Key": stored.key, "Index": stored.index, "Value": msgspec.json.decode(stored.value)}

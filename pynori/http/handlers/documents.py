@@ -208,7 +208,7 @@ def keys_at(documents: Sequence[Any], paths: Sequence[str]) -> dict[str, None]:
 
 
 def values_member(keys: Iterable[str], find: FindValue) -> bytes:
-    included = {key: find(key) or {"Key": key, "Index": -1, "Value": None} for key in keys}
+    included = {key: find(key) or {"Key": key, "Index": -1, "Value": None} for key in keys if key}
     return b',"CompareExchangeValueIncludes":' + encode_json(included)
 
 

@@ -177,7 +177,7 @@ class Includes:
         if not self._value_paths and not keys:
             return None
         values = {}
-        for key in keys:
+        for key in filter(None, keys):  # An empty string names no value.
             values[key] = self._values.compare_exchange(key) or {"Key": key, "Index": -1, "Value": None}
         return values
 
