@@ -11,6 +11,7 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
@@ -48,6 +49,8 @@ if TYPE_CHECKING:
 
     from pynori.documents.database import Database
     from pynori.indexes.indexes import Indexes
+    from pynori.queries.match.found import Found
+    from pynori.queries.plan.planner import Page
     from pynori.queries.results.highlights import Highlightings
 
 # Calls in RQL and in scripts that give another result each time, or each day.
@@ -208,8 +211,10 @@ class PlannedQuery:
         sources = Sources(self.values, scripts.runner, reads_stored, request.projection, distinct, omits_absent)
         projector: Projector | None = None
         highlights: Highlightings | None = None
+        match: Callable[[Page], Found] | None = None
         if view is None:
-            matches = without_index(self.plan, documents, self.plan.matched_page)
+            match = partial(without_index, self.plan, documents)
+            matches = match(self.plan.matched_page)
         else:
             is_of_documents = query.select is None or is_intersection(query)
             drops_duplicates = is_of_documents and not request.skip_duplicate_checking and request.debug != "entries"
@@ -227,7 +232,8 @@ class PlannedQuery:
                 if selects_by_terms(query):
                     matches, projector = through_terms(indexed)
                 else:
-                    matches = indexed.found(self.plan.matched_page)
+                    match = indexed.found
+                    matches = match(self.plan.matched_page)
             if request.debug == "entries":
                 projector = RawEntries(view.snapshot)
             if included(indexed.plan.query, "highlight"):
@@ -256,6 +262,7 @@ class PlannedQuery:
             filter=filter,
             unranked_score=unranked_score(query, self._index),
             began_ms=self._began_ms,
+            match=match,
         )
 
     def _select_projector(self, sources: Sources, match_count: int) -> Projector:

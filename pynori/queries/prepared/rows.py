@@ -134,6 +134,8 @@ class RowResults:
             rendered = list(projector.render(rows))  # for each row its JSON, None, or several results
         results = [result for result in rendered if isinstance(result, bytes)]
         require(len(results) + rendered.count(None) == len(rows))  # several results of a row would shift the page
+        if len(results) < len(rows):  # only the general path replaces the documents that give no result
+            require(not any(row.json for row, result in zip(rows, rendered, strict=True) if result is None))
 
         pieces = [b",".join(results), b'],"Includes":{']
         further_members: dict[str, Any] = {}

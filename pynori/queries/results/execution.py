@@ -26,7 +26,7 @@ from pynori.queries.match.found import Found
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
 from pynori.queries.options import Options
-from pynori.queries.plan.planner import Access
+from pynori.queries.plan.planner import Access, Page
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.includes import IncludeClause, Includes
@@ -148,14 +148,19 @@ class Execution:
         filter: Filter | None = None,
         unranked_score: float | None = None,
         began_ms: float | None = None,
+        match: Callable[[Page], Found] | None = None,
     ) -> None:
         """included: as in Includes. filter: of the query, when it has one. unranked_score: of rows without a score.
 
-        began_ms: when the query arrived, before it waited for its index and matched.
+        began_ms: when the query arrived, before it waited for its index and matched. match: finds the matches of
+        another page, which take the place of those that the projection makes nothing of.
         """
         self.query = query = plan.query
         self.facts = facts
         self._found = found
+        self._match = match
+        self._has_gaps = False  # whether the projection has made nothing of an existing document
+        self._is_replacing = False  # whether the rows come from after the page
         self._unranked_score = unranked_score
         self._page = page = plan.page
         self._projector: Projector = MetadataOnly() if metadata_only else projector
@@ -276,10 +281,12 @@ class Execution:
         What is left out on the way is counted as skipped just before the next result. A client that goes on behind its
         results and the skipped ones misses none.
         """
-        for outcomes in self._ahead(self._looked_at(), passed_rows):
+        for outcomes in chain(self._ahead(self._looked_at(), passed_rows), self._replacements()):
             results = self._rendered_for_page(passed_rows(outcomes))
             for row in self._counted(outcomes):
                 result = next(results)
+                if not result and row.json:
+                    self._has_gaps = True
                 several = result if isinstance(result, list) else [result]
                 self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
                 for one in several or [None]:
@@ -289,9 +296,22 @@ class Execution:
                         self._result_count += 1
                         yield row, one
 
+    def _replacements(self) -> Iterator[list[Row]]:
+        """Yield the matches after the page while it has gaps, so that the next page starts where a client expects."""
+        if self._match is None or self._paged_late or not self._has_gaps:
+            return
+        self._is_replacing = True
+        start = self._page.skip + self._page.take
+        size = QUERY_ROWS_BATCH
+        while start < self._found.total:
+            yield from self._batches(self._match(Page(start, size)).rows)
+            start += size
+            size *= 2  # Each page matches again, so there must be few of them.
+
     def _rendered_for_page(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
-        """As `_rendered`. A filter may pass more rows than the page needs, and no script may fail for those."""
-        if self._filter is None or self._distinct is not None or self._page.take == 0:
+        """As `_rendered`. A filter or a gap may bring more rows than the page needs. No script may fail for those."""
+        may_exceed_page = self._filter is not None or self._is_replacing
+        if not may_exceed_page or self._distinct is not None or self._page.take == 0:
             yield from self._rendered(rows)
             return
         while rows:

@@ -1,0 +1,51 @@
+"""Later matches take the place of those that a projection makes nothing of."""
+
+import pytest
+
+from tests.queries.conftest import Desk
+from tests.queries.helpers import Run
+from tests.queries.test_filter_scripts import put_numbers
+from tests.queries.test_prepared import ample_time as ample_time
+
+REPEATS = 4
+SOURCES = ["A as d", "A as d where startsWith(id(), 'a/')", "index 'Numbers' as d order by n as long"]
+
+
+async def fetch_page(desk: Desk, text: str, start: int, size: int):
+    """Return a page, which must be the same when its query is repeated and so prepared."""
+    body = {"Query": f"{text} limit $start, $size", "QueryParameters": {"start": start, "size": size}}
+    pages = []
+    for _ in range(REPEATS):
+        response = await desk.api.json("POST", "/databases/db/queries", body)
+        pages.append(([result["n"] for result in response["Results"]], response["SkippedResults"]))
+    assert pages == [pages[0]] * REPEATS
+    return pages[0]
+
+
+@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("nothing", ["[]", "null"])
+def test_paging_by_skipped_results_misses_no_result(desk: Run, monkeypatch, source: str, nothing: str) -> None:
+    monkeypatch.setattr("pynori.queries.results.execution.QUERY_ROWS_BATCH", 2)
+    function = f"declare function f(d) {{ return d.n < 9 || d.n % 4 == 0 ? {nothing} : {{ n: d.n }} }}"
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 21)
+        pages = []
+        start = 0
+        while start < 21:
+            numbers, skipped_count = await fetch_page(desk, f"{function} from {source} select f(d)", start, 2)
+            pages.append(numbers)
+            start += 2 + skipped_count
+        assert pages == [[9, 10], [11, 13], [14, 15], [17, 18], [19]]
+
+    desk(body)
+
+
+def test_the_projection_does_not_fail_for_a_match_that_the_page_does_not_need(desk: Run) -> None:
+    function = "declare function f(d) { if (d.n > 5) throw 'too far'; return d.n < 4 ? [] : { n: d.n } }"
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 21)
+        assert await fetch_page(desk, f"{function} from A as d select f(d)", 0, 2) == ([4, 5], 4)
+
+    desk(body)
