@@ -18,7 +18,7 @@ _REACHES_SHARED_OBJECTS: Final = re.compile(r"\b(?:args|arguments)\b|\\u|\bnew\s
 _DECLARATION: Final = re.compile(r"\s*function\s+([A-Za-z_]\w*)\s*\(.*\}\s*", re.ASCII | re.DOTALL)
 _WORD: Final = re.compile(r"\w+", re.ASCII)
 _CALLED_WORD: Final = re.compile(r"\b(\w+)\s*\(", re.ASCII)
-_CONSTRUCTED_WORD: Final = re.compile(r"\bnew[^\w(]+(\w+)", re.ASCII)
+_CONSTRUCTED_WORD: Final = re.compile(r"\bnew(?=[^\w(]+(\w+))", re.ASCII)
 _BRACE: Final = re.compile(r"[{}]")
 
 

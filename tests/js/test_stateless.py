@@ -41,6 +41,7 @@ def test_a_script_that_only_calls_its_functions_is_stateless() -> None:
         ["bump(arguments.callee) + (package => 0)()"],
         ["bump(new Maker().constructor)", "function Maker() {}"],
         ["bump(new /* a */ Maker().constructor)", "function Maker() {}"],
+        ["bump((!o.new ? new Maker() : null).constructor)", "function Maker() {}"],
         ["once()", "function once() { once = () => 2; return 1 }"],
         ["next()", "let count = 0; function next() { return ++count }"],
         ["next()", "function first() {} let count = 0; function next() { return ++count }"],
