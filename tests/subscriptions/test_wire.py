@@ -143,7 +143,8 @@ def test_a_full_disk_does_not_end_a_worker_for_good() -> None:
     assert statuses == ["Redirect", "Redirect", "None"]
 
 
-def test_a_filter_that_throws_fails_only_its_own_document(run: Callable) -> None:  # noqa: F811
+def test_a_filter_that_throws_fails_only_its_own_document(run, monkeypatch) -> None:  # noqa: F811
+    monkeypatch.setattr("pynori.limits.SUBSCRIPTION_READ_MS", 60_000)  # one batch, however slow the machine is
     query = "declare function f(u) { if (u.n === 2) throw 'two'; return u.n !== 3 } from Users as u where f(u)"
 
     async def main() -> None:
