@@ -2,6 +2,7 @@
 
 import pytest
 
+from pynori.queries.results.projection import ScriptResults
 from tests.queries.conftest import Desk
 from tests.queries.helpers import Run
 from tests.queries.test_filter_scripts import put_numbers
@@ -47,5 +48,20 @@ def test_the_projection_does_not_fail_for_a_match_that_the_page_does_not_need(de
     async def body(desk: Desk) -> None:
         await put_numbers(desk, 21)
         assert await fetch_page(desk, f"{function} from A as d select f(d)", 0, 2) == ([4, 5], 4)
+
+    desk(body)
+
+
+def test_many_gaps_take_few_calls_of_the_script(desk: Run, monkeypatch) -> None:
+    text = "declare function f(d) { return d.n < 99 ? [] : { n: d.n } } from A as d select f(d) limit 1"
+    calls = []
+    render = ScriptResults.render
+    monkeypatch.setattr(ScriptResults, "render", lambda *arguments: calls.append(1) or render(*arguments))
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 100)
+        response = await desk.api.json("POST", "/databases/db/queries", {"Query": text})
+        assert [result["n"] for result in response["Results"]] == [99]
+        assert len(calls) < 30
 
     desk(body)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.base import xxh3_64_of
 
-from pynori.errors import LimitExceeded
+from pynori.errors import JavaScriptError, LimitExceeded
 from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import encode
@@ -159,7 +159,7 @@ class Execution:
         self.facts = facts
         self._found = found
         self._match = match
-        self._has_gaps = False  # whether the projection has made nothing of an existing document
+        self._gap_count = 0  # existing documents that the projection has made nothing of
         self._is_replacing = False  # whether the rows come from after the page
         self._unranked_score = unranked_score
         self._page = page = plan.page
@@ -286,7 +286,7 @@ class Execution:
             for row in self._counted(outcomes):
                 result = next(results)
                 if not result and row.json:
-                    self._has_gaps = True
+                    self._gap_count += 1
                 several = result if isinstance(result, list) else [result]
                 self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
                 for one in several or [None]:
@@ -298,7 +298,7 @@ class Execution:
 
     def _replacements(self) -> Iterator[list[Row]]:
         """Yield the matches after the page while it has gaps, so that the next page starts where a client expects."""
-        if self._match is None or self._paged_late or not self._has_gaps:
+        if self._match is None or self._paged_late or not self._gap_count:
             return
         self._is_replacing = True
         start = self._page.skip + self._page.take
@@ -314,10 +314,21 @@ class Execution:
         if not may_exceed_page or self._distinct is not None or self._page.take == 0:
             yield from self._rendered(rows)
             return
+        takes_spare_rows = True
         while rows:
             lacking_count = self._page.take - self._result_count
-            yield from self._rendered(rows[:lacking_count])
-            rows = rows[lacking_count:]
+            # After many gaps more are likely, and a call of a script costs more than a row.
+            spare_count = self._gap_count if takes_spare_rows else 0
+            count = lacking_count + spare_count
+            try:
+                results = list(self._rendered(rows[:count]))
+            except JavaScriptError:
+                if not spare_count:
+                    raise
+                takes_spare_rows = False
+                continue
+            yield from results
+            rows = rows[count:]
 
     def _looked_at(self) -> Iterator[Sequence[Outcome]]:
         """The matches from the start of the page on, in batches. Those that fail the filter are only counted.
