@@ -1,4 +1,6 @@
-"""Later matches take the place of those that a projection makes nothing of."""
+"""Pages of a projection that gives no result for some matches, or several."""
+
+from itertools import product
 
 import pytest
 
@@ -9,7 +11,8 @@ from tests.queries.test_filter_scripts import put_numbers
 from tests.queries.test_prepared import ample_time as ample_time
 
 REPEATS = 4
-SOURCES = ["A as d", "A as d where startsWith(id(), 'a/')", "index 'Numbers' as d order by n as long"]
+SCANS = ["A as d", "A as d where startsWith(id(), 'a/')"]
+INDEX = "index 'Numbers' as d order by n as long"
 
 
 async def fetch_page(desk: Desk, text: str, start: int, size: int):
@@ -23,8 +26,7 @@ async def fetch_page(desk: Desk, text: str, start: int, size: int):
     return pages[0]
 
 
-@pytest.mark.parametrize("source", SOURCES)
-@pytest.mark.parametrize("nothing", ["[]", "null"])
+@pytest.mark.parametrize(("source", "nothing"), [*product(SCANS, ["[]", "null"]), (INDEX, "null")])
 def test_paging_by_skipped_results_misses_no_result(desk: Run, monkeypatch, source: str, nothing: str) -> None:
     monkeypatch.setattr("pynori.queries.results.execution.QUERY_ROWS_BATCH", 2)
     function = f"declare function f(d) {{ return d.n < 9 || d.n % 4 == 0 ? {nothing} : {{ n: d.n }} }}"
@@ -63,5 +65,27 @@ def test_many_gaps_take_few_calls_of_the_script(desk: Run, monkeypatch) -> None:
         response = await desk.api.json("POST", "/databases/db/queries", {"Query": text})
         assert [result["n"] for result in response["Results"]] == [99]
         assert len(calls) < 30
+
+    desk(body)
+
+
+@pytest.mark.parametrize(
+    ("filter", "expected"),
+    [
+        ("", [([1, -1], 0), ([2, -2], 0), ([4, -4, 5, -5], 0)]),
+        ("filter d.n != 2", [([1, -1], 0), ([4, -4], 1), ([5, -5], 0)]),
+    ],
+)
+def test_an_array_takes_one_place_on_a_page_of_an_index(desk: Run, filter: str, expected) -> None:
+    function = "declare function f(d) { return d.n % 3 == 0 ? [] : [{ n: d.n }, { n: -d.n }] }"
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 6)
+        pages = []
+        start = 0
+        while start < 6:
+            pages.append(await fetch_page(desk, f"{function} from {INDEX} {filter} select f(d)", start, 2))
+            start += 2 + pages[-1][1]
+        assert pages == expected
 
     desk(body)

@@ -179,14 +179,17 @@ class Execution:
         self._includes = Includes(IncludeClause(query), values, included, are_whole=are_whole)
         self._distinct = Distinct() if query.select is not None and query.select.distinct else None
         self._filter = filter
-        self._result_count = 0  # that `_made` has yielded
+        self._result_count = 0  # places of the page that are taken
         self._paged_late = filter is not None or self._distinct is not None  # matching gives the rows of all pages
         limit = query.filter_limit
         self._filter_limit = None if limit is None else values.count(limit, "filter_limit")
         if filter is not None:
             facts.scanned = 0
         # Without an index, what passes a filter is all that is known.
-        self._counts_passed = filter is not None and plan.access not in (Access.INDEX, Access.AUTO_INDEX)
+        has_index = plan.access in (Access.INDEX, Access.AUTO_INDEX)
+        self._counts_passed = filter is not None and not has_index
+        # As in RavenDB, an array of results then takes one place on the page, whatever its length.
+        self._pages_by_match = has_index and 0 < page.take < PAGE_SIZE_MAX
         facts.total = 0 if self._counts_passed else found.total
         self._whole = self._whole_results(found)
         if page.limited is not None:
@@ -260,7 +263,7 @@ class Execution:
             if self._distinct is not None:
                 self.facts.total = len(self._distinct)
             return
-        for row, result in islice(made, self._page.take):
+        for row, result in made:
             self._includes.add(row, result)
             if self._highlights is not None:
                 self._highlights.add(row.id, row.values_at)
@@ -276,7 +279,7 @@ class Execution:
         return islice((row.id for row in rows), self._page.take)
 
     def _made(self) -> Iterator[tuple[Row, bytes]]:
-        """Each result from the start of the page on, with its row.
+        """Each result of the page, with its row.
 
         What is left out on the way is counted as skipped just before the next result. A client that goes on behind its
         results and the skipped ones misses none.
@@ -285,16 +288,36 @@ class Execution:
             results = self._rendered_for_page(passed_rows(outcomes))
             for row in self._counted(outcomes):
                 result = next(results)
-                if not result and row.json:
-                    self._gap_count += 1
-                several = result if isinstance(result, list) else [result]
-                self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
-                for one in several or [None]:
-                    if one is None or (self._distinct is not None and not self._distinct.is_new(one)):
-                        self.facts.skipped += 1
-                    else:
-                        self._result_count += 1
-                        yield row, one
+                if isinstance(result, list) and self._pages_by_match:
+                    yield from ((row, one) for one in result if self._is_new(one))
+                    self._result_count += 1
+                else:
+                    yield from self._counted_results(row, result)
+                if self._is_page_full:
+                    return
+
+    def _counted_results(self, row: Row, result: bytes | list[bytes] | None) -> Iterator[tuple[Row, bytes]]:
+        """Yield the results of a row until the page is full, and count those that are left out."""
+        if not result and row.json:
+            self._gap_count += 1
+        several = result if isinstance(result, list) else [result]
+        self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
+        for one in several or [None]:
+            if one is None or not self._is_new(one):
+                self.facts.skipped += 1
+                continue
+            self._result_count += 1
+            yield row, one
+            if self._is_page_full:
+                return
+
+    def _is_new(self, result: bytes) -> bool:
+        return self._distinct is None or self._distinct.is_new(result)
+
+    @property
+    def _is_page_full(self) -> bool:
+        """A page of size 0 is never full, since it asks for the numbers of all results."""
+        return 0 < self._page.take <= self._result_count
 
     def _replacements(self) -> Iterator[list[Row]]:
         """Yield the matches after the page while it has gaps, so that the next page starts where a client expects."""
