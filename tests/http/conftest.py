@@ -117,7 +117,8 @@ async def opened_door(
 ) -> AsyncIterator[Door]:
     """A listening door, closed hard at the end."""
     state = SimpleNamespace(raft_index=0)
-    databases = SimpleNamespace(look_up=lambda name: (None, None))  # A handler that has waited for the disk asks.
+    # A handler that has waited for the disk calls `look_up`, and one that refuses a request calls `followed`.
+    databases = SimpleNamespace(look_up=lambda name: (None, None), followed=lambda name: None)
     server = server or SimpleNamespace(state=state, url="", settings=Settings(), turns=Turns(), databases=databases)
     listener = Listener(server, Router(routes), limits or ListenerLimits())
     await listener.start(Address("http", "127.0.0.1", 0))
