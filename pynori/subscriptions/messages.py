@@ -68,7 +68,7 @@ class Renderer:
         self._scripts = scripts = QueryScripts(
             query, {}, snapshot, database.scripts, {}, database.value_of, database.id
         )
-        self._filter = None if query.filter is None else Filter(query, values, scripts)
+        self._filter = None if query.filter is None else Filter(query, values, scripts, accepts_truthy=True)
         self._projector = projector_of(query, Sources(values, scripts.runner))
         self._are_whole = isinstance(self._projector, WholeDocuments)
         are_documents = self._are_whole and not query.source.revisions

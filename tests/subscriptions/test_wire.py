@@ -161,3 +161,19 @@ def test_a_filter_that_throws_fails_only_its_own_document(run, monkeypatch) -> N
             assert outcomes == [(b"u/0", True), (b"u/1", True), (b"u/2", False), (b"u/4", True)]
 
     run(main())
+
+
+@pytest.mark.parametrize(("condition", "ids"), [("f(u)", ["u/1", "u/2"]), ("u.n >= 0 and not f(u)", ["u/0"])])
+def test_a_function_may_return_any_truthy_value(run, monkeypatch, condition, ids) -> None:  # noqa: F811
+    monkeypatch.setattr("pynori.limits.SUBSCRIPTION_READ_MS", 60_000)
+    query = f"declare function f(u) {{ return u.n }} from Users as u where {condition}"
+
+    async def main() -> None:
+        async with opened_api() as api:
+            for number in range(3):
+                user = {"n": number, "@metadata": {"@collection": "Users"}}
+                await api.json("PUT", f"{DB}/docs?id=u/{number}", user, 201)
+            tried = await api.json("POST", f"{DB}/subscriptions/try?pageSize=10", {"Query": query})
+            assert [result["@metadata"]["@id"] for result in tried["Results"]] == ids
+
+    run(main())

@@ -46,10 +46,14 @@ GIVEN: Final = "__given"  # of a script: an array of what its native conditions 
 
 
 class SplitFilter:
-    """A `filter` clause as native conditions and a script. Raises InvalidQuery for what it cannot test."""
+    """A `filter` clause as native conditions and a script. Raises InvalidQuery for what it cannot test.
 
-    def __init__(self, query: Query, values: Values) -> None:
+    In RavenDB, a function must return `true` in a query, and any truthy value in a subscription (`accepts_truthy`).
+    """
+
+    def __init__(self, query: Query, values: Values, *, accepts_truthy: bool = False) -> None:
         assert query.filter is not None
+        self._accepts_truthy = accepts_truthy
         self._query = query
         self._values = values
         self._scripted = declared_functions(query) | {"regex"}
@@ -90,7 +94,8 @@ class SplitFilter:
             field, pattern = map(self._value, node.arguments)
             return f"[{field}].flat().some(text => typeof text === 'string' && regex(text, {pattern}))"
         if isinstance(node, Call) and node.name in self._scripted:
-            return f"({self._value(node)} === true)"
+            call = self._value(node)
+            return f"(!!{call})" if self._accepts_truthy else f"({call} === true)"
         raise InvalidQuery("a declared function or regex() is not allowed at this position in a filter")
 
     def _value(self, node: Expression) -> str:
@@ -100,10 +105,10 @@ class SplitFilter:
 class Filter:
     """The `filter` clause of one query. Raises InvalidQuery for what it cannot test."""
 
-    def __init__(self, query: Query, values: Values, scripts: QueryScripts) -> None:
+    def __init__(self, query: Query, values: Values, scripts: QueryScripts, *, accepts_truthy: bool = False) -> None:
         self._query = query
         self._values = values
-        split = SplitFilter(query, values)
+        split = SplitFilter(query, values, accepts_truthy=accepts_truthy)
         self._first = split.first.bind(values)
         self._given = [condition.bind(values) for condition in split.given]
         self._runner = None if split.script is None else scripts.runner(split.script, GIVEN)
