@@ -205,10 +205,7 @@ class PlannedQuery:
         parameters = request.exact_parameters
         value_of = self._database.value_of
         scripts = QueryScripts(query, parameters, documents, self._scripts, self._sorters, value_of, self._database.id)
-        distinct = query.select is not None and query.select.distinct
-        reads_stored = view is not None and not view.auto and request.projection not in FROM_DOCUMENTS
-        omits_absent = reads_stored and self._index is not None and omits_missing(query, self._index.stores)
-        sources = Sources(self.values, scripts.runner, reads_stored, request.projection, distinct, omits_absent)
+        sources = self._sources(view, scripts)
         projector: Projector | None = None
         highlights: Highlightings | None = None
         match: Callable[[Page], Found] | None = None
@@ -225,7 +222,7 @@ class PlannedQuery:
                 self.values,
                 scripts.find,
                 once=drops_duplicates,
-                keeps=reads_stored,
+                keeps=sources.kept,
                 sort=scripts.sort,
             )
             with span(self._timings, "Match"):
@@ -264,6 +261,15 @@ class PlannedQuery:
             began_ms=self._began_ms,
             match=match,
         )
+
+    def _sources(self, view: IndexView | None, scripts: QueryScripts) -> Sources:
+        """Return what the projection reads its values from."""
+        query = self.plan.query
+        behavior = self.request.projection
+        distinct = query.select is not None and query.select.distinct
+        reads_stored = view is not None and not view.auto and behavior not in FROM_DOCUMENTS
+        omits_absent = reads_stored and self._index is not None and omits_missing(query, self._index.stores)
+        return Sources(self.values, scripts.runner, reads_stored, behavior, distinct, omits_absent)
 
     def _select_projector(self, sources: Sources, match_count: int) -> Projector:
         """Return the projector for `select`. For a long page, it pays to describe plain fields to the engine."""

@@ -89,3 +89,13 @@ def test_an_array_takes_one_place_on_a_page_of_an_index(desk: Run, filter: str, 
         assert pages == expected
 
     desk(body)
+
+
+def test_an_array_of_duplicates_takes_no_place_on_a_page(desk: Run) -> None:
+    text = f"declare function f(d) {{ return [{{ n: d.n >> 2 }}] }} from {INDEX} select distinct f(d)"
+
+    async def body(desk: Desk) -> None:
+        await put_numbers(desk, 12)
+        assert await fetch_page(desk, text, 1, 2) == ([1, 2], 6)
+
+    desk(body)

@@ -281,20 +281,29 @@ class Execution:
     def _made(self) -> Iterator[tuple[Row, bytes]]:
         """Each result of the page, with its row.
 
-        What is left out on the way is counted as skipped just before the next result. A client that goes on behind its
-        results and the skipped ones misses none.
+        What is left out on the way is counted as skipped just before the next result. A client that goes on by the
+        size of the page and the number of skipped matches misses none.
         """
         for outcomes in chain(self._ahead(self._looked_at(), passed_rows), self._replacements()):
             results = self._rendered_for_page(passed_rows(outcomes))
             for row in self._counted(outcomes):
                 result = next(results)
                 if isinstance(result, list) and self._pages_by_match:
-                    yield from ((row, one) for one in result if self._is_new(one))
-                    self._result_count += 1
+                    yield from self._results_in_one_place(row, result)
                 else:
                     yield from self._counted_results(row, result)
                 if self._is_page_full:
                     return
+
+    def _results_in_one_place(self, row: Row, results: list[bytes]) -> Iterator[tuple[Row, bytes]]:
+        """Yield the results of a row, which together take one place on the page unless all are duplicates."""
+        new_results = [result for result in results if self._is_new(result)]
+        if results and not new_results:
+            self.facts.skipped += 1
+            return
+        self._result_count += 1
+        for result in new_results:
+            yield row, result
 
     def _counted_results(self, row: Row, result: bytes | list[bytes] | None) -> Iterator[tuple[Row, bytes]]:
         """Yield the results of a row until the page is full, and count those that are left out."""
