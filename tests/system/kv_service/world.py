@@ -269,6 +269,7 @@ class World(world.World):
         self.network.wake()
         began = self.time.now
         self._finish("the clients are done", self._working)
+        self._go_on(max(self.time.now, self._leaves_until))  # a node whose removal is pending still looks well
         self._until("all is well", lambda: not any(self._not_well()), 2 * world.QUIET_S, lambda: list(self._not_well()))
         self.result.healed_s = self.time.now - began
         reads = [(node, Request("get", key)) for node in self.members() for key in self.users.keys]
