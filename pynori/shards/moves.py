@@ -2,7 +2,7 @@
 
 The leader makes one change at a time: it adds a learner, promotes it once it has caught up, hands the lead over if it
 is to leave itself, and removes a voter. So a shard never has fewer voters than it should. A node deletes its replica
-only after the leader has confirmed that it is not a member.
+only after the leader has confirmed that it is not a member, and the leader does so only when that is durable.
 """
 
 from __future__ import annotations
@@ -43,6 +43,7 @@ class Moves:
         self.moving: set[int] = set()
         self._changes: dict[int, tuple[int, int]] = {}  # by shard, term and index of the last change proposed here
         self.pinned: dict[int, tuple[int, tuple[int, ...]]] = {}  # by shard: the term, and the replicas then
+        self._unsynced: dict[int, list[frozenset[int]]] = {}  # by shard, the voters before each change not yet synced
 
     def look(self, shard: int) -> None:
         """Its membership or its placement has changed."""
@@ -67,7 +68,10 @@ class Moves:
             self.pin(group, group.term)
         elif wanted:
             self._roles.hand_over(group, wanted, is_pinned=True)
-        voters, learners = tuple(sorted(membership.voters)), tuple(sorted(membership.learners))
+        # A power cut could make a removed voter needed again, so it counts as a learner and keeps its replica.
+        recent_voters = frozenset().union(*self._unsynced.get(group.shard, ()))
+        learners = tuple(sorted(membership.learners | (recent_voters - membership.voters)))
+        voters = tuple(sorted(membership.voters))
         return msgspec.msgpack.encode(Members(node.id, voters, learners, group.applied, group.term))
 
     def pin(self, group: Group, term: int) -> None:
@@ -78,8 +82,10 @@ class Moves:
     def apply(self, group: Group, entry: bytes) -> None:
         """Apply the entry of a membership change."""
         change = decode_change(EntryKind.CHANGE, entry[ENTRY.size :])
+        self._unsynced.setdefault(group.shard, []).append(group.membership.voters)
         self._replicas.set_membership(group, apply_change(group.membership, change))
         self._replicas.save(group)
+        self._engine.after_sync(partial(self._note_synced, group.shard))
         self.look(group.shard)
         if not group.is_leader:
             return
@@ -96,6 +102,12 @@ class Moves:
         if group.reads:
             self._engine.ask_all(group)
         self._engine.advance(group)  # the quorum may be smaller
+
+    def _note_synced(self, shard: int) -> None:
+        """Note that the oldest unsynced change of a shard is durable."""
+        del self._unsynced[shard][0]
+        if not self._unsynced[shard]:
+            del self._unsynced[shard]
 
     def tick(self) -> None:
         node = self._node

@@ -192,6 +192,13 @@ MEMBERSHIP = {
         "elections", " and group.applied == group.commit", "",
         "test_a_node_does_not_stand_before_it_has_applied_what_is_committed",
     ),
+    "an applied change is not synced": host(
+        "moves", "self._engine.after_sync(partial(self._note_synced, group.shard))", "pass",
+        "test_an_applied_change_outlasts_a_power_cut",
+    ),
+    "a removal is confirmed before its sync": host(
+        "moves", " | (recent_voters - membership.voters)", "", "test_a_removal_is_confirmed_after_its_sync"
+    ),
     "a restart forgets several changes": host(
         "replicas", "if len(changes) > 1:", "if False:", "test_a_restarted_node_is_at_most_one_change_behind_its_log"
     ),

@@ -358,6 +358,34 @@ def test_a_leader_that_applies_its_own_removal_steps_down() -> None:
     assert stage.group.membership.voters == {2} and not stage.group.is_leader
 
 
+def leader_that_removes_the_other_voter() -> Stage:
+    """Node 1 has the durable entry that removes node 2, which has not acknowledged it yet."""
+    stage = established_leader(voters=2)
+    stage.cluster.place([(1,)])
+    stage.wait(0.3)
+    assert stage.group.last == 2
+    return stage
+
+
+def test_an_applied_change_outlasts_a_power_cut() -> None:
+    """Otherwise the last voter would wait for the vote of a node that has deleted its replica."""
+    stage = leader_that_removes_the_other_voter()
+    stage.acknowledge(2)
+    stage.restart()
+    assert stage.host.status()[0].voters == (1,)
+
+
+def test_a_removal_is_confirmed_after_its_sync() -> None:
+    stage = leader_that_removes_the_other_voter()
+    stage.slow_down_syncs()
+    stage.acknowledge(2)
+    reported: list = []
+    for _ in range(2):
+        stage.host.members(0, reported.append)
+        stage.wait()
+    assert [(members.voters, members.learners) for members in reported] == [((1,), (2,)), ((1,), ())]
+
+
 def crashed_between_append_and_apply() -> Stage:
     """Node 1 has the entries that add the voters 4 and 5, but its stored membership is still that of the founders."""
     stage = Stage(spare_nodes=2)
