@@ -82,9 +82,10 @@ class Moves:
     def apply(self, group: Group, entry: bytes) -> None:
         """Apply the entry of a membership change."""
         change = decode_change(EntryKind.CHANGE, entry[ENTRY.size :])
-        self._unsynced.setdefault(group.shard, []).append(group.membership.voters)
+        earlier_voters = group.membership.voters
         self._replicas.set_membership(group, apply_change(group.membership, change))
         self._replicas.save(group)
+        self._unsynced.setdefault(group.shard, []).append(earlier_voters)
         self._engine.after_sync(partial(self._note_synced, group.shard))
         self.look(group.shard)
         if not group.is_leader:

@@ -1,6 +1,6 @@
 """Parses the query of a subscription, and splits its condition into a part for the engine and a part for Python.
 
-A subscription scans documents and uses no index, so its `where` means what `filter` means in an ordinary query.
+A subscription scans documents and uses no index, so its `where` is tested like the `filter` of an ordinary query.
 """
 
 from __future__ import annotations

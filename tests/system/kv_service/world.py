@@ -183,6 +183,8 @@ class World(world.World):
         Three nodes always stay, since with fewer an old copy may take a write with it.
         """
         await server.state.driver.read_barrier()
+        if self.is_quiet:
+            return False
         nodes = list(server.kv.table.nodes.values())
         if (
             len(nodes) > 3
