@@ -59,9 +59,9 @@ def test_a_faulty_document_fails_alone_and_can_be_retried(db, sql):
     assert list(db.failures()) == ["orders/40", "orders/70"] and "no name" in db.failures()["orders/70"]
     assert (db.stats()["LoadErrors"], db.stats()["TransformationErrors"], db.stats()["LoadSuccesses"]) == (1, 1, 98)
 
-    db.put("orders/70", Name="late")
     sql.execute("DROP TABLE t")
     sql.execute("CREATE TABLE t (id varchar(50) PRIMARY KEY, name text)")
+    db.put("orders/70", Name="late")  # only now, or its row could go with the old table
     db.retry()
     wait_until(lambda: not db.failures())
     assert sorted(sql.execute("SELECT name FROM t")) == [("late",), ("too long",)]
