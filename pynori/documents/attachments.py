@@ -11,11 +11,12 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 import msgspec
+from pynori_core.bulk import read_attachment
 from pynori_core.documents import CommandResult, DocumentSnapshot
 
 from pynori.documents.contents import Content
 from pynori.documents.kinds import ExtensionCommand, Kind
-from pynori.documents.names import checked_name, find_named
+from pynori.documents.names import checked_name
 from pynori.documents.uploads import Upload
 from pynori.errors import LimitExceeded
 from pynori.limits import NAME_SIZE_BYTES_MAX
@@ -67,8 +68,11 @@ class Attachment(NamedTuple):
 
 
 def find_attachment(snapshot: DocumentSnapshot, id: str, name: str) -> Attachment | None:
-    item = find_named(snapshot, Kind.ATTACHMENT, id, name)
-    return None if item is None else Attachment.of(item.body, item.change_vector)
+    row = read_attachment(snapshot, id, name)
+    if row is None:
+        return None
+    spelt_name, content_type, digest, size_bytes, change_vector = row
+    return Attachment(spelt_name, content_type, Content(digest, size_bytes), change_vector)
 
 
 class _Listed(msgspec.Struct, rename="pascal"):

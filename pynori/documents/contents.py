@@ -16,6 +16,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager
 from typing import IO, NamedTuple, Protocol
 
+from pynori_core.bulk import read_content_chunk
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 
 from pynori import limits
@@ -59,10 +60,10 @@ def is_stored(snapshot: DocumentSnapshot, content: Content) -> bool:
 
 def read_chunk(snapshot: DocumentSnapshot, content: Content, number: int) -> bytes:
     """Raises: Corrupt when it is missing."""
-    item = snapshot.extension(Kind.CONTENT, content.digest.hex(), CHUNK_NUMBER.pack(number))
-    if item is None or len(item.body) != min(CHUNK_SIZE_BYTES, content.size_bytes - number * CHUNK_SIZE_BYTES):
+    chunk = read_content_chunk(snapshot, content.digest.hex(), CHUNK_NUMBER.pack(number))
+    if chunk is None or len(chunk) != min(CHUNK_SIZE_BYTES, content.size_bytes - number * CHUNK_SIZE_BYTES):
         raise Corrupt(f"chunk {number} of the content with the hash {content.hash} is missing; store the file again")
-    return item.body
+    return chunk
 
 
 def read_content(snapshot: DocumentSnapshot, content: Content) -> bytes:

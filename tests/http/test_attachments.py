@@ -114,6 +114,22 @@ def test_a_download_describes_its_file(shelf, name: str, file_name: str) -> None
     shelf(steps)
 
 
+def test_a_download_finds_only_a_live_attachment_of_that_id_and_name(shelf) -> None:
+    async def steps(api: Any) -> None:
+        longest = "Ä" * (limits.NAME_SIZE_BYTES_MAX // 2)
+        await api.json("PUT", FILE + quote(longest) + "&contentType=text/plain", b"abc", 201)
+        await api.json("PUT", FILE + "gone", b"abc", 201)
+        await api.json("DELETE", FILE + "gone", status=204)
+        found = await api.call("GET", f"{DB}/attachments?id=A&name={quote(longest.lower())}")
+        assert (found.body, found.fields["content-type"]) == (b"abc", "text/plain")
+        assert quote(longest) in found.fields["content-disposition"]
+        others = [("a", "gone"), ("a", "Ä"), ("a", longest + "x"), ("b", longest), ("a\0", longest), ("a" * 600, "x")]
+        for id, name in others:
+            await api.json("GET", f"{DB}/attachments?id={quote(id)}&name={quote(name)}", status=404)
+
+    shelf(steps)
+
+
 def test_ranges_and_conditions(shelf) -> None:
     """One range is obeyed, across chunks too; what is none gives everything. A user's text makes no header field."""
 

@@ -97,6 +97,26 @@ def test_ranges_and_pages(with_room) -> None:
         await api.json("GET", HEAT, status=404)
 
 
+def test_statistics_describe_each_series_of_a_document(with_room) -> None:
+    async def body(api: Any) -> None:
+        name = 'Ä "b"\\'
+        ends = ["0001-01-01T00:00:00.0000000Z", "9999-12-31T23:59:59.9990000Z"]
+        await change(api, name, Appends=[{"Timestamp": end, "Values": [1]} for end in ends])
+        shown = await api.json("GET", f"{DB}/timeseries/stats?docId=ROOMS/1")
+        assert shown == {
+            "DocumentId": "ROOMS/1",
+            "TimeSeries": [
+                {"Name": "Heat", "NumberOfEntries": 4, "StartDate": at(60), "EndDate": at(240)},
+                {"Name": name, "NumberOfEntries": 2, "StartDate": ends[0], "EndDate": ends[1]},
+            ],
+        }
+        assert await api.json("GET", f"{DB}/timeseries/stats?docId=s/a") == {"DocumentId": "s/a", "TimeSeries": []}
+        for missing in ("rooms/2", "x" * 600, "rooms/1%00"):
+            await api.json("GET", f"{DB}/timeseries/stats?docId={missing}", status=404)
+
+    with_room(body)
+
+
 def test_batches_and_bulk_inserts(with_room) -> None:
     """A batch is one transaction; a bulk insert may lack the commas that the Python client leaves out."""
 

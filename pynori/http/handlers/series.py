@@ -8,12 +8,13 @@ from contextlib import closing
 
 import msgspec
 from pynori_core.base import EngineError, xxh3_64_of
+from pynori_core.bulk import write_series_statistics
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import Database
 from pynori.documents.series.arrays import read_arrays
-from pynori.documents.series.reads import Series, series_of
-from pynori.documents.series.times import Range, offset_of, time_text
+from pynori.documents.series.reads import Series
+from pynori.documents.series.times import Range, offset_of
 from pynori.documents.wire import MSGPACK
 from pynori.errors import from_engine, with_our_errors
 from pynori.http.batch.series_commands import SeriesOperation
@@ -112,15 +113,9 @@ def statistics(request: Request) -> Reply:
 @with_our_errors
 def statistics_response(request: Request, database: Database, id: str) -> Response:
     """Any thread may call it."""
-    shown = []
     with DocumentSnapshot(database.store) as snapshot:
-        if snapshot.head(id, conflict_raises=True) is None:
-            return Response(404)
-        for series in series_of(snapshot, id):
-            count, first, last = series.extent()
-            dates = {"StartDate": time_text(first), "EndDate": time_text(last)}
-            shown.append({"Name": series.name, "NumberOfEntries": count, **dates})
-    return tagged(request, encode_json({"DocumentId": id, "TimeSeries": shown}))
+        body = write_series_statistics(snapshot, id)
+    return Response(404) if body is None else tagged(request, body)
 
 
 def exists(series: Series) -> bool:
