@@ -3,11 +3,15 @@
 A read on the loop cannot tell beforehand that it will wait. So the first ones do, and whoever notices calls
 `note_wait`. When such waits add up, a load or a patch has its documents fetched by threads (`bulk/fetching.pyx`) first,
 unless they are known to be in memory. That ends after a period in which the fetches have hardly needed the disk.
+
+Reads are slower meanwhile, even those that find their pages in memory. So the first period is short, which lets a burst
+of misses pass quickly, and the periods grow for as long as the waits go on.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from typing import TYPE_CHECKING
 
 from pynori.errors import with_our_errors
@@ -17,11 +21,13 @@ if TYPE_CHECKING:
     from pynori_core.bulk import Fetcher
     from pynori_core.documents import DocumentStore
 
+_FIRST_PERIOD_MS = 50  # Each further period is twice as long, up to COLD_READS_MS.
+
 
 class ColdReads:
     """Of one database. Belongs to its event loop."""
 
-    __slots__ = ("_fetcher", "_is_closed", "_loop", "_store", "_waited_ms", "are_likely")
+    __slots__ = ("_fetcher", "_is_closed", "_loop", "_period_end", "_period_ms", "_store", "_waited_ms", "are_likely")
 
     def __init__(self, store: DocumentStore) -> None:
         self._store = store
@@ -29,6 +35,8 @@ class ColdReads:
         self._fetcher: Fetcher | None = None
         self._is_closed = False
         self._waited_ms = 0.0  # on the loop, in this period
+        self._period_ms = 0.0  # the length of the latest period in which threads did the reading
+        self._period_end = -math.inf  # of that period, in seconds of the loop's clock
         self.are_likely = False
 
     def note_wait(self, duration_ms: float) -> None:
@@ -61,7 +69,15 @@ class ColdReads:
         self.are_likely = fetcher is not None and fetcher.waited_ms >= COLD_WAITS_MS_MIN
         if fetcher is not None and self.are_likely:
             fetcher.waited_ms = 0
-            self._loop.call_later(COLD_READS_MS / 1_000, self._review)
+            self._start_period()
+
+    def _start_period(self) -> None:
+        now = self._loop.time()
+        follows_another = now - self._period_end < COLD_READS_MS / 1_000
+        wanted_ms = 2 * self._period_ms if follows_another else _FIRST_PERIOD_MS
+        self._period_ms = min(wanted_ms, COLD_READS_MS)
+        self._period_end = now + self._period_ms / 1_000
+        self._loop.call_later(self._period_ms / 1_000, self._review)
 
     @with_our_errors
     def fetch(self, ids: list[str], includes: list[str]) -> asyncio.Future[None] | None:

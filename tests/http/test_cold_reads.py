@@ -22,6 +22,27 @@ READS = [
 QUERIES = ["from @empty where id() = 'a' include next", "from @all_docs filter next = 'b' select next"]
 
 
+class SteppedLoop:
+    """The clock and the timers of an event loop. Time passes only in `step`, up to the next timer."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.timers = []
+        self.add_reader = asyncio.get_running_loop().add_reader
+
+    def time(self) -> float:
+        return self.now
+
+    def call_later(self, delay: float, callback) -> None:
+        self.timers.append((self.now + delay, callback))
+
+    def step(self) -> None:
+        self.timers.sort(key=lambda timer: timer[0])
+        due, callback = self.timers.pop(0)
+        self.now = max(self.now, due)
+        callback()
+
+
 def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
     async def read_all(api) -> list:
         calls = [(method, f"/databases/db/docs?{each}") for each in READS for method in ("GET", "HEAD")]
@@ -40,6 +61,7 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
                 await api.json("PUT", f"/databases/db/docs?id={id}", {"next": "b", "pad": "x" * 20_000}, 201)
             cold = api.server.databases.find("db").database.cold_reads
             monkeypatch.setattr(cold_reads, "COLD_READS_MS", 200)
+            monkeypatch.setattr(cold_reads, "_FIRST_PERIOD_MS", 200)
             cold.note_wait(1)
             assert not cold.are_likely
             cold.note_wait(10)
@@ -50,6 +72,28 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
             fetched = await read_all(api)
             await until(lambda: not cold.are_likely)
             assert fetched == await read_all(api)
+
+    run(main())
+
+
+def test_threads_read_for_longer_periods_only_while_the_waits_go_on(run, tmp_path: Path) -> None:
+    async def main() -> None:
+        database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
+        cold = database.cold_reads
+        cold._loop = loop = SteppedLoop()
+
+        def measure_period_ms() -> int:
+            began = loop.now
+            cold.note_wait(10)
+            while cold.are_likely:
+                loop.step()
+            return round((loop.now - began) * 1_000)
+
+        assert [measure_period_ms() for _ in range(7)] == [50, 100, 200, 400, 800, 1_000, 1_000]
+        loop.now += 2
+        assert measure_period_ms() == 50
+        cold._loop = asyncio.get_running_loop()
+        await database.close()
 
     run(main())
 
