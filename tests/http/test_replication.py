@@ -192,6 +192,8 @@ def test_a_conflict_is_shown_and_ended_by_a_write(run, open_api) -> None:
             await conflict(api)
             answer = await api.call("GET", "/databases/copy/docs?id=users/1")
             assert answer.status == 409 and b"DocumentConflictException" in answer.body
+            statistics = await api.call("GET", "/databases/copy/timeseries/stats?docId=users/1")
+            assert statistics.status == 409 and b"DocumentConflictException" in statistics.body
             page = await done(api, "GET", f"{CONFLICTS.replace('/db/', '/copy/')}?docId=users/1")
             assert sorted(each["Doc"]["Name"] for each in page["Results"]) == ["Doe", "John"]
             assert page["LargestEtag"] == max(each["Etag"] for each in page["Results"])

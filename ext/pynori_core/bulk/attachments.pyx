@@ -10,9 +10,6 @@ from pynori_core.documents cimport (
     item_write, snapshot_exception, snapshot_view, text_of,
 )
 
-cdef enum:
-    ATTACHMENT_NAME_BYTES_MAX = 512    # NAME_SIZE_BYTES_MAX
-
 
 def read_attachment(DocumentSnapshot documents not None, str id not None, str name not None):
     """Return an attachment's name as spelt, content type, digest, size and change vector, or None."""
@@ -21,7 +18,7 @@ def read_attachment(DocumentSnapshot documents not None, str id not None, str na
     cdef Span row_name
     cdef Snapshot view
     cdef Item item
-    if not 0 < name_text.size <= ATTACHMENT_NAME_BYTES_MAX:
+    if not 0 < name_text.size <= ID_SIZE_MAX:          # Names have the same limit as ids.
         return None
     row_name = Span(&name_key[0], identifier_key(name_text.data, name_text.size, name_key))
     documents.enter()
@@ -29,7 +26,7 @@ def read_attachment(DocumentSnapshot documents not None, str id not None, str na
         snapshot_view(&documents.snapshot, &view)
         if not live_extension_find(&view, ITEM_ATTACHMENT, text_of(id), row_name, &item):
             return None
-        return attachment_values(&view, &item)
+        return attachment_unpack(&view, &item)
     finally:
         documents.leave()
 
@@ -62,7 +59,8 @@ cdef bint live_extension_find(Snapshot* snapshot, uint8_t kind, Text id, Span na
     return code == OK and item.body_size != 0
 
 
-cdef tuple attachment_values(Snapshot* snapshot, const Item* item):
+cdef tuple attachment_unpack(Snapshot* snapshot, const Item* item):
+    """Return the values of `read_attachment` for a live row."""
     cdef const AttachmentHeader* header = attachment_decode(item.body, item.body_size)
     cdef const char* texts = <const char*>item.body + sizeof(AttachmentHeader)
     cdef char vector_text[VECTOR_TEXT_MAX]

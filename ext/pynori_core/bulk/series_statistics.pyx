@@ -3,7 +3,7 @@
 from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint64_t
 from libc.string cimport memchr
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_decimal
+from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK, Output, output_decimal
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, SERIES_TIME_MAX, TIMESTAMP_TEXT_SIZE, DocumentSnapshot, Item, Series, SeriesExtent,
     Snapshot, Text, identifier_key, metadata_get, series_init, series_measure, snapshot_exception, snapshot_find,
@@ -59,9 +59,9 @@ cdef int series_statistics_write(Snapshot* snapshot, Text id, const Item* docume
     field_write(output, '{"DocumentId":', id.data, id.size)
     word_write(output, ',"TimeSeries":[')
     for index in range(name_count):
-        code = (blittable_at(&names, index, &listed)
-                or blittable_string(&listed, &name.data, &name.size)
-                or whole_series_measure(snapshot, id, name, &extent))
+        if blittable_at(&names, index, &listed) != OK or blittable_string(&listed, &name.data, &name.size) != OK:
+            return E_CORRUPT
+        code = whole_series_measure(snapshot, id, name, &extent)
         if code != OK:
             return code
         if index:
@@ -77,6 +77,7 @@ cdef int series_statistics_write(Snapshot* snapshot, Text id, const Item* docume
 
 
 cdef int whole_series_measure(Snapshot* snapshot, Text id, Text name, SeriesExtent* extent) noexcept nogil:
+    """Measure all entries of a series. A name that no series can have gives an empty extent."""
     cdef Series series
     if not 0 < name.size <= ID_SIZE_MAX or memchr(name.data, 0, name.size) != NULL:
         extent[0] = SeriesExtent(0, 0, 0)
