@@ -23,7 +23,7 @@ QUERIES = ["from @empty where id() = 'a' include next", "from @all_docs filter n
 
 
 class SteppedLoop:
-    """The clock and the timers of an event loop. Time passes only in `step`, up to the next timer."""
+    """The clock and the timers of an event loop. Time does not pass by itself; `step` moves it to the next timer."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -76,26 +76,56 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
     run(main())
 
 
-def test_threads_read_for_longer_periods_only_while_the_waits_go_on(run, tmp_path: Path) -> None:
-    async def main() -> None:
+@pytest.fixture
+def with_stepped_loop(run, tmp_path: Path):
+    """Calls a function with the cold reads of a new database, and with the loop that their timers then use."""
+
+    async def main(steps) -> None:
         database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
-        cold = database.cold_reads
-        cold._loop = loop = SteppedLoop()
-
-        def measure_period_ms() -> int:
-            began = loop.now
-            cold.note_wait(10)
-            while cold.are_likely:
-                loop.step()
-            return round((loop.now - began) * 1_000)
-
-        assert [measure_period_ms() for _ in range(7)] == [50, 100, 200, 400, 800, 1_000, 1_000]
-        loop.now += 2
-        assert measure_period_ms() == 50
-        cold._loop = asyncio.get_running_loop()
+        database.cold_reads._loop = loop = SteppedLoop()
+        steps(database.cold_reads, loop)
+        database.cold_reads._loop = asyncio.get_running_loop()
         await database.close()
 
-    run(main())
+    return lambda steps: run(main(steps))
+
+
+def measure_time_in_threads_ms(cold, loop: SteppedLoop, waited_ms: float) -> int:
+    began = loop.now
+    cold.note_wait(waited_ms)
+    while cold.are_likely:
+        loop.step()
+    return round((loop.now - began) * 1_000)
+
+
+def test_the_period_doubles_while_the_loop_has_to_wait_again(with_stepped_loop) -> None:
+    def steps(cold, loop) -> None:
+        assert [measure_time_in_threads_ms(cold, loop, 10) for _ in range(7)] == [50, 100, 200, 400, 800, 1_000, 1_000]
+        loop.now += 2
+        assert measure_time_in_threads_ms(cold, loop, 10) == 50
+
+    with_stepped_loop(steps)
+
+
+def test_stray_waits_after_a_burst_leave_reads_on_the_loop(with_stepped_loop) -> None:
+    def steps(cold, loop) -> None:
+        assert [measure_time_in_threads_ms(cold, loop, waited_ms) for waited_ms in (10, 2, 2)] == [50, 0, 0]
+        loop.now += 2
+        assert [measure_time_in_threads_ms(cold, loop, waited_ms) for waited_ms in (2, 2, 2)] == [0, 0, 50]
+
+    with_stepped_loop(steps)
+
+
+def test_reads_stay_in_threads_while_the_fetches_wait(with_stepped_loop) -> None:
+    def steps(cold, loop) -> None:
+        cold.note_wait(10)
+        for _ in range(20):
+            cold._fetcher.waited_ms = 10
+            loop.step()
+            assert cold.are_likely
+        assert measure_time_in_threads_ms(cold, loop, 0) == 50
+
+    with_stepped_loop(steps)
 
 
 def test_fetches_end_with_their_database(run, tmp_path: Path) -> None:
