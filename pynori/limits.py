@@ -264,7 +264,8 @@ QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one 
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
 LOOP_EXTENSIONS_MAX: Final = 256  # ranges of time series, or revisions, in a response; a thread takes more
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more
-# The period over which the event loop's waits for the disk are added up, and the longest period of reads in threads.
+# The period over which the event loop's waits for the disk are added up. The waits of threads are reviewed at least
+# as often.
 COLD_READS_MS: Final = 1_000
 # The most that one request on the loop adds to those waits, since it may have waited for a module's file instead.
 COLD_WAIT_MS_MAX: Final = 1

@@ -74,8 +74,8 @@ class ColdReads:
             self._period_ms = min(2 * self._period_ms, COLD_READS_MS)
         else:
             self._period_ms = _FIRST_PERIOD_MS
-        self._fetcher.waited_ms = self._waited_ms
-        self._counting_since = -math.inf
+        self._fetcher.waited_ms = self._waited_ms  # The first review goes by the loop's waits.
+        self._counting_since = -math.inf  # The loop's next wait starts a new sum.
         self._review()
 
     def _review(self) -> None:

@@ -5,10 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pynori.documents import cold_reads
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseClosed
-from tests.waiting import until
 
 READS = [
     "id=a",
@@ -28,7 +26,10 @@ class SteppedLoop:
     def __init__(self) -> None:
         self.now = 0.0
         self.timers = []
-        self.add_reader = asyncio.get_running_loop().add_reader
+        self.real_loop = asyncio.get_running_loop()
+
+    def __getattr__(self, name: str):
+        return getattr(self.real_loop, name)
 
     def time(self) -> float:
         return self.now
@@ -43,7 +44,7 @@ class SteppedLoop:
         callback()
 
 
-def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_responses_stay_the_same(run, open_api) -> None:
     async def read_all(api) -> list:
         calls = [(method, f"/databases/db/docs?{each}") for each in READS for method in ("GET", "HEAD")]
         lazy = {"Requests": [{"Url": "/databases/db/docs", "Query": each} for each in READS]}
@@ -60,8 +61,7 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
             for id in "ab":
                 await api.json("PUT", f"/databases/db/docs?id={id}", {"next": "b", "pad": "x" * 20_000}, 201)
             cold = api.server.databases.find("db").database.cold_reads
-            monkeypatch.setattr(cold_reads, "COLD_READS_MS", 200)
-            monkeypatch.setattr(cold_reads, "_FIRST_PERIOD_MS", 200)
+            cold._loop = loop = SteppedLoop()
             cold.note_wait(1)
             assert not cold.are_likely
             cold.note_wait(10)
@@ -70,7 +70,9 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
             saved = await api.json("POST", "/databases/db/bulk_docs", {"Commands": patches}, 201)
             assert [each["PatchStatus"] for each in saved["Results"]] == ["Patched", "DocumentDoesNotExist"]
             fetched = await read_all(api)
-            await until(lambda: not cold.are_likely)
+            assert cold.are_likely
+            while cold.are_likely:
+                loop.step()
             assert fetched == await read_all(api)
 
     run(main())
@@ -83,9 +85,10 @@ def with_stepped_loop(run, tmp_path: Path):
     async def main(steps) -> None:
         database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
         database.cold_reads._loop = loop = SteppedLoop()
-        steps(database.cold_reads, loop)
-        database.cold_reads._loop = asyncio.get_running_loop()
-        await database.close()
+        try:
+            steps(database.cold_reads, loop)
+        finally:
+            await database.close()
 
     return lambda steps: run(main(steps))
 
@@ -121,11 +124,23 @@ def test_reads_stay_in_threads_while_the_fetches_wait(with_stepped_loop) -> None
         cold.note_wait(10)
         for _ in range(20):
             cold._fetcher.waited_ms = 10
+            cold.note_wait(10)
+            assert len(loop.timers) == 1
             loop.step()
             assert cold.are_likely
         assert measure_time_in_threads_ms(cold, loop, 0) == 50
 
     with_stepped_loop(steps)
+
+
+def test_a_wait_after_the_close_starts_no_fetcher(run, tmp_path: Path) -> None:
+    async def main() -> None:
+        database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
+        await database.close()
+        database.cold_reads.note_wait(10)
+        assert (database.cold_reads.are_likely, database.cold_reads._fetcher) == (False, None)
+
+    run(main())
 
 
 def test_fetches_end_with_their_database(run, tmp_path: Path) -> None:
