@@ -18,6 +18,7 @@ import msgspec
 from pynori.errors import JavaScriptError
 from pynori.js.engine import RUN, Fetch, FetchingRunner, Program, ProgramCall, ProgramRunner
 from pynori.limits import (
+    JSON_DEPTH_MAX,
     SCRIPT_LOAD_ROUNDS_MAX,
     SCRIPT_LOADS_MAX,
     SCRIPT_LOADS_SIZE_BYTES_MAX,
@@ -71,6 +72,14 @@ class ScriptOutcome(msgspec.Struct, frozen=True):
 
 
 decode_outcome = msgspec.json.Decoder(ScriptOutcome).decode
+
+
+def read_outcome(answer: bytes) -> ScriptOutcome | JavaScriptError:
+    """Decode what a call has returned. A value that is too deep for the decoder fails this call alone."""
+    try:
+        return gil.decoded(decode_outcome, answer, (b"document",))
+    except RecursionError:
+        return JavaScriptError(f"the script's result is nested deeper than JSON_DEPTH_MAX ({JSON_DEPTH_MAX}) levels")
 
 
 class Input:
@@ -183,7 +192,7 @@ class _Calls:
 
     def _ends(self, position: int, answer: bytes | JavaScriptError) -> bool:
         """Keep an answer; False: it asks for more."""
-        outcome = answer if isinstance(answer, JavaScriptError) else gil.decoded(decode_outcome, answer, (b"document",))
+        outcome = answer if isinstance(answer, JavaScriptError) else read_outcome(answer)
         self.outcomes[position] = outcome
         if isinstance(outcome, ScriptOutcome) and (outcome.asked or outcome.asked_values):
             return False

@@ -128,6 +128,19 @@ def test_refusals(run, open_api, body: Any, status: int, name: str) -> None:
     run(main())
 
 
+@pytest.mark.parametrize("depth", [500, 1_500])
+def test_a_patch_that_nests_too_deep_names_the_limit(run, open_api, depth: int) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await put(api, "a", {"n": 1})
+            script = patch("for (let i = 0; i < $depth; i++) this.n = [this.n]", {"depth": depth})
+            answer = await api.call("PATCH", DOCS + "a", script)
+            assert "JSON_DEPTH_MAX" in json.loads(answer.body)["Message"]
+            assert (await get(api, "a"))["n"] == 1
+
+    run(main())
+
+
 def test_batch(run, open_api) -> None:
     """Patches of a batch see what the commands before them change, and have their results in order."""
 
