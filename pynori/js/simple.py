@@ -53,7 +53,7 @@ STATEMENT_METHODS: Final = ("push", "unshift", "splice", "forEach")  # accepted 
 ARGUMENT_COUNTS: Final = {  # of the methods that take no function
     **dict.fromkeys(TEXT_METHODS + REMOVING_METHODS, (0,)),
     **dict.fromkeys(SUBSTRING_METHODS, (1, 2)),
-    **dict.fromkeys(("concat", "includes", "indexOf", "startsWith", "endsWith"), (1,)),
+    **dict.fromkeys(("charAt", "concat", "includes", "indexOf", "join", "startsWith", "endsWith"), (1,)),
     "slice": (0, 1, 2),
 }
 ERRORS: Final = ("Error", "RangeError", "TypeError")
@@ -514,6 +514,8 @@ class _Compiler:
         require(self._is_patch or method not in REMOVING_METHODS)
         if method == "includes":
             return self._step("<", self._json("-1"), self._step("indexOf", owner, *values))
+        if method == "charAt":
+            return self._step("substr", owner, *values, self._json("1"))
         return self._step(method, owner, *values)
 
     def _callback(self, parameter_count: int) -> tuple[list[str], int]:

@@ -277,10 +277,12 @@ def test_everyday_functions_need_no_engine(body: str) -> None:
     assert [steps_of(program).run(document, ARGUMENTS)] == by_engine(program, [document])
 
 
-@pytest.mark.parametrize("method", SUBSTRING_METHODS)
-@pytest.mark.parametrize("bounds", ["d.a", "d.a, d.b"])
+SUBSTRING_CALLS = [f"d.s.{method}({bounds})" for method in SUBSTRING_METHODS for bounds in ("d.a", "d.a, d.b")]
+
+
+@pytest.mark.parametrize("call", [*SUBSTRING_CALLS, "d.s.charAt(d.a)", "d.s[d.a]"])
 @pytest.mark.parametrize("form", ["project", "patch"])
-def test_parts_of_strings_are_those_of_the_engine(method: str, bounds: str, form: str) -> None:
+def test_parts_of_strings_are_those_of_the_engine(call: str, form: str) -> None:
     """Positions count UTF-16 units. Unusual ones, and those within a surrogate pair, are left to the engine."""
     dice = random.Random(2)
     positions = [*range(9), 2**40, -1, 1.5, 2.0, None, "1", True]
@@ -290,11 +292,31 @@ def test_parts_of_strings_are_those_of_the_engine(method: str, bounds: str, form
         fields = {"s": value, "a": dice.choice(positions), "b": dice.choice(positions)}
         present = {name: field for name, field in fields.items() if dice.random() < 0.95}
         documents.append(Document.from_json(json.dumps(present).encode()).to_json())
-    call = f"d.s.{method}({bounds})"
     source = f"{{part: {call}, more: {call} ? {call} + '.' : 0}}" if form == "project" else f"d.part = {call}"
     program = Program(form, (source,), ("d",))
     results = steps_of(program).run(b"\n".join(documents), ARGUMENTS).split(b"\n")
     assert count_equal(program, documents, results) > 70
+
+
+@pytest.mark.parametrize("array", ["d.list", "d.numbers", "d.any", "d.none", "[d.s, d.none, d.n, d.empty]", "d.s"])
+@pytest.mark.parametrize("form", ["project", "patch"])
+def test_joined_items_are_those_of_the_engine(array: str, form: str) -> None:
+    dice = ArrayDice(3)
+    documents = [dice.document() for _ in range(200)]
+    compared = 0
+    for separator in ("''", "', '", "d.t", "d.any"):
+        call = f"(d.m > 0 ? d.numbers.join({separator}) : {array}.join({separator}))"
+        program = Program(form, (f"{{line: {call}}}" if form == "project" else f"d.line = {call}",), ("d",))
+        results = steps_of(program).run(b"\n".join(documents), ARGUMENTS).split(b"\n")
+        compared += count_equal(program, documents, results)
+    assert compared > 150
+
+
+def test_a_long_join_is_left_to_the_engine() -> None:
+    steps = steps_of(Program("project", ("{line: d.list.join(d.s)}",), ("d",)))
+    assert steps.run(b'{"list":[1,1.0,1],"s":"-"}', b"{}") == b'{"line":"1-1-1"}'
+    long = json.dumps({"list": [1] * 1_000, "s": "-" * 1_000}, separators=(",", ":"))
+    assert steps.run(long.encode(), b"{}") == b""
 
 
 def test_computed_numbers_are_spelt_as_the_engine_spells_them() -> None:
@@ -381,6 +403,7 @@ def test_steps_write_the_time_as_the_engine_does(source: str) -> None:
 @pytest.mark.parametrize("use", [
     "d + ''", "'' + d", "d - 1", "1 < d", "d === d", "d.length", "d.substring(1)", "d.toLowerCase()", "held[0] + ''",
     "held[d]", "held.filter(x => x == 1)", "held.includes(d)", "d.slice(1)", "held.pop() + ''", "Math.max(1, d)",
+    "d[0]", "d.charAt(0)", "held.join('')", "this.list.join(d)",
 ])  # fmt: skip
 def test_steps_only_store_a_date(use: str) -> None:
     steps = steps_of(Program("patch", (f"var d = new Date(); var held = [d]; this.a = {use}",)))

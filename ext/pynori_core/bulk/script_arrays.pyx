@@ -92,6 +92,37 @@ cdef Value concatenated(Run* run, Value array, Value more) noexcept nogil:
     return made
 
 
+cdef Value items_join(Run* run, Value array, Value separator) noexcept nogil:
+    """Return the result of `join`. Give up for an item that is a container or a date."""
+    cdef Container* items
+    cdef uint8_t* text = NULL
+    cdef Output joined_items
+    cdef Value item
+    cdef size_t index
+    cdef size_t size
+    if array.kind != ARRAY or separator.kind != STRING:
+        return give_up(run)
+    items = opened(run, array)
+    output_init(&joined_items, LOOP_WORK_MAX)
+    for index in range(items.count):
+        item = member_value(run, &items.members[index])
+        run.given_up |= is_date(item) or joined_items.failure != OK
+        run.work += 1 + separator.text.size + item.text.size
+        if not may_go_on(run):
+            break
+        if index:
+            span_write(&joined_items, separator.text)
+        if item.kind > NULL_VALUE:
+            span_write(&joined_items, spelling(run, item))
+    size = joined_items.size
+    if joined_items.failure == OK and not run.given_up:
+        text = <uint8_t*>take(run, size + 1)
+    if text != NULL and size:
+        memcpy(text, joined_items.data, size)
+    output_release(&joined_items)
+    return give_up(run) if text == NULL else string(text, size)
+
+
 cdef size_t slice_bound(Run* run, Value bound, size_t default, size_t length) noexcept nogil:
     """Return the position that an argument of `slice` means. A negative one counts from the end."""
     if bound.kind == UNDEFINED:

@@ -26,7 +26,8 @@ cdef enum Operation:
     OP_SUBSTRING, OP_SUBSTR, OP_SLICE
     OP_NOT, OP_MEMBER, OP_PRESENT, OP_LISTED, OP_LOAD, OP_LOAD_CLAUSE, OP_DELETE, OP_SHIFT, OP_POP, OP_UPPER, OP_LOWER
     OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
-    OP_ASSIGN, OP_MERGE, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_INDEX_OF, OP_STARTS_WITH, OP_ENDS_WITH, OP_ITEM
+    OP_ASSIGN, OP_MERGE, OP_PUSH, OP_UNSHIFT, OP_SPLICE, OP_CONCAT, OP_JOIN, OP_INDEX_OF, OP_STARTS_WITH, OP_ENDS_WITH
+    OP_ITEM
     OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE, OP_REMAINDER, OP_MIN, OP_MAX
 
 OPERATIONS = (
@@ -36,7 +37,7 @@ OPERATIONS = (
     "substring substr slice "
     "! . present listed load loadClause delete shift pop toUpperCase toLowerCase "
     "round floor ceil abs "
-    "= Object.assign push unshift splice concat indexOf startsWith endsWith [ "
+    "= Object.assign push unshift splice concat join indexOf startsWith endsWith [ "
     "=== == + < <= - * / % min max"
 ).split()
 
@@ -131,7 +132,7 @@ cdef class ScriptSteps:
 
 
 cdef inline bint is_loop(Operation operation) noexcept nogil:
-    return operation in (OP_WHILE, OP_INDEX_OF, OP_MERGE) or OP_FOR_OF <= operation <= OP_EVERY
+    return operation in (OP_WHILE, OP_JOIN, OP_INDEX_OF, OP_MERGE) or OP_FOR_OF <= operation <= OP_EVERY
 
 
 cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, size_t work_max,
@@ -415,6 +416,18 @@ cdef Value substring_of(Run* run, const Step* step, Value value, Value first, Va
     return string(value.text.data + start_offset, end_offset - start_offset)
 
 
+cdef Value character_at(Run* run, Span text, Value position) noexcept nogil:
+    """Return `text[position]`, which is undefined after the end."""
+    cdef size_t start_offset, end_offset
+    if not is_position(position):
+        return give_up(run)
+    start_offset = utf16_offset(run, text, position.number)
+    if start_offset == text.size:
+        return scalar(UNDEFINED, 0)
+    end_offset = utf16_offset(run, text, position.number + 1)
+    return string(text.data + start_offset, end_offset - start_offset)
+
+
 cdef inline bint is_position(Value value) noexcept nogil:
     return value.kind == NUMBER and value.number >= 0 and value.number == floor(value.number)
 
@@ -455,12 +468,16 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
         return with_first_item(run, left, right)
     if operation == OP_CONCAT:
         return concatenated(run, left, right)
+    if operation == OP_JOIN:
+        return items_join(run, left, right)
     if operation == OP_INDEX_OF:
         return scalar(NUMBER, index_of(run, left, right))
     if operation == OP_STARTS_WITH or operation == OP_ENDS_WITH:
         return has_affix(run, left, right, operation == OP_STARTS_WITH)
     if operation == OP_SPLICE:
         return without_item(run, left, right)
+    if operation == OP_ITEM and left.kind == STRING:
+        return character_at(run, left.text, right)
     if operation == OP_ITEM:
         if left.kind != ARRAY or right.kind != NUMBER or right.number != floor(right.number):
             return give_up(run)
