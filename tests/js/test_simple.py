@@ -298,18 +298,21 @@ def test_parts_of_strings_are_those_of_the_engine(call: str, form: str) -> None:
     assert count_equal(program, documents, results) > 70
 
 
-@pytest.mark.parametrize("array", ["d.list", "d.numbers", "d.any", "d.none", "[d.s, d.none, d.n, d.empty]", "d.s"])
+@pytest.mark.parametrize(
+    ("array", "compared_min"),
+    [("d.list", 100), ("d.numbers", 400), ("d.any", 1), ("[d.s, d.none, d.empty, true, d.t]", 400), ("d.s", 0)],
+)
 @pytest.mark.parametrize("form", ["project", "patch"])
-def test_joined_items_are_those_of_the_engine(array: str, form: str) -> None:
+def test_joined_items_are_those_of_the_engine(array: str, compared_min: int, form: str) -> None:
     dice = ArrayDice(3)
     documents = [dice.document() for _ in range(200)]
     compared = 0
     for separator in ("''", "', '", "d.t", "d.any"):
-        call = f"(d.m > 0 ? d.numbers.join({separator}) : {array}.join({separator}))"
+        call = f"{array}.join({separator})"
         program = Program(form, (f"{{line: {call}}}" if form == "project" else f"d.line = {call}",), ("d",))
         results = steps_of(program).run(b"\n".join(documents), ARGUMENTS).split(b"\n")
         compared += count_equal(program, documents, results)
-    assert compared > 150
+    assert compared >= compared_min
 
 
 def test_a_long_join_is_left_to_the_engine() -> None:

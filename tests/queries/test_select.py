@@ -59,7 +59,7 @@ def test_arrays_of_loaded_documents(desk: Run) -> None:
     "select",
     [
         "{ Part: m.Text.substring(1, 4), Author: a.Name, Team: t.Name }",
-        "{ Part: [m.Text][0].substring(1, 4), Author: a.Name, Team: t.Name }",
+        "{ Part: typeof m == 'object' && m.Text.substring(1, 4), Author: a.Name, Team: t.Name }",
     ],
     ids=["native steps", "script engine"],
 )

@@ -99,6 +99,8 @@ async def results_both_ways(desk: Desk, text: str, parameters: bytes) -> tuple[b
         f"{ORDERS} select {{ Names: o.Lines.map(line => load(line.Seller).Name), Town: load(o.Buyer).Home.Town }}",
         f"{ORDERS} select {{ Same: load(o.Buyer) === load(o.Buyer), Own: o.Sent === o.Sent, All: load(o.Buyer) }}",
         f"{ORDERS} select {{ Collection: o['@metadata']['@collection'], Listed: $list.includes(o.Number) }}",
+        f"{ORDERS} load o.Sent.By as by select {{ Letters: by.Name[2] + by.Name.charAt(4) + by.Name[40] }}",
+        f"{ORDERS} select {{ Sellers: o.Lines.map(line => line.Seller).join(', ') }}",
         "from index 'Buyers' as g load g.Buyer as b select { Name: b.Name, Half: g.Count / 2 }",
         f"{ORDERS} load o.Buyer as b select o.Number, b.Name, b.Home.Town, b.Lacking, b.Home.Lacking as Other, id(b)",
         "from Orders as o load o.Buyer as b, o.Sent.By as by select b.Name, by.Name as Sender, by, id(o) limit 3, 9",

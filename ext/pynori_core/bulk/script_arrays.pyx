@@ -93,7 +93,7 @@ cdef Value concatenated(Run* run, Value array, Value more) noexcept nogil:
 
 
 cdef Value items_join(Run* run, Value array, Value separator) noexcept nogil:
-    """Return the result of `join`. Give up for an item that is a container or a date."""
+    """Return the result of `join`. Give up unless the separator is a string and the items are scalars."""
     cdef Container* items
     cdef uint8_t* text = NULL
     cdef Output joined_items
