@@ -91,6 +91,7 @@ nav:
       - index-settings.md
       - platforms.md
       - performance.md
+      - census.md
   - The project:
       - Changelog: repository/CHANGELOG.md
       - contributing.md

@@ -95,7 +95,7 @@ LOCATIONS_AND_VECTORS = {
 ORDERS_AND_PAGES = {
     "order by a date": query(f"{ORDERS} where Status = $status order by OrderedAt desc limit 10"),
     "order by two fields": query(f"{ORDERS} where Country = $country order by Status, Total as double desc limit 10"),
-    "order by a whole number": query(f"{ORDERS} where Store = $store order by Number as long desc limit 10"),
+    "order by an integer": query(f"{ORDERS} where Store = $store order by Number as long desc limit 10"),
     "order by a string": query("from Customers where Age > $amount order by LastName as string limit 10"),
     "order by alphaNumeric": query("from Products where Category = $category order by Sku as alphaNumeric limit 10"),
     "order by with nulls last": query("from Customers where Age > $amount order by Phone nulls last limit 10"),
