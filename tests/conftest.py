@@ -32,6 +32,20 @@ if sys.version_info < (3, 11, 8):
     ast.parse = parse_undisturbed
 
 
+@pytest.fixture(scope="session", autouse=True)
+def transport_from_the_environment() -> Iterator[None]:
+    """`ci/transport` chooses the threads of the servers that tests start. Servers in this process follow that too."""
+    with pytest.MonkeyPatch.context() as patch:
+        if "PYNORI_NETWORK_THREADS" in os.environ:
+            from pynori.http.connection import network
+
+            thread_count = int(os.environ["PYNORI_NETWORK_THREADS"])
+            hand_over = network.HAND_OVERS[os.environ.get("PYNORI_NETWORK_HANDOVER", "UnderLoad")]
+            patch.setattr(network, "default_thread_count", lambda _: thread_count)
+            patch.setitem(network.HAND_OVERS, "UnderLoad", hand_over)
+        yield
+
+
 @pytest.fixture
 def dead_url() -> Iterator[str]:
     """The URL of a port that this test holds, and at which nobody listens."""

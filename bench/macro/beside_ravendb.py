@@ -19,6 +19,7 @@ import os
 import random
 import re
 import shlex
+import ssl
 import statistics
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from certificate import SharedCertificate
 from cities import install_packages
 from harness import HERE, ROOT, document, free_port, processor_seconds, running
 
@@ -81,6 +83,24 @@ class Server:
         url = f"http://{self.address}"
         self.process = stack.enter_context(running([*command, f"--ServerUrl={url}", f"--DataDir={folder}"], url))
         self.database = ""
+        self._command = [*command, f"--DataDir={folder}"]
+        self._stack = stack
+        self._tls: ssl.SSLContext | None = None
+
+    def restart_with_tls(self, certificate: SharedCertificate) -> None:
+        """Serve the same data at the same port over TLS, and wait until the database is open."""
+        self.process.terminate()
+        self.process.wait(60)
+        url = f"https://{self.address}"
+        command = [*self._command, f"--ServerUrl={url}", f"--Security.Certificate.Path={certificate.pfx_path}"]
+        self._tls = certificate.client_context
+        self.process = self._stack.enter_context(running(command, url, self._tls))
+        self.wait_for_indexes()
+
+    def _connect(self) -> http.client.HTTPConnection:
+        if self._tls is None:
+            return http.client.HTTPConnection(self.address, timeout=300)
+        return http.client.HTTPSConnection(self.address, timeout=300, context=self._tls)
 
     @contextlib.contextmanager
     def ask(self, method: str, path: str, body: Any = None) -> Iterator[http.client.HTTPResponse]:
@@ -88,7 +108,7 @@ class Server:
 
         `path` is relative to the database unless it begins with /admin/databases.
         """
-        with contextlib.closing(http.client.HTTPConnection(self.address, timeout=300)) as connection:
+        with contextlib.closing(self._connect()) as connection:
             target = path if path.startswith("/admin/databases") else f"/databases/{self.database}{path}"
             connection.request(method, target, json.dumps(body) if isinstance(body, dict) else body)
             answer = connection.getresponse()

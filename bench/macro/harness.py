@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -66,13 +67,13 @@ def spawned(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @contextlib.contextmanager
-def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
+def running(command: list[str], url: str, tls: ssl.SSLContext | None = None) -> Iterator[subprocess.Popen[bytes]]:
     """Run any server, such as RavenDB, for the length of a `with` block, which begins when it responds at `url`."""
     with spawned(command) as process:
         deadline = time.monotonic() + 60
         while True:
             try:
-                urllib.request.urlopen(url + "/build/version", timeout=1).close()
+                urllib.request.urlopen(url + "/build/version", timeout=1, context=tls).close()
                 break
             except OSError:
                 if time.monotonic() > deadline or process.poll() is not None:

@@ -6,6 +6,7 @@
  * to the same operation. They are sent in turn, beginning with number FIRST. With RATE 0 every connection sends again as
  * soon as it has its response. Otherwise operations are due at that rate, and latency counts from when they were due.
  * The word SERIALOFOPERATION in a request is replaced with the digits of a number that no other operation gets.
+ * With PEM_FILE defined at its compilation, it speaks TLS and shows the certificate in that file.
  * Prints: operations, seconds, and the mean, median, 99th and 99.9th percentile of latency in milliseconds.
  */
 #define _GNU_SOURCE
@@ -19,11 +20,15 @@
 #include <sys/epoll.h>
 #include <time.h>
 #include <unistd.h>
+#ifdef PEM_FILE
+#include <openssl/ssl.h>
+#endif
 
 enum { RESPONSE_MAX = 4 << 20, SAMPLES_MAX = 20 << 20, CONNECTIONS_MAX = 256, SIZE_MASK = 0x7fffffff, PATIENCE_S = 60 };
 
 typedef struct {
     int socket;
+    void *tls;
     const char *request; /* the one in flight, at its size */
     double due;
     unsigned long long serial; /* of the operation in flight */
@@ -48,6 +53,42 @@ static double now(void) {
     clock_gettime(CLOCK_MONOTONIC, &time);
     return time.tv_sec + time.tv_nsec / 1e9;
 }
+
+#ifdef PEM_FILE
+static void begin_connection(Connection *connection) {
+    static SSL_CTX *context;
+    if (!context) {
+        context = SSL_CTX_new(TLS_client_method());
+        SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY); /* A session ticket must not make a read wait. */
+        SSL_CTX_use_certificate_chain_file(context, PEM_FILE);
+        SSL_CTX_use_PrivateKey_file(context, PEM_FILE, SSL_FILETYPE_PEM);
+    }
+    connection->tls = SSL_new(context);
+    SSL_set_fd(connection->tls, connection->socket);
+    if (SSL_connect(connection->tls) != 1) fail("the handshake failed", "", 0);
+}
+
+static ssize_t send_bytes(Connection *connection, const char *bytes, size_t size) {
+    return SSL_write(connection->tls, bytes, size);
+}
+
+/* Return the number of bytes of one record, which may be 0, or -1 at the end of the connection. */
+static ssize_t receive_bytes(Connection *connection, char *buffer, size_t capacity) {
+    int size = SSL_read(connection->tls, buffer, capacity);
+    return size > 0 ? size : SSL_get_error(connection->tls, size) == SSL_ERROR_WANT_READ ? 0 : -1;
+}
+#else
+static void begin_connection(Connection *connection) { (void)connection; }
+
+static ssize_t send_bytes(Connection *connection, const char *bytes, size_t size) {
+    return write(connection->socket, bytes, size);
+}
+
+static ssize_t receive_bytes(Connection *connection, char *buffer, size_t capacity) {
+    ssize_t size = read(connection->socket, buffer, capacity);
+    return size > 0 ? size : -1;
+}
+#endif
 
 static uint32_t word(const char *at) {
     uint32_t value;
@@ -86,7 +127,7 @@ static void send_request(Connection *connection, const char *request) {
     connection->request = request;
     connection->received = 0;
     const char *bytes = has_serials ? with_serial(connection, request + 4, size) : request + 4;
-    if (write(connection->socket, bytes, size) != size) fail("cannot send", bytes, size);
+    if (send_bytes(connection, bytes, size) != size) fail("cannot send", bytes, size);
 }
 
 static void begin_operation(Connection *connection, size_t number, double due) {
@@ -121,6 +162,7 @@ static int connect_all(int port, int count) {
         *each = (Connection){.socket = socket(AF_INET, SOCK_STREAM, 0), .response = malloc(RESPONSE_MAX)};
         setsockopt(each->socket, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes);
         if (connect(each->socket, (struct sockaddr *)&address, sizeof address)) fail("cannot connect", "", 0);
+        begin_connection(each);
         epoll_ctl(poller, EPOLL_CTL_ADD, each->socket, &(struct epoll_event){EPOLLIN, {.ptr = each}});
     }
     return poller;
@@ -155,8 +197,9 @@ int main(int count, char **arguments) {
         struct epoll_event events[CONNECTIONS_MAX];
         for (int ready = epoll_wait(poller, events, all, is_pacing ? 0 : 100); ready-- > 0;) {
             Connection *each = events[ready].data.ptr;
-            ssize_t size = read(each->socket, each->response + each->received, RESPONSE_MAX - each->received);
-            if (size <= 0) fail("the connection ended", each->response, each->received);
+            ssize_t size = receive_bytes(each, each->response + each->received, RESPONSE_MAX - each->received);
+            if (size < 0) fail("the connection ended", each->response, each->received);
+            if (size == 0) continue;
             if (!is_whole(each->request + 4, each->response, each->received += size)) continue;
             if (word(each->request) >> 31) {
                 send_request(each, after(each->request));

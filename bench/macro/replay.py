@@ -42,21 +42,30 @@ class Figures(NamedTuple):
 
 
 class Replay:
-    """One load. Each run continues where the last one stopped, and the list repeats when it is used up."""
+    """One load. Each run continues where the last one stopped, and the list repeats when it is used up.
 
-    def __init__(self, folder: Path, operations: Iterable[Operation], protocol: str = "http") -> None:
-        self.program, self.file, self.protocol, self.sent = folder / "replay", folder / f"{protocol}.load", protocol, {}
+    With `pem_path` it speaks TLS, and shows that certificate. That needs OpenSSL's headers (Debian's libssl-dev).
+    """
+
+    def __init__(
+        self, folder: Path, operations: Iterable[Operation], protocol: str = "http", pem_path: Path | None = None
+    ) -> None:
+        self.program = folder / ("replay" if pem_path is None else "replay-tls")
+        self.file = folder / f"{protocol}.load"
+        self.protocol = protocol
+        self.sent: dict[str, int] = {}
         if not self.program.exists():
-            subprocess.run(["cc", "-O2", "-o", self.program, HERE / "replay.c"], check=True)
+            tls_options = [] if pem_path is None else [f'-DPEM_FILE="{pem_path}"', "-lssl", "-lcrypto"]
+            subprocess.run(["cc", "-O2", "-o", self.program, HERE / "replay.c", *tls_options], check=True)
         with self.file.open("wb") as file:
             for operation in operations:
                 for left, request in zip(reversed(range(len(operation))), operation, strict=True):
                     file.write(struct.pack("<I", len(request) | (CONTINUES if left else 0)) + request)
 
-    def run(self, address: str, pid: int, seconds: float, rate: float = 0) -> Figures:
+    def run(self, address: str, pid: int, seconds: float, rate: float = 0, connections: int = CONNECTIONS) -> Figures:
         """Send the load for `seconds`, and return its figures. With a `rate`, operations are due at fixed intervals."""
         port, first = address.rpartition(":")[2], self.sent.get(address, 0)
-        command = [self.program, self.protocol, port, self.file, CONNECTIONS, seconds, rate, first]
+        command = [self.program, self.protocol, port, self.file, connections, seconds, rate, first]
         before_s = processor_seconds(pid)
         text = subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, check=True).stdout
         count, taken_s, mean_ms, _, p99_ms, _ = map(float, text.split())

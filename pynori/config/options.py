@@ -55,6 +55,8 @@ class Settings:
     parent_process_id: int | None = None
     query_timeout_seconds: int = limits.QUERY_TIME_MS_DEFAULT // 1_000
     compress_responses: bool = True
+    network_threads: int | None = None
+    network_hand_over: str = "UnderLoad"
     memory_budget_megabytes: int | None = None
     database_idle_seconds: int = 900
     databases_loaded_max: int = 256
@@ -549,6 +551,22 @@ OPTIONS: tuple[Option, ...] = (
         SWITCH,
         ("compress-responses",),
         "The server compresses large responses for clients that accept it. On a fast network, false saves CPU time.",
+    ),
+    Option(
+        "Network.Threads",
+        "network_threads",
+        _integer(0, 64),
+        ("network-threads",),
+        "How many threads may read, write, encrypt and compress for connections. Without this setting they are two "
+        "fewer than the cores of the machine or its container, but at least 1 and at most 4. A single core gets none.",
+    ),
+    Option(
+        "Network.HandOver",
+        "network_hand_over",
+        _one_of("UnderLoad", "Always", "Rotating"),
+        ("network-hand-over",),
+        "When connections go to those threads. Always suits benchmarks. Rotating moves a connection after each "
+        "request, which is slow and meant for tests.",
     ),
     Option(
         "Memory.BudgetInMb",

@@ -11,17 +11,19 @@ import asyncio
 import ssl
 from collections.abc import Callable
 
+from pynori_core.net import TlsContext
+
 from pynori.config import Settings
 from pynori.errors import CannotStart, InvalidArgument
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.sockets import ClientTls
-from pynori.runtime.net.tls import NODE_PROTOCOL, Session
+from pynori.runtime.net.tls import NODE_PROTOCOL
 from pynori.security.certificates import Certificate, fingerprint
 from pynori.security.contexts import new_context, read_authorities, trust
 from pynori.security.credentials import Credential, load_credential
 from pynori.security.held import Held, HeldFile
 from pynori.security.keys import Key
-from pynori.security.sessions import session_maker
+from pynori.security.server_contexts import create_server_context
 
 
 class NodeTls:
@@ -36,7 +38,7 @@ class NodeTls:
         try:
             of_file = self.read_file()
             self.held = Held(of_file, of_file, of_file)
-            self._begin, context, unchecked = self._prepare(self.held)
+            self._server_contexts, context, unchecked = self._prepare(self.held)
         except InvalidArgument as error:
             raise CannotStart(f"Security.Certificate: {error}") from None
         self.client = ClientTls(context, unchecked, self._may_answer)  # for the connections that this node makes
@@ -54,8 +56,10 @@ class NodeTls:
     def credential(self) -> Credential:
         return self.held.serving
 
-    def begin_session(self, is_for_node: bool) -> Session:
-        return self._begin(is_for_node)
+    def choose_context(self, is_for_node: bool) -> TlsContext:
+        """Return the context for an accepted connection, whose caller may have asked for NODE_PROTOCOL."""
+        for_clients, for_nodes = self._server_contexts
+        return for_nodes if is_for_node else for_clients
 
     def read_file(self) -> Credential:
         """The credential that the files of the settings hold now. Raises: InvalidArgument."""
@@ -115,11 +119,11 @@ class NodeTls:
         if self._file is not None:
             await asyncio.to_thread(self._file.write, held)
         if prepared is not None:
-            self._begin, self.client.context, self.client.unchecked = prepared
+            self._server_contexts, self.client.context, self.client.unchecked = prepared
         self.held = held
         self._tell()
 
-    def _prepare(self, held: Held) -> tuple[Callable[[bool], Session], ssl.SSLContext, ssl.SSLContext]:
+    def _prepare(self, held: Held) -> tuple[tuple[TlsContext, TlsContext], ssl.SSLContext, ssl.SSLContext]:
         new_context(held.serving.pem())  # names the cause when OpenSSL finds it too weak
         context, unchecked = new_context(held.known.pem()), new_context(held.known.pem())
         unchecked.check_hostname = False
@@ -130,4 +134,4 @@ class NodeTls:
         else:
             trust(context, read_authorities(self._settings.certificate_authority_path))
         trust(context, [each.der for each in (held.serving.certificate, *held.serving.chain)])
-        return session_maker(held.serving, held.known), context, unchecked
+        return (create_server_context(held.serving), create_server_context(held.known)), context, unchecked

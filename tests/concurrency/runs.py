@@ -71,6 +71,8 @@ def run_server(folder, seconds, seed, routes_used):
         "--total-shards",
         "8",
         f"--Cluster.OperationTimeoutInSec={WAIT_S}",
+        "--Network.Threads=2",
+        "--Network.HandOver=Rotating",
     ]
     log_path = folder / "server.log"
     with log_path.open("w") as log:

@@ -1,17 +1,20 @@
-"""Threads that compress responses for a saturated loop change neither their content nor their order."""
+"""Compression in the transport changes neither the content nor the order of responses, on any of its pollers."""
 
 import asyncio
 import gzip
-import math
 import random
 
 import pytest
 
+from pynori.config import Settings
+from pynori.http.connection import network
+from pynori.http.connection.protocol import Connection
 from pynori.http.core import compression
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Route
 from pynori.http.core.response import Deferred, Response
 from pynori.runtime.zstd import zstd
+from tests.net.modes import MODES
 
 DECOMPRESS = {"zstd": zstd.decompress, "gzip": gzip.decompress, None: bytes}
 SIZES = [10, 4_095, 4_096, 16_384, 16_385, 70_000, 1 << 20, (1 << 20) + 1]
@@ -49,13 +52,19 @@ def request_for(path, size, kind, coding):
     return f"GET {path}?{size}-{kind} HTTP/1.1\r\nHost: a\r\nAccept-Encoding: {coding}\r\n\r\n".encode()
 
 
-@pytest.fixture(autouse=True)
-def three_processors(monkeypatch):
-    monkeypatch.setattr(compression, "processors", lambda: 3)
+@pytest.fixture(autouse=True, params=MODES)
+def transport_mode(request, monkeypatch):
+    settings = Settings(**MODES[request.param])
+    monkeypatch.setattr("pynori.http.connection.listener.create_network", lambda _: network.create_network(settings))
+
+
+@pytest.fixture
+def python_does_not_compress(monkeypatch):
+    monkeypatch.setattr(Connection, "compress", None)
 
 
 @pytest.mark.parametrize("coding", ["zstd", "gzip", "identity"])
-def test_pipelined_responses_keep_their_order_and_content(run, open_door, coding):
+def test_pipelined_responses_keep_their_order_and_content(run, open_door, python_does_not_compress, coding):
     async def converse(door, seed):
         dice = random.Random(seed)
         asked = [
@@ -73,19 +82,19 @@ def test_pipelined_responses_keep_their_order_and_content(run, open_door, coding
 
     async def main():
         async with open_door(ROUTES) as door:
-            door.listener.shared.saturated_until_us = math.inf
             await asyncio.gather(*(converse(door, seed) for seed in range(24)))
-            assert (door.listener.shared.compressors.count > 0) == (coding != "identity")
 
     run(main())
 
 
-def test_a_lone_request_is_compressed_on_the_loop(run, open_door):
+def test_a_head_request_gets_the_length_of_the_compressed_body(run, open_door):
     async def main():
         async with open_door(ROUTES) as door:
-            (response,) = await door.ask(request_for("/at_once", 70_000, "text", "zstd"))
-            assert zstd.decompress(response.body) == body_for(70_000, "text")
-            assert door.listener.shared.compressors.count == 0
+            request = request_for("/at_once", 70_000, "text", "zstd")
+            (response,) = await door.ask(request)
+            head = await door.send(request.replace(b"GET", b"HEAD"))
+            assert b"Content-Length: %d\r\n" % len(response.body) in head
+            assert head.endswith(b"\r\n\r\n")
 
     run(main())
 
@@ -95,10 +104,9 @@ def test_a_library_that_exports_nothing_compresses_on_the_loop(run, open_door, m
 
     async def main():
         async with open_door(ROUTES) as door:
-            door.listener.shared.saturated_until_us = math.inf
             (response,) = await door.ask(request_for("/at_once", 70_000, "text", "zstd"))
             assert zstd.decompress(response.body) == body_for(70_000, "text")
-            assert door.listener.shared.compressors.count == 0
+            assert b"zstd" not in door.listener.network.codings
 
     run(main())
 
@@ -108,16 +116,13 @@ def test_connections_and_the_listener_may_end_while_bodies_are_compressed(run, o
         reported = []
         asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context))
         async with open_door(ROUTES) as door:
-            door.listener.shared.saturated_until_us = math.inf
-            compressors = door.listener.shared.compressors
             writers = [(await door.connect())[1] for _ in range(8)]
             await door.ask(request_for("/at_once", 10, "text", "zstd"))  # All connections are accepted by now.
             connections = [connection for connection in door.listener.connections if not connection.closing]
             for connection in connections:
                 connection.parse(request_for("/at_once", 70_000, "text", "zstd"))
             connections[0].abort()
-            assert compressors.count == 0
-        assert compressors.count == len(connections)
+        assert door.listener.network.socket_count == 0
         assert reported == []
         for writer in writers:
             writer.close()
@@ -125,8 +130,8 @@ def test_connections_and_the_listener_may_end_while_bodies_are_compressed(run, o
     run(main())
 
 
-def test_threads_and_the_loop_compress_with_the_same_parameters(run, open_door):
-    """A thread's context has to keep the parameters for short bodies while it compresses long ones."""
+def test_the_transport_and_python_compress_with_the_same_parameters(run, open_door, python_does_not_compress):
+    """A poller's context has to keep the parameters for short bodies while it compresses long ones."""
 
     def words(request):
         dice = random.Random(1)
@@ -135,10 +140,8 @@ def test_threads_and_the_loop_compress_with_the_same_parameters(run, open_door):
 
     async def main():
         async with open_door([Route("GET", "/words", words, Permission.NONE)]) as door:
-            door.listener.shared.saturated_until_us = math.inf
             for word_count in (2_000, 4_000) * 3:
                 (response,) = await door.ask(request_for("/words", word_count, "text", "zstd"))
                 assert response.body == compression.compress(zstd.decompress(response.body), b"zstd")
-            assert door.listener.shared.compressors.count == 6
 
     run(main())

@@ -5,7 +5,6 @@ import gzip
 import random
 from typing import Any
 
-from pynori.http.connection.listener import ListenerLimits
 from pynori.http.connection.protocol import Connection
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, Route, raw
@@ -80,7 +79,7 @@ class Counting(Connection):
 
 def test_both_readers_give_the_same_request(run, open_api) -> None:
     async def main() -> None:
-        async with open_api(ListenerLimits(has_rounds=False)) as api:
+        async with open_api() as api:
             listener, dice, plain_count = api.door.listener, random.Random(1), 0
             routes = [Route("GET", "/echo", echo, Permission.NONE), raw("POST", "/echo", echo, Permission.NONE)]
             listener.find = Router(routes).find
@@ -95,61 +94,6 @@ def test_both_readers_give_the_same_request(run, open_api) -> None:
                     assert native.transport.written == general.transport.written, pieces
                     plain_count += not native.parsed
             assert plain_count > 700
-
-    run(main())
-
-
-def test_rounds_give_each_connection_the_responses_that_it_gets_alone(run, open_door) -> None:
-    async def main() -> None:
-        routes = [Route("GET", "/echo", echo, Permission.NONE), raw("POST", "/echo", echo, Permission.NONE)]
-        async with open_door(routes) as door:
-            dice, waited_count = random.Random(2), 0
-            for _ in range(100):
-                pairs = [(Connection(door.listener), Connection(door.listener)) for _ in range(40)]
-                for busy, alone in pairs:
-                    busy.transport, alone.transport = Sink(), Sink()
-                for _ in range(3):
-                    sent = [random_request(dice) for _ in pairs]
-                    for (_, alone), pieces in zip(pairs, sent, strict=True):
-                        for piece in pieces:
-                            alone.parse(piece)
-                    for place in range(2):
-                        for (busy, _), pieces in zip(pairs, sent, strict=True):
-                            for piece in pieces[place : place + 1]:
-                                busy.data_received(piece)
-                        waited_count += sum(place and a.transport.written != b.transport.written for a, b in pairs)
-                        if place or dice.random() < 0.5:
-                            await asyncio.sleep(0)
-                    for (busy, alone), pieces in zip(pairs, sent, strict=True):
-                        busy.release_held()
-                        assert busy.transport.written == alone.transport.written, pieces
-            assert waited_count > 1_000
-
-    run(main())
-
-
-def test_a_connection_that_fails_in_a_round_ends_alone(run, open_door) -> None:
-    class Broken(Sink):
-        def write(self, data: bytes) -> None:
-            raise RuntimeError("a defect")
-
-        abort = Sink.close
-
-    async def main() -> None:
-        async with open_door([Route("GET", "/echo", echo, Permission.NONE)]) as door:
-            reported = []
-            asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context["exception"]))
-            *before, broken, cut, ending, last = connections = [Connection(door.listener) for _ in range(200)]
-            for connection in connections:
-                connection.transport = Broken() if connection is broken else Sink()
-            for connection in connections:
-                connection.data_received(b"GET /echo HTTP/1.1\r\nHost: a\r\n\r\n")
-            cut.transport.close()
-            ending.eof_received()
-            await asyncio.sleep(0)
-            assert broken.transport.written == cut.transport.written == [None]
-            assert [str(each) for each in reported] == ["a defect"]
-            assert all(each.transport.written[0] == b"HTTP/1.1 200 OK" for each in (*before, ending, last))
 
     run(main())
 

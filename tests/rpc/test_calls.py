@@ -12,6 +12,8 @@ import pytest
 import uvloop
 
 from pynori import limits
+from pynori.config import Settings
+from pynori.http.connection.network import create_network
 from pynori.rpc import health
 from pynori.rpc.channel import LOST, NOT_SENT, Channel
 from pynori.rpc.messages import KeyValue
@@ -31,7 +33,8 @@ class Served:
     def __init__(self, thread: LoopThread) -> None:
         async def start() -> None:
             self.echo = Echo()
-            self.address, self.sockets = await sockets.listen(ANY_PORT, self.echo.connection)
+            self.network = create_network(Settings())
+            self.address, self.sockets = await sockets.listen(ANY_PORT, self.echo.connection, network=self.network)
 
         self.thread = thread
         thread.run(start())
@@ -63,6 +66,7 @@ def served() -> Iterator[Served]:
         wait_until(lambda: not running.server.connections)
         thread.loop.call_soon_threadsafe(running.sockets.close)
         thread.loop.call_soon_threadsafe(running.server.close)
+        thread.loop.call_soon_threadsafe(running.network.close)
 
 
 def failure(call, *arguments, **keywords) -> tuple[str, str]:

@@ -1,9 +1,7 @@
 """The gRPC address of a secured server: TLS with ALPN, permissions for `@kv`, their revocation, and the audit log."""
 
-import contextlib
 import json
 import socket
-import ssl
 from collections.abc import Iterator
 
 import grpc
@@ -13,7 +11,6 @@ import pynori.kv
 from pynori import errors
 from pynori.rpc import health
 from pynori.runtime.net.tls import NODE_PROTOCOL
-from pynori.security.portable_sessions import portable_session_maker
 from tests import secured
 from tests.access.conftest import audit_lines, definition
 from tests.rpc import generated
@@ -145,18 +142,3 @@ def test_only_the_grpc_address_chooses_http_2(server: Secured, offered: list[str
             assert connection.selected_alpn_protocol() == expected
             connection.sendall(b"GET /cluster/channel HTTP/1.1\r\nHost: a\r\n\r\n")
             assert connection.recv(12) == b"HTTP/1.1 426"
-
-
-def test_pyopenssl_chooses_http_2_too(certificates: secured.Certificates) -> None:
-    context, incoming, outgoing = certificates.context(None), ssl.MemoryBIO(), ssl.MemoryBIO()
-    context.set_alpn_protocols(["h2"])
-    client = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
-    session = portable_session_maker(certificates.server, "h2")()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        client.do_handshake()
-    session.feed(outgoing.read())
-    with contextlib.suppress(ssl.SSLWantReadError):
-        session.shake_hands()
-    incoming.write(session.output())
-    client.do_handshake()
-    assert client.selected_alpn_protocol() == "h2"

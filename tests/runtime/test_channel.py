@@ -15,6 +15,7 @@ import pytest
 import uvloop
 
 from pynori import limits
+from pynori.config import Settings
 from pynori.errors import Forbidden
 from pynori.http.connection.listener import Listener, ListenerLimits
 from pynori.http.core.router import Router
@@ -55,7 +56,7 @@ async def served(accept: Callable[[dict[str, Any]], Channel]) -> AsyncIterator[s
     """The address of a listener that takes channels for the operation "test"."""
     databases = SimpleNamespace(catch_up=lambda name, since: asyncio.sleep(0, False), followed=lambda name: None)
     state = SimpleNamespace(raft_index=0)
-    server = SimpleNamespace(channels={"test": accept}, state=state, databases=databases, url="")
+    server = SimpleNamespace(channels={"test": accept}, state=state, databases=databases, url="", settings=Settings())
     listener = Listener(server, Router(ROUTES), ListenerLimits())  # type: ignore[arg-type]
     await listener.start(Address("http", "127.0.0.1", 0))
     try:

@@ -1,9 +1,10 @@
-"""A secured server over real sockets, by `ssl` and by pyOpenSSL: what it takes, and what it turns away."""
+"""A secured server over real sockets, in each mode of the transport: what it takes, and what it turns away."""
 
 import asyncio
 import contextlib
 import json
 import random
+import select
 import socket
 import ssl
 from collections.abc import Callable
@@ -16,20 +17,27 @@ from hypothesis import HealthCheck, given, settings, strategies
 from OpenSSL import SSL
 
 from pynori import limits
+from pynori.config import Settings
+from pynori.http.connection import network
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import listen
-from pynori.runtime.net.tls import NODE_PROTOCOL, Handshakes, Session
-from pynori.security import sessions
+from pynori.runtime.net.tls import NODE_PROTOCOL, Handshakes
 from pynori.security.issuing import issue, rsa_key
+from pynori.security.server_contexts import create_server_context
+from tests.net.modes import MODES
 from tests.secured import Certificates, secured_server
 from tests.security.damage import damaged
 from tests.waiting import until
 
+ANY_PORT = Address("https", "127.0.0.1", 0)
 
-@pytest.fixture(params=["ssl", "pyOpenSSL"], autouse=True)
-def library(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    if request.param == "pyOpenSSL":
-        monkeypatch.setattr(sessions, "_openssl", lambda: None)
+
+@pytest.fixture(params=MODES, autouse=True)
+def transport_mode(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give every network of the test the mode, whatever the settings that it is made with."""
+    mode = MODES[request.param]
+    monkeypatch.setattr(network, "default_thread_count", lambda _: mode["network_threads"])
+    monkeypatch.setitem(network.HAND_OVERS, "UnderLoad", network.HAND_OVERS[mode["network_hand_over"]])
 
 
 def test_documents_of_all_sizes_travel_whole(certificates: Certificates) -> None:
@@ -90,9 +98,11 @@ def with_echo(certificates: Certificates, client: Callable[[Connect], None]) -> 
 
     async def main() -> None:
         asyncio.get_running_loop().set_exception_handler(lambda _, context: raised.append(context))
-        handshakes = Handshakes(sessions.session_maker(certificates.server, certificates.admin), b"no")
-        address, server = await listen(Address("https", "127.0.0.1", 0), lambda: Echo(entered), handshakes)
-        with contextlib.closing(server):
+        contexts = [create_server_context(certificates.server), create_server_context(certificates.admin)]
+        handshakes = Handshakes(lambda is_for_node: contexts[is_for_node], b"no")
+        transport = network.create_network(Settings())
+        address, server = await listen(ANY_PORT, lambda: Echo(entered), handshakes, transport)
+        with contextlib.closing(transport), contextlib.closing(server):
             await asyncio.to_thread(client, lambda: socket.create_connection((address.host, address.port), 60))
             await until(lambda: not handshakes._waiting and all(each.transport.is_closing() for each in entered))
 
@@ -223,33 +233,54 @@ def test_handshakes_are_bounded(certificates: Certificates, monkeypatch: pytest.
     assert len(with_echo(certificates, client)) == 1
 
 
+def test_no_session_is_resumed(certificates: Certificates) -> None:
+    """A client that offers its last session has to prove its key again."""
+
+    def client(connect: Connect) -> None:
+        for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+            context = certificates.context(certificates.admin)
+            context.maximum_version = version
+            session = None
+            for _ in range(2):
+                with context.wrap_socket(connect(), server_hostname="localhost", session=session) as secured:
+                    assert not secured.session_reused
+                    socket.socket.shutdown(secured, socket.SHUT_WR)
+                    assert secured.recv(1) == b""
+                    session = secured.session
+
+    told = [each.transport.get_extra_info("peer_certificate") for each in with_echo(certificates, client)]
+    assert told == [certificates.admin.certificate.der] * 4
+
+
+@pytest.mark.parametrize("transport_mode", ["no thread"], indirect=True)
 def test_many_handshakes_at_once_do_not_hold_up_the_loop(certificates: Certificates) -> None:
     """All hellos are there before the server looks. It answers each, but only a few in one turn of the loop."""
     outgoing, count = ssl.MemoryBIO(), 10 * limits.HANDSHAKE_STEPS_PER_TURN
     with pytest.raises(ssl.SSLWantReadError):
         certificates.context(None).wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
-    hello, begun_by_turn = outgoing.read(), [0]
-    make = sessions.session_maker(certificates.server, certificates.server)
-
-    def begin(is_for_node: bool) -> Session:
-        begun_by_turn[-1] += 1
-        return make(is_for_node)
+    hello, answered_by_turn = outgoing.read(), [0]
+    context = create_server_context(certificates.server)
 
     async def main() -> None:
-        handshakes = Handshakes(begin, b"")
-        address, server = await listen(Address("https", "127.0.0.1", 0), asyncio.Protocol, handshakes)
-        with contextlib.closing(server), contextlib.closing(handshakes), contextlib.ExitStack() as stack:
+        handshakes = Handshakes(lambda _: context, b"")
+        transport = network.create_network(Settings())
+        address, server = await listen(ANY_PORT, asyncio.Protocol, handshakes, transport)
+        with contextlib.ExitStack() as stack:
+            for opened in (transport, server, handshakes):
+                stack.callback(opened.close)
             clients = [stack.enter_context(socket.create_connection(("127.0.0.1", address.port))) for _ in range(count)]
             await until(lambda: len(handshakes._waiting) == count)
+            answered = select.poll()
             for client in clients:
                 client.sendall(hello)
-            while sum(begun_by_turn) < count:
-                begun_by_turn.append(0)
+                answered.register(client, select.POLLIN)
+            while sum(answered_by_turn) < count:
                 await asyncio.sleep(0)
-            assert await asyncio.to_thread(lambda: {client.recv(1) for client in clients}) == {hello[:1]}
+                answered_by_turn.append(len(answered.poll(0)) - sum(answered_by_turn))
+            assert {client.recv(1) for client in clients} == {hello[:1]}
 
     uvloop.run(asyncio.wait_for(main(), 60))
-    assert max(begun_by_turn) <= limits.HANDSHAKE_STEPS_PER_TURN
+    assert max(answered_by_turn) <= limits.HANDSHAKE_STEPS_PER_TURN
 
 
 @settings(max_examples=2, deadline=None, suppress_health_check=list(HealthCheck), database=None, derandomize=True)

@@ -6,6 +6,4 @@ One extension module, its parts from the bottom up: a part uses those above it i
 include "requests.pyx"
 include "responses.pyx"
 include "heads.pyx"
-include "compressors.pyx"
 include "wire.pyx"
-include "rounds.pyx"

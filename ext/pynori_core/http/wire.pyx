@@ -3,13 +3,9 @@
 A plain request (heads.pyx) that arrives alone is read here. Many clients send a head and its body one after the other,
 so the beginning of a small one is held back for a moment. All other bytes go to the parser of the Python half, whose
 callbacks for target and fields land here too.
-
-When requests arrive faster than they are served, those of one poll wait for a *round* (rounds.pyx).
 """
 
 from asyncio import CancelledError
-
-from pynori_core.thread_pool cimport pool_wake
 
 cdef extern from *:
     """
@@ -25,8 +21,6 @@ cdef enum:
     HELD_BYTES_MAX = 65536             # of a request whose rest is awaited; no such body has to claim memory
     HELD_READS_MAX = 4                 # each reads the request from its start again
     JOINED_BYTES_MAX = 65536           # a larger body is handed over beside its head instead of copied behind it
-    BUSY_GAP_US_MAX = 12               # from one request's end to the next one's arrival; no client responds sooner
-    SATURATED_US = 2000                # after a round, the loop counts as saturated for this long
     DISK_WAIT_US_MIN = 60              # a handler that took less has not waited for the disk
 
 # Fields that must not come twice: two readers of such a request could understand it differently.
@@ -63,15 +57,9 @@ cdef class Shared:
     cdef long disk_waits               # of the loop's thread, when they were last looked at
     cdef PlainReader reader
     cdef Target target                 # of the last plain request, or None
-    cdef object loop                   # runs the rounds; None: there are none
-    cdef list waiting                  # the connections of the next round
-    cdef list responded                # those with `unsent` bytes
-    cdef double left_us                # when the last request or round ended
-    cdef public double saturated_until_us
-    cdef public Compressors compressors    # None: all bodies are compressed on the loop
+    cdef public frozenset transport_codings    # with which the transports of the connections compress by themselves
 
-    def __init__(self, type request_type not None, streamed, tuple bounds_ms not None, compressed_size_bytes_min,
-                 loop=None):
+    def __init__(self, type request_type not None, streamed, tuple bounds_ms not None, compressed_size_bytes_min):
         if not issubclass(request_type, RequestBase):
             raise TypeError("the type of requests must derive from RequestBase")
         self.request_type = request_type
@@ -82,12 +70,7 @@ cdef class Shared:
         self.counters = {}
         self.disk_waits = disk_waits()
         self.reader = PlainReader.__new__(PlainReader)
-        self.loop = loop
-        self.waiting = []
-        self.responded = []
-
-    def run_round(self):
-        round_run(self)
+        self.transport_codings = frozenset()
 
 
 cdef class Wire:
@@ -107,10 +90,8 @@ cdef class Wire:
     cdef public double active_at       # when something last arrived or was answered, in seconds
     cdef public long requests          # taken in on this connection
 
-    cdef bytes held                    # the beginning of a plain request, or what waits for the round; or None
+    cdef bytes held                    # the beginning of a plain request, or None
     cdef int held_reads
-    cdef bint is_in_round              # its plain request is being started by a round
-    cdef bytes unsent                  # the response to that request, until the round sends it; or None
 
     # The message that the parser is reading.
     cdef public bint in_head           # its head has begun and is not complete
@@ -134,20 +115,12 @@ cdef class Wire:
 
     def data_received(self, bytes data not None):
         """Called by the event loop with what has arrived."""
-        cdef Shared shared = self.shared
-        self.active_at = shared.now
+        self.active_at = self.shared.now
         if self.held is None:
             self.held_reads = 0
         else:
             data, self.held = self.held + data, None
-        if not wire_is_idle(self):
-            self.parse(data)
-        elif shared.loop is not None and len(data) <= HELD_BYTES_MAX and (
-                shared.waiting or now_us() - shared.left_us < BUSY_GAP_US_MAX):
-            round_join(self, data)
-        elif wire_take(self, data, False):
-            shared.left_us = now_us()
-        else:
+        if not (wire_is_idle(self) and wire_take(self, data)):
             self.parse(data)
 
     def release_held(self):
@@ -211,12 +184,10 @@ cdef class Wire:
         if type(response) is not Response:
             self.follow(request, response)
             return
-        if not wire_compress_in_thread(self, request, response):
-            wire_complete(self, request, response)
-
-    def compress_in_thread(self, RequestBase request not None, Response response not None):
-        """Return whether a thread has taken the response of the current request. It is then sent later."""
-        return wire_compress_in_thread(self, request, response)
+        self.current = None
+        wire_respond(self, request, response)
+        if self.queue or self.last_request or self.in_body or self.reading_paused:
+            self.advance()
 
     def respond(self, RequestBase request not None, Response response not None):
         """Write one whole response."""
@@ -237,7 +208,7 @@ cdef inline bint wire_is_idle(Wire wire) except -1:
                 or wire.write_paused or wire.queue)
 
 
-cdef bint wire_take(Wire wire, bytes data, bint is_in_round) except -1:
+cdef bint wire_take(Wire wire, bytes data) except -1:
     """Start a plain request, or hold its beginning back. False: these bytes are for the parser."""
     cdef PlainReader reader = wire.shared.reader
     cdef RequestBase request = RequestBase.__new__(wire.shared.request_type)
@@ -259,11 +230,7 @@ cdef bint wire_take(Wire wire, bytes data, bint is_in_round) except -1:
     if b"content-encoding" in request.fields and not wire.decompress(request):
         return False
     wire.requests += 1
-    wire.is_in_round = is_in_round
-    try:
-        wire_start(wire, request)
-    finally:
-        wire.is_in_round = False
+    wire_start(wire, request)
     return True
 
 
@@ -304,10 +271,7 @@ cdef int wire_start(Wire wire, RequestBase request) except -1:
     except Exception as error:
         reply = wire.failure(request, error)
     if type(reply) is Response:
-        if wire_compress_in_thread(wire, request, <Response>reply):
-            duration_us = now_us() - request.began_us
-        else:
-            duration_us = wire_respond(wire, request, <Response>reply)
+        duration_us = wire_respond(wire, request, <Response>reply)
         if duration_us >= DISK_WAIT_US_MIN and disk_waits() != wire.shared.disk_waits:
             wire.shared.disk_waits = disk_waits()
             wire.listener.note_disk_wait(request, duration_us / 1000)
@@ -320,68 +284,10 @@ cdef int wire_start(Wire wire, RequestBase request) except -1:
     return 0
 
 
-cdef bint wire_compress_in_thread(Wire wire, RequestBase request, Response response) except -1:
-    """Give a large body to a thread if the loop is saturated. The request stays current until its response is sent."""
-    cdef Shared shared = wire.shared
-    cdef Compression compression
-    if len(response.body) < shared.compressed_size_bytes_min or not response.is_encodable:
-        return False
-    if shared.compressors is None or shared.draining or request.stream is not None:
-        return False
-    if not (wire.is_in_round or now_us() < shared.saturated_until_us):
-        return False
-    coding = wire.coding_for(request, response.body)
-    compression = compressors_take(shared.compressors, response.body, coding) if coding else None
-    if compression is None:
-        return False
-    compression.wire = wire
-    compression.request = request
-    compression.response = response
-    wire.current = request
-    if not wire.is_in_round:           # A round wakes the threads once for several bodies.
-        pool_wake(&shared.compressors.pool)
-    return True
-
-
-cdef int wire_send_compressed(Compression compression) except -1:
-    cdef Wire wire = compression.wire
-    cdef Response response = compression.response
-    try:
-        if compression.encoding.target_size:
-            response = Response(
-                response.status,
-                compression.target[:compression.encoding.target_size],
-                response.fields + wire.coding_fields(compression.coding),
-                response.content_type,
-                response.close,
-            )
-            response.is_encodable = False
-        wire_complete(wire, compression.request, response)
-    except Exception as error:
-        wire_fail(wire, error)
-    return 0
-
-
-cdef int wire_complete(Wire wire, RequestBase request, Response response) except -1:
-    """Respond to the current request, and go on with what has arrived meanwhile."""
-    wire.current = None
-    wire_respond(wire, request, response)
-    if wire.queue or wire.last_request or wire.in_body or wire.reading_paused:
-        wire.advance()
-    return 0
-
-
-cdef int wire_fail(Wire wire, error) except -1:
-    """End a connection as the loop does when `data_received` raises."""
-    wire.listener.loop.call_exception_handler({"message": "a connection has failed", "exception": error})
-    wire.abort()
-    return 0
-
-
 cdef double wire_respond(Wire wire, RequestBase request, Response response) except -1:
     """Returns how long the request has taken, in microseconds."""
-    cdef bytes body = response.body
     cdef bytes fields = response.fields
+    cdef bytes coding = b""
     cdef bytes lines
     cdef bint close = response.close or not request.keep_alive or wire.shared.draining or request.unread
     cdef double duration_us
@@ -392,13 +298,14 @@ cdef double wire_respond(Wire wire, RequestBase request, Response response) exce
     lines = wire_freshness(wire, request)
     if lines:
         fields += lines
-    if len(body) >= wire.shared.compressed_size_bytes_min and response.is_encodable:
-        body, lines = wire.compressed(request, body)
-        fields += lines
+    if len(response.body) >= wire.shared.compressed_size_bytes_min and response.is_encodable:
+        coding = wire.coding_for(request, response.body)
+        if coding:
+            fields += wire.coding_fields(coding)
     if close or (request.stream is not None and not request.stream.ended):
-        close, wire.is_in_round = True, False
+        close = True
         fields += b"Connection: close\r\n"
-    wire_write(wire, request, response, fields, body)
+    wire_write(wire, request, response, fields, coding)
     wire.active_at = wire.shared.now
     duration_us = wire_count(wire, request, response.status)
     if close:
@@ -406,7 +313,9 @@ cdef double wire_respond(Wire wire, RequestBase request, Response response) exce
     return duration_us
 
 
-cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fields, bytes body) except -1:
+cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fields, bytes coding) except -1:
+    """Write a response whose `fields` are complete except for its length. An empty `coding` leaves the body as it is."""
+    cdef bytes body = response.body
     cdef int status = response.status
     cdef bint is_bare = status == 204 or status == 304
     cdef bint is_kept = is_bare or response.content_type is JSON_TYPE
@@ -415,24 +324,20 @@ cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fie
         head = wire.listener.bare_head(status) if is_bare else wire.listener.head(status, response.content_type)
         if is_kept:
             wire.shared.heads[status] = head
+    if coding and not is_bare:
+        if coding in wire.shared.transport_codings and request.method != "HEAD":
+            wire.transport.write_compressed(head + b"Content-Length: ", b"\r\n" + fields + b"\r\n", body, coding)
+            return 0
+        body = wire.compress(body, coding)
     if is_bare:
-        wire_send(wire, message_of(head, -1, fields, b""))
+        wire.transport.write(message_of(head, -1, fields, b""))
     elif request.method == "HEAD":
         # A handler of HEAD itself does not know how long the body of a GET is.
-        wire_send(wire, message_of(head, -1 if request.route.method == "HEAD" else len(body), fields, b""))
+        wire.transport.write(message_of(head, -1 if request.route.method == "HEAD" else len(body), fields, b""))
     elif len(body) <= JOINED_BYTES_MAX:
-        wire_send(wire, message_of(head, len(body), fields, body))
+        wire.transport.write(message_of(head, len(body), fields, body))
     else:
         wire.transport.writelines((message_of(head, len(body), fields, b""), body))
-    return 0
-
-
-cdef int wire_send(Wire wire, bytes message) except -1:
-    if wire.is_in_round:
-        wire.unsent = message
-        wire.shared.responded.append(wire)
-    else:
-        wire.transport.write(message)
     return 0
 
 

@@ -12,7 +12,6 @@ Date line of the prepared answer heads.
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from email.utils import format_datetime
@@ -22,16 +21,17 @@ from weakref import WeakSet
 
 from prometheus_client.core import CounterMetricFamily, Metric
 from pynori_core.http import Shared
+from pynori_core.net import Network
 
 from pynori.config import Settings
 from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.connection.deadlines import ListenerLimits, check_time
+from pynori.http.connection.network import create_network, network_families
 from pynori.http.connection.protocol import Connection
 from pynori.http.connection.subscription_workers import worker_protocol
 from pynori.http.core import watched
 from pynori.http.core.access import ANYBODY, Permission
 from pynori.http.core.audit import address_of
-from pynori.http.core.compression import create_compressors
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
 from pynori.http.core.router import Router
@@ -72,12 +72,16 @@ class _Deaf(asyncio.Protocol):
 
 
 class Listener:
-    """All connections of one listening socket, and what they share."""
+    """All connections of one listening socket, and what they share.
+
+    `network` is the transport of the server's main listener, which has to be closed last. That one makes its own.
+    """
 
     address: Address  # with the port that was bound, after `start`
 
-    def __init__(self, server: Server, router: Router, limits: ListenerLimits) -> None:
+    def __init__(self, server: Server, router: Router, limits: ListenerLimits, network: Network | None = None) -> None:
         self.server = server
+        self.network = network
         self.routes = router.routes
         self.find = router.find
         self.limits = limits
@@ -89,13 +93,7 @@ class Listener:
         self.stored_waits = StoredWaits()
         self.linger_s = limits.linger_ms / 1_000
         self.loop = asyncio.get_running_loop()
-        self.shared = Shared(
-            Request,
-            Body.STREAM,
-            DURATION_BOUNDS_MS,
-            COMPRESSED_SIZE_BYTES_MIN,
-            self.loop if limits.has_rounds else None,
-        )
+        self.shared = Shared(Request, Body.STREAM, DURATION_BOUNDS_MS, COMPRESSED_SIZE_BYTES_MIN)
         self.connections: set[Connection] = set()
         self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
@@ -108,7 +106,8 @@ class Listener:
         self._heads: dict[tuple[int, bytes], bytes] = {}
         self._owner = OwningThread("the etags that a listener remembers")
         self._etags: dict[str, tuple[int, int, int]] = {}
-        self._sockets: asyncio.Server | None = None
+        self._sockets: sockets.Listening | None = None
+        self._owns_network = network is None
         self._empty: asyncio.Future[None] | None = None
         self._is_frozen = False
         self._tick()
@@ -123,12 +122,20 @@ class Listener:
 
             self.door = Door(self.server, partial(Connection, self), self._last_answer)
             accept = self.door.arrival
-            self.handshakes = Handshakes(self.server.tls.begin_session, self._last_answer(BadRequest(NOT_TLS)))
+            self.handshakes = Handshakes(self.server.tls.choose_context, self._last_answer(BadRequest(NOT_TLS)))
             self.server.metrics.add_source(self._handshake_families)
-        self.address, self._sockets = await sockets.listen(address, accept, self.handshakes)
-        if self.limits.has_rounds and (compressors := create_compressors()) is not None:
-            self.loop.add_reader(compressors.descriptor, compressors.finish)
-            self.shared.compressors = compressors
+        await self._listen(address, accept)
+
+    async def _listen(self, address: Address, accept: Callable[[], asyncio.Protocol]) -> None:
+        if self.network is None and (self.limits.has_rounds or self.secured):
+            self.network = create_network(self.server.settings)
+        if self.network is not None:
+            self.shared.transport_codings = self.network.codings
+        try:
+            self.address, self._sockets = await sockets.listen(address, accept, self.handshakes, self.network)
+        except BaseException:
+            self.close()
+            raise
 
     @property
     def secured(self) -> bool:
@@ -183,10 +190,8 @@ class Listener:
             self.door.close()
         for transport in self._given_away:
             transport.abort()
-        if (compressors := self.shared.compressors) is not None:
-            self.shared.compressors = None
-            self.loop.remove_reader(compressors.descriptor)
-            compressors.close()
+        if self.network is not None and self._owns_network:
+            self.network.close()
         self._ticker.cancel()
 
     def opened(self, connection: Connection) -> None:
@@ -203,9 +208,6 @@ class Listener:
             connection.caller = replace(ANYBODY, address=address_of(transport))
         if self._is_frozen:
             transport.set_protocol(_Deaf(connection))
-        raw = transport.get_extra_info("socket")
-        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def _too_many(self) -> bytes:
         count = self.limits.connections_max
@@ -338,6 +340,8 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener.workers = set()
     watched.follow(server.monitor.traffic, listener.shared)
     await listener.start(address)
+    if listener.network is not None:
+        server.metrics.add_source(partial(network_families, listener.network))
     server.databases.loading.users.append(listener.databases_in_use)
     return listener
 

@@ -368,9 +368,6 @@ class Connection(Wire, asyncio.Protocol):
             self.current = None
             self.upgrade(request, answer)
             return
-        elif self.compress_in_thread(request, answer):
-            self.task = None
-            return
         else:
             self.respond(request, answer)
         self.task = None
@@ -386,17 +383,12 @@ class Connection(Wire, asyncio.Protocol):
             self.send_continue()
             self.update_reading()
 
-    def compressed(self, request: Request, body: bytes) -> tuple[bytes, bytes]:
-        """A body of at least COMPRESSED_SIZE_BYTES_MIN as it is sent, and the header lines that say how."""
-        if coding := self.coding_for(request, body):
-            return compress(body, coding), coding_fields(coding)
-        return body, b""
-
     def coding_for(self, request: Request, body: bytes) -> bytes:
-        """Return the coding in which such a body is sent, or b"" for none."""
+        """Return the coding in which a body of at least COMPRESSED_SIZE_BYTES_MIN is sent, or b"" for none."""
         return answer_coding(request) if len(body) <= COMPRESSED_SIZE_BYTES_MAX else b""
 
     coding_fields = staticmethod(coding_fields)
+    compress = staticmethod(compress)
 
     async def send_stream(self, request: Request, response: StreamResponse) -> None:
         """Write an answer that is made while it is sent."""
@@ -522,7 +514,7 @@ class Connection(Wire, asyncio.Protocol):
             self.drained = None
 
     def give_way(self) -> None:
-        """Read on after the other connections. The event loop would take up to 8 MB from this one in a row."""
+        """Read on after the other connections, and after a pause if other databases are in use."""
         if self.transport is not None and not (self.reading_paused or self.closing or self.transport.is_closing()):
             self.reading_paused = True
             self.paused_at = self.shared.now

@@ -1,8 +1,8 @@
 """Compressed answers: the coding that a request's Accept-Encoding asks for, applied to a body or to a stream.
 
-Compression runs on the event loop, so it uses the fastest level and takes a bounded piece at a time. gzip is made by
-ISA-L where that is installed, which takes a tenth of zlib's time for the same size. A saturated loop leaves whole
-bodies to native threads, which call the same libraries.
+Compression may run on the event loop, so it uses the fastest level and takes a bounded piece at a time. gzip is made by
+ISA-L where that is installed, which takes a tenth of zlib's time for the same size. Whole bodies are left to the
+transport, which calls the same libraries, if they export their functions.
 """
 
 from __future__ import annotations
@@ -13,13 +13,10 @@ from collections.abc import AsyncIterator
 from functools import cache, lru_cache
 from types import ModuleType
 
-from pynori_core.http import Compressors
-
 from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
 from pynori.http.core.request import Request
 from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX, KIB
 from pynori.runtime.codecs import MissingCodec, find_addresses
-from pynori.runtime.resources import processors
 from pynori.runtime.zstd import zstd
 
 LEVEL = 1
@@ -29,7 +26,6 @@ FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman c
 ZSTD_SHORT_SIZE_BYTES_MAX = 16 * KIB
 ZSTD_SHORT_HASH_BITS = 12
 ZSTD_SHORT_MATCH_SIZE_BYTES_MIN = 7
-THREADS_MAX = 4  # One event loop cannot keep more of them busy.
 ZSTD_EXPORTS = ("ZSTD_createCCtx", "ZSTD_freeCCtx", "ZSTD_compressCCtx", "ZSTD_CCtx_setParameter", "ZSTD_compress2")
 ISAL_EXPORTS = ("isal_deflate_stateless_init", "isal_deflate_stateless")
 OFFER = re.compile(rb"([a-z*]+)(?:\s*;\s*q=([01](?:\.[0-9]*)?))?")
@@ -95,13 +91,14 @@ def compress(body: bytes, coding: bytes) -> bytes:
     return bytes(library.compress(body, level, GZIP_WINDOW_BITS))
 
 
-def create_compressors() -> Compressors | None:
-    """Return threads that compress bodies, or None with a single processor. Raises: OSError."""
-    thread_count = min(processors() - 1, THREADS_MAX)
-    if thread_count == 0:
-        return None
-    zstd_module = sys.modules.get("backports.zstd._zstd") or sys.modules.get("_zstd")
-    return Compressors(thread_count, _exported(zstd_module, ZSTD_EXPORTS), _exported(_zlib(), ISAL_EXPORTS))
+def zstd_functions() -> tuple[int, ...]:
+    """Return the addresses by which the transport compresses with zstd, or nothing."""
+    return _exported(sys.modules.get("backports.zstd._zstd") or sys.modules.get("_zstd"), ZSTD_EXPORTS)
+
+
+def gzip_functions() -> tuple[int, ...]:
+    """Return the addresses by which the transport compresses with gzip, or nothing."""
+    return _exported(_zlib(), ISAL_EXPORTS)
 
 
 def _exported(module: ModuleType | None, names: tuple[str, ...]) -> tuple[int, ...]:

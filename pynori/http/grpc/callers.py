@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from dataclasses import replace
 
 from pynori_core.rpc import Call
@@ -28,8 +27,6 @@ class CallerConnection(Connection):
         self._audit = audit
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        if (raw := transport.get_extra_info("socket")) is not None:
-            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.change_caller(replace(self.caller, address=address_of(transport)))
         super().connection_made(transport)
 

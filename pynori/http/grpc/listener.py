@@ -27,7 +27,6 @@ from pynori.rpc.library import require_library
 from pynori.rpc.reflection import with_reflection
 from pynori.rpc.server import RpcServer
 from pynori.rpc.status import TLS_REQUIRED, refusal_frame
-from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.tls import Handshakes
 
@@ -51,7 +50,7 @@ class RpcListener(Listener):
         server, service = main.server, main.server.kv
         assert service is not None
         router = Router([route for route in main.routes if route.path == CHANNEL_PATH], is_whole_api=False)
-        super().__init__(server, router, main.limits)
+        super().__init__(server, router, main.limits, main.network)
         self.audit = main.audit
         routes = [
             *KeyMethods(service, server.metrics).routes(),
@@ -74,14 +73,14 @@ class RpcListener(Listener):
         accept_http: Accept = partial(Connection, self)
         if self.server.tls is not None:
             from pynori.http.connection.authentication import Door
-            from pynori.http.grpc.secured import RpcArrival, Sessions
+            from pynori.http.grpc.secured import Contexts, RpcArrival
 
             self.door = Door(self.server, partial(Connection, self), self._last_answer)
             self._rpc_door = Door(self.server, connect, lambda _: b"")
             accept_rpc, accept_http = partial(RpcArrival, self._rpc_door), self.door.arrival
-            self.handshakes = Handshakes(Sessions(self.server.tls).begin, refusal_frame(TLS_REQUIRED))
+            self.handshakes = Handshakes(Contexts(self.server.tls).choose, refusal_frame(TLS_REQUIRED))
         accept = partial(_Newcomer, self.newcomers, accept_rpc, accept_http)
-        self.address, self._sockets = await sockets.listen(address, accept, self.handshakes)
+        await self._listen(address, accept)
         self.server.metrics.add_source(self._families)
 
     async def drain(self, grace_seconds: float) -> None:
@@ -151,9 +150,5 @@ async def listen_for_rpc(main: Listener, address: Address) -> RpcListener:
     """Serve the key-value service of the server behind `main`. Raises: CannotStart; as `sockets.listen`."""
     require_library()
     listener = RpcListener(main)
-    try:
-        await listener.start(Address(main.address.scheme, address.host, address.port))
-    except OSError:
-        listener.close()
-        raise
+    await listener.start(Address(main.address.scheme, address.host, address.port))
     return listener

@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from pynori_core.net import TlsContext
 
 from pynori.errors import Forbidden
 from pynori.http.connection.authentication import Arrival, Door
 from pynori.http.grpc.callers import StrangerConnection
-from pynori.runtime.net.tls import Session
 from pynori.security.credentials import Credential
 from pynori.security.node import NodeTls
-from pynori.security.sessions import client_session_maker
+from pynori.security.server_contexts import create_server_context
 
 HTTP_2 = "h2"
 
 
-class Sessions:
-    """Begins the TLS of each connection, with the certificate that the node has at that time."""
+class Contexts:
+    """Chooses the TLS context of each connection, with the certificate that the node has at that time."""
 
     def __init__(self, tls: NodeTls) -> None:
         self._tls = tls
-        self._prepared: tuple[Credential, Callable[[], Session]] | None = None
+        self._prepared: tuple[Credential, TlsContext] | None = None
 
-    def begin(self, is_for_node: bool) -> Session:
+    def choose(self, is_for_node: bool) -> TlsContext:
         if is_for_node:
-            return self._tls.begin_session(True)
+            return self._tls.choose_context(True)
         if self._prepared is None or self._prepared[0] is not self._tls.credential:
-            self._prepared = (self._tls.credential, client_session_maker(self._tls.credential, HTTP_2))
-        return self._prepared[1]()
+            self._prepared = (self._tls.credential, create_server_context(self._tls.credential, HTTP_2))
+        return self._prepared[1]
 
 
 class RpcArrival(Arrival):

@@ -19,11 +19,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
 from pynori.limits import LISTEN_BACKLOG
+from pynori.runtime.net.acceptor import Acceptor
 from pynori.runtime.net.address import Address, require_plain
-from pynori.runtime.net.tls import Handshakes, TlsTransport
+from pynori.runtime.net.tls import Handshake, Handshakes
+
+if TYPE_CHECKING:
+    from pynori_core.net import Network
 
 _LISTENING = "0A"
 
@@ -88,24 +92,75 @@ def only_nodes(tls: ClientTls | None) -> ClientTls | None:
     return None if tls is None else replace(tls, context=None)
 
 
-async def listen(
-    address: Address, accept: Callable[[], asyncio.Protocol], handshakes: Handshakes | None = None
-) -> tuple[Address, asyncio.Server]:
-    """Listen at an address. `accept` makes the protocol of each connection. An https address needs `handshakes`.
+class Listening(Protocol):
+    """The listening sockets of an address."""
 
-    Returns the address with the bound port, and the server, whose `close` ends the listening. A server that starts
-    again gets its address back at once. Raises: OSError, with a sentence as `strerror`; ValueError.
+    def close(self) -> None:
+        """End the listening. Connections that have been accepted stay."""
+
+
+async def listen(
+    address: Address,
+    accept: Callable[[], asyncio.Protocol],
+    handshakes: Handshakes | None = None,
+    network: Network | None = None,
+) -> tuple[Address, Listening]:
+    """Listen at an address, and return it with the bound port. `accept` makes the protocol of each connection.
+
+    Without a `network`, connections get the event loop's own transports. An https address needs `handshakes` and a
+    `network`. A server that starts again gets its address back at once.
+
+    Raises: OSError, with a sentence as `strerror`; ValueError.
     """
     if handshakes is None:
         require_plain(address)
     else:
-        accept = partial(TlsTransport, handshakes, accept)
-    loop = asyncio.get_running_loop()
+        assert network is not None
+        accept = partial(Handshake, handshakes, accept)
     try:
-        server = await loop.create_server(accept, address.host, address.port, backlog=LISTEN_BACKLOG)
+        if network is None:
+            loop = asyncio.get_running_loop()
+            server = await loop.create_server(accept, address.host, address.port, backlog=LISTEN_BACKLOG)
+            return replace(address, port=int(server.sockets[0].getsockname()[1])), server
+        listening = await _bind(address)
     except OSError as error:
         raise _cannot_listen(address, error) from error
-    return replace(address, port=int(server.sockets[0].getsockname()[1])), server
+    return replace(address, port=int(listening[0].getsockname()[1])), Acceptor(network, listening, accept)
+
+
+async def _bind(address: Address) -> list[socket.socket]:
+    """Return a listening socket for each IP address of a host that this machine has. All have the same port."""
+    loop = asyncio.get_running_loop()
+    targets = await loop.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    listening: list[socket.socket] = []
+    missing = OSError("the host has no address")
+    with contextlib.ExitStack() as opened:
+        for family, _, _, _, (host, port, *scope) in dict.fromkeys(targets):
+            bound_port = listening[0].getsockname()[1] if listening else port
+            try:
+                listening.append(opened.enter_context(_listening_socket(family, (host, bound_port, *scope))))
+            except OSError as error:
+                if error.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
+                    raise
+                missing = error  # `localhost` may name an address of IPv6 where that is turned off.
+        if not listening:
+            raise missing
+        opened.pop_all()
+    return listening
+
+
+def _listening_socket(family: socket.AddressFamily, target: tuple[object, ...]) -> socket.socket:
+    with contextlib.ExitStack() as opened:
+        listening = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Accepted sockets inherit it.
+        if family == socket.AF_INET6:
+            listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        listening.setblocking(False)
+        listening.bind(target)
+        listening.listen(LISTEN_BACKLOG)
+        opened.pop_all()
+    return listening
 
 
 def require_free(address: Address) -> None:

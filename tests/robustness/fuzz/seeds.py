@@ -12,6 +12,7 @@ from pynori.expr.compile import compile
 from pynori.linq.lower import parse_map, parse_reduce
 from tests.core.instance import Instance, meet
 from tests.expr.test_evaluate import Drawer
+from tests.net.scripts import random_script
 from tests.robustness.fuzz.images import PAGES_MAX
 from tests.rpc.fuzzing import grpc_seeds, protobuf_seeds
 
@@ -153,6 +154,8 @@ def seeds(target: str) -> Iterator[bytes]:
         yield from protobuf_seeds()
     elif target == "grpc":
         yield from grpc_seeds()
+    elif target == "transport":
+        yield from (random_script(seed) for seed in range(40))
     elif target == "page":
         yield from patches(1, PAGES_MAX, 96)
     elif target == "journal":

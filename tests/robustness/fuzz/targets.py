@@ -51,6 +51,7 @@ from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.feeders import make_feeder
 from pynori.server.server import Server
 from tests.core.json_oracle import judge
+from tests.net.scripts import transport
 from tests.robustness.fuzz.images import Image, parse_patches, write_documents
 from tests.rpc.fuzzing import grpc, protobuf
 
@@ -463,4 +464,5 @@ def writer_end(writer: DocumentWriter, id: str, versions: list[str]) -> None:
 
 TARGETS = (
     json_text, blittable, change_vector, identifier, framing, page, journal, linq, program, http, frame, protobuf, grpc,
+    transport,
 )  # fmt: skip

@@ -1,0 +1,52 @@
+"""Decides whether the load calls for threads.
+
+A thread adds two wake-ups to a request, so it pays only where requests would otherwise wait for each other. That is the
+case when the loop is busy and input arrives while it works. One client that sends request after request may keep the
+loop as busy, but gains nothing. Once threads are in use the thresholds are halved, and the load has to stay below them
+for a whole second, so that sockets do not change hands all the time.
+"""
+
+cdef enum:
+    WINDOW_US = 50000                  # over which the load is measured
+    QUIET_US = 1000000
+    BUSY_PERCENT = 70                  # of one core, for the loop and the threads together
+    PARALLEL_PERCENT = 110             # More CPU time than one core has shows by itself that requests overlap.
+    QUEUED_PERCENT = 50                # of the inputs
+    QUEUED_GAP_US_MAX = 12             # from the end of one step to the next input; no client responds sooner
+
+
+@cython.final
+cdef class Load:
+    """All times are microseconds."""
+
+    cdef readonly bint is_high
+    cdef double high_us                # the end of the last window with a high load
+    cdef double window_us              # the start of the present window
+    cdef double window_cpu_us          # the CPU time that had been used by then
+    cdef size_t input_count            # in this window
+    cdef size_t queued_count           # of those inputs, the ones that have had to wait for another
+    cdef double step_end_us            # of the last step that had input
+
+    cpdef void note_step(self, size_t input_count, double start_us, double end_us) noexcept:
+        if input_count == 0:
+            return
+        self.input_count += input_count
+        if input_count > 1 or start_us - self.step_end_us < QUEUED_GAP_US_MAX:
+            self.queued_count += input_count
+        self.step_end_us = end_us
+
+    cpdef void end_window(self, double now_us, double cpu_us) noexcept:
+        """Judge the window that ends now, and begin the next. `cpu_us` is the CPU time of the loop and the threads."""
+        cdef double busy_percent = 100 * (cpu_us - self.window_cpu_us) / (now_us - self.window_us)
+        cdef double queued_percent = 100.0 * self.queued_count / max(self.input_count, <size_t>1)
+        cdef double scale = 0.5 if self.is_high else 1
+        cdef bint is_queueing = busy_percent >= BUSY_PERCENT * scale and queued_percent >= QUEUED_PERCENT * scale
+        if is_queueing or busy_percent >= PARALLEL_PERCENT:
+            self.is_high = True
+            self.high_us = now_us
+        elif now_us - self.high_us > QUIET_US:
+            self.is_high = False
+        self.window_us = now_us
+        self.window_cpu_us = cpu_us
+        self.input_count = 0
+        self.queued_count = 0

@@ -1,0 +1,260 @@
+"""An epoll set that carries out the operations of its links. The event loop runs one itself, and threads run others.
+
+All pollers take the same steps. A thread's poller exchanges operations with the loop in batches, under one mutex.
+Sockets are watched by their edges, so epoll is told about a link only when it comes and when it goes.
+
+No link can starve the others: in one pass it gets one read and one turn of sending, and then waits for the next step.
+"""
+
+cdef enum:
+    EVENTS_MAX = 256                   # of one step
+    POST_DELAY_US_MAX = 300            # A thread serves no further link while the loop has waited so long for a result.
+    BACKLOG_BYTES_MAX = 4194304        # While completed operations hold more, reads are small.
+    BACKLOG_READ_BYTES = 16384
+    UNAWAITED_BYTES_MAX = 262144       # Completed writes wake the loop, which frees them, only when they hold so much.
+
+cdef struct LinkList:
+    Link* first
+    Link* last
+
+cdef struct Mailbox:                   # between the loop and a thread
+    Mutex lock                         # guards the rest
+    OperationQueue submitted
+    Completions completed
+    bint is_sleeping                   # The thread waits for events, and nobody has woken it.
+    bint has_woken_loop                # since the loop last took `completed`
+    bint is_stopping
+
+cdef struct Poller:
+    int epoll
+    int wake_descriptor                # an eventfd in the epoll set; each write is an edge, so it is never read
+    int loop_wake_descriptor           # that of the loop's poller; -1 in that poller itself
+    int handshake_steps_max            # of one step
+    LinkList ready                     # links to serve in this pass
+    LinkList waiting                   # links that have work for the next step
+    size_t backlog_size                # bytes of completed operations that the loop had not taken at the last look
+    Thread thread
+    Mailbox mailbox
+    Workspace workspace
+
+
+cdef Poller* poller_create(const Codecs* codecs, int handshake_steps_max, int loop_wake_descriptor) noexcept nogil:
+    """Return a new poller, or NULL with the cause in errno."""
+    global errno
+    cdef Poller* poller = <Poller*>calloc(1, sizeof(Poller))
+    cdef epoll_event event
+    cdef int error
+    if poller == NULL:
+        return NULL
+    poller.loop_wake_descriptor = loop_wake_descriptor
+    poller.handshake_steps_max = handshake_steps_max
+    poller.workspace.compressor.codecs = codecs
+    mutex_init(&poller.mailbox.lock)
+    poller.epoll = epoll_create1(EPOLL_CLOEXEC)
+    poller.wake_descriptor = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
+    event.events = EPOLLIN | EPOLLET
+    event.data.ptr = NULL
+    if poller.epoll >= 0 and poller.wake_descriptor >= 0:
+        if epoll_ctl(poller.epoll, EPOLL_CTL_ADD, poller.wake_descriptor, &event) == 0:
+            return poller
+    error = errno
+    poller_release(poller)
+    errno = error
+    return NULL
+
+
+cdef void poller_release(Poller* poller) noexcept nogil:
+    if poller.epoll >= 0:
+        close(poller.epoll)
+    if poller.wake_descriptor >= 0:
+        close(poller.wake_descriptor)
+    compressor_release(&poller.workspace.compressor)
+    mutex_destroy(&poller.mailbox.lock)
+    free(poller)
+
+
+# ---- the steps
+
+
+cdef inline void list_add(LinkList* links, Link* link) noexcept nogil:
+    """Add a link unless it is in one of its poller's lists."""
+    if link.is_listed:
+        return
+    link.is_listed = True
+    link.next_ready = NULL
+    if links.first == NULL:
+        links.first = link
+    else:
+        links.last.next_ready = link
+    links.last = link
+
+
+cdef void poller_watch(Poller* poller, Link* link) noexcept nogil:
+    cdef epoll_event event
+    event.events = EPOLLIN | EPOLLOUT | EPOLLPRI | EPOLLRDHUP | EPOLLET
+    event.data.ptr = link
+    if epoll_ctl(poller.epoll, EPOLL_CTL_ADD, link.descriptor, &event) != 0:
+        link.error = errno
+
+
+cdef void poller_take(Poller* poller, OperationQueue* submitted) noexcept nogil:
+    """Give each operation to its link, and make the links ready that can act on them."""
+    cdef Operation* operation
+    cdef Link* link
+    while submitted.first != NULL:
+        operation = queue_pop(submitted)
+        link = operation.link
+        if operation.kind == ATTACH:
+            poller_watch(poller, link)
+        elif operation.kind == DETACH:
+            link.detach = operation
+        elif operation.kind == READ or operation.kind == HANDSHAKE:
+            link.input = operation
+        else:
+            link.discards_input |= operation.kind == END
+            queue_add(&link.outputs, operation)
+        if link.error != 0 or link.detach != NULL or link_can_send(link) or link_can_receive(link):
+            list_add(&poller.ready, link)
+
+
+cdef void poller_poll(Poller* poller, int timeout_ms) noexcept nogil:
+    """Make the links ready that have events, behind those that have waited for this step."""
+    cdef epoll_event events[EVENTS_MAX]
+    cdef int count = epoll_wait(poller.epoll, events, EVENTS_MAX, timeout_ms)
+    cdef int index
+    cdef uint32_t kinds
+    cdef Link* link
+    poller.ready = poller.waiting
+    poller.waiting.first = NULL
+    for index in range(count):
+        link = <Link*>events[index].data.ptr
+        if link == NULL:
+            continue
+        kinds = events[index].events
+        if kinds & (EPOLLPRI | EPOLLRDHUP | EPOLLHUP | EPOLLERR):      # A read also stops short at an urgent byte.
+            link.hides_input = True
+        if kinds & ~EPOLLOUT:
+            link.is_readable = True
+        if kinds & (EPOLLOUT | EPOLLHUP | EPOLLERR):
+            link.is_writable = True
+        list_add(&poller.ready, link)
+
+
+cdef void poller_serve(Poller* poller, int handshake_steps) noexcept nogil:
+    """Serve each ready link once, with at most so many steps of handshakes."""
+    cdef Workspace* workspace = &poller.workspace
+    cdef bint is_thread = poller.loop_wake_descriptor >= 0
+    cdef double posted_us = clock_us(CLOCK_MONOTONIC) if is_thread else 0
+    cdef Link* link
+    while poller.ready.first != NULL:
+        link = poller.ready.first
+        poller.ready.first = link.next_ready
+        link.is_listed = False
+        link_send(link, workspace)
+        if link.detach == NULL and link_can_receive(link):
+            if link.input.kind == READ:
+                workspace.read_size = poller_read_size(poller)
+                link_receive(link, workspace)
+            elif handshake_steps > 0:
+                handshake_steps -= 1
+                link_shake_hands(link, workspace)
+        poller_end_turn(poller, link)
+        if is_thread and clock_us(CLOCK_MONOTONIC) - posted_us > POST_DELAY_US_MAX:
+            poller_post(poller)
+            posted_us = clock_us(CLOCK_MONOTONIC)
+
+
+cdef inline size_t poller_read_size(const Poller* poller) noexcept nogil:
+    """Small reads bound the memory of many clients that send at once, and still let each of them be heard."""
+    if poller.backlog_size + poller.workspace.completed.size > BACKLOG_BYTES_MAX:
+        return BACKLOG_READ_BYTES
+    return READ_BYTES_MAX
+
+
+cdef void poller_end_turn(Poller* poller, Link* link) noexcept nogil:
+    """Report a link's failure, let it go, or keep it for the next step if it has more to do."""
+    cdef Completions* completed = &poller.workspace.completed
+    cdef Operation* operation
+    if link.error != 0:
+        if link.input != NULL:
+            queue_add(&link.outputs, link.input)
+            link.input = NULL
+        while link.outputs.first != NULL:
+            operation = queue_pop(&link.outputs)
+            operation.error = link.error
+            operation.is_awaited = True
+            complete(completed, operation)
+    if link.detach != NULL:
+        epoll_ctl(poller.epoll, EPOLL_CTL_DEL, link.descriptor, NULL)
+        complete(completed, link.detach)
+        link.detach = NULL
+    elif link_can_send(link) or link_can_receive(link):
+        list_add(&poller.waiting, link)
+
+
+# ---- a poller in a thread
+
+
+cdef void poller_post(Poller* poller) noexcept nogil:
+    """Hand the completed operations to the loop, and wake it if it has to know."""
+    cdef Mailbox* mailbox = &poller.mailbox
+    cdef bint wakes_loop
+    if poller.workspace.completed.queue.first == NULL:
+        return
+    mutex_lock(&mailbox.lock)
+    completions_move(&mailbox.completed, &poller.workspace.completed)
+    poller.backlog_size = mailbox.completed.size
+    wakes_loop = mailbox.completed.is_awaited or mailbox.completed.size > UNAWAITED_BYTES_MAX
+    wakes_loop &= not mailbox.has_woken_loop
+    mailbox.has_woken_loop |= wakes_loop
+    mutex_unlock(&mailbox.lock)
+    if wakes_loop:
+        eventfd_write(poller.loop_wake_descriptor, 1)
+
+
+cdef void* poller_run(void* argument) noexcept nogil:
+    """The body of a thread. What was submitted before the stop is still served once."""
+    cdef Poller* poller = <Poller*>argument
+    cdef Mailbox* mailbox = &poller.mailbox
+    cdef OperationQueue submitted = OperationQueue(NULL, NULL)
+    cdef bint is_stopping = False
+    cdef bint may_sleep = False
+    prctl(PR_SET_NAME, <const char*>"pynori-net")
+    while not is_stopping:
+        poller_poll(poller, -1 if may_sleep else 0)
+        mutex_lock(&mailbox.lock)
+        mailbox.is_sleeping = False
+        is_stopping = mailbox.is_stopping
+        queue_move(&submitted, &mailbox.submitted)
+        poller.backlog_size = mailbox.completed.size
+        mutex_unlock(&mailbox.lock)
+        poller_take(poller, &submitted)
+        poller_serve(poller, poller.handshake_steps_max)
+        poller_post(poller)
+        mutex_lock(&mailbox.lock)
+        may_sleep = poller.waiting.first == NULL and mailbox.submitted.first == NULL and not mailbox.is_stopping
+        mailbox.is_sleeping = may_sleep
+        mutex_unlock(&mailbox.lock)
+    return NULL
+
+
+cdef void mailbox_submit(Poller* poller, OperationQueue* operations, bint is_stopping) noexcept nogil:
+    """Give operations to a thread. With `is_stopping`, the thread ends after them."""
+    cdef Mailbox* mailbox = &poller.mailbox
+    cdef bint was_sleeping
+    mutex_lock(&mailbox.lock)
+    queue_move(&mailbox.submitted, operations)
+    mailbox.is_stopping |= is_stopping
+    was_sleeping = mailbox.is_sleeping
+    mailbox.is_sleeping = False
+    mutex_unlock(&mailbox.lock)
+    if was_sleeping:
+        eventfd_write(poller.wake_descriptor, 1)
+
+
+cdef void mailbox_collect(Poller* poller, Completions* target) noexcept nogil:
+    """Take the operations that a thread has completed."""
+    mutex_lock(&poller.mailbox.lock)
+    completions_move(target, &poller.mailbox.completed)
+    poller.mailbox.has_woken_loop = False
+    mutex_unlock(&poller.mailbox.lock)

@@ -1,0 +1,124 @@
+"""The event loop's end of all pollers: it chooses one for a socket, and submits operations in batches.
+
+Poller 0 is the loop's own. It runs with the GIL held, because its calls never block, and another Python thread could
+keep the GIL for milliseconds. The others have threads, which start when they are first needed.
+"""
+
+from collections import deque
+
+cdef enum:
+    THREADS_MAX = 64
+    LOOP_POLLER = 0
+
+cpdef enum HandOver:                   # when sockets go to the threads
+    UNDER_LOAD
+    ALWAYS
+    ROTATING                           # They go to the next poller after each read, as a test of the moves.
+
+
+cdef class Pollers:
+    """The base of `Network`: all of it that its sockets use."""
+
+    cdef object loop
+    cdef Poller* pollers[THREADS_MAX + 1]      # NULL before a thread's start, and after the close
+    cdef OperationQueue drafts[THREADS_MAX + 1]        # for each poller, what has not been submitted yet
+    cdef int thread_count                      # that have been started
+    cdef int thread_count_max
+    cdef HandOver hand_over
+    cdef readonly Load load
+    cdef Codecs codecs
+    cdef readonly frozenset codings            # that `Socket.write_compressed` accepts
+    cdef set sockets                           # all that are open; this keeps their links alive
+    cdef object due                            # a deque of the sockets that have something to act on
+    cdef bint is_batching                      # Drafts wait, since a step is under way that will submit them.
+    cdef bint is_step_requested
+    cdef size_t drafted_write_count
+    cdef size_t input_count                    # that protocols have been given
+    cdef readonly size_t move_count            # of sockets from one poller to another
+
+    cdef int open(self, loop, int handshake_steps_max) except -1:
+        self.loop = loop
+        self.load = Load()
+        self.sockets = set()
+        self.due = deque()
+        self.pollers[LOOP_POLLER] = poller_create(&self.codecs, handshake_steps_max, -1)
+        if self.pollers[LOOP_POLLER] == NULL:
+            PyErr_SetFromErrno(OSError)
+        return 0
+
+    cdef void start_threads(self) noexcept:
+        """Start all threads. If the system refuses one, the server makes do with those that it has."""
+        cdef Poller* own = self.pollers[LOOP_POLLER]
+        cdef Poller* poller
+        while self.thread_count < self.thread_count_max:
+            poller = poller_create(&self.codecs, own.handshake_steps_max, own.wake_descriptor)
+            if poller != NULL and thread_start(&poller.thread, poller_run, poller) == 0:
+                self.thread_count += 1
+                self.pollers[self.thread_count] = poller
+                continue
+            if poller != NULL:
+                poller_release(poller)
+            self.thread_count_max = self.thread_count
+
+    cdef void stop_threads(self) noexcept:
+        """Let the threads serve what has been drafted once, and wait until they have ended."""
+        cdef int index
+        self.thread_count_max = self.thread_count
+        for index in range(1, self.thread_count + 1):
+            mailbox_submit(self.pollers[index], &self.drafts[index], True)
+        for index in range(1, self.thread_count + 1):
+            thread_join(&self.pollers[index].thread)
+
+    cdef inline bint uses_threads(self) noexcept:
+        return self.thread_count_max > 0 and (self.load.is_high or self.hand_over != UNDER_LOAD)
+
+    cdef int choose_poller(self, size_t socket_number, int present, bint is_handshake) noexcept:
+        """Return the poller for the next input of a socket. A handshake is always worth a thread."""
+        if not (self.uses_threads() or is_handshake):
+            return LOOP_POLLER
+        self.start_threads()
+        if self.hand_over == ROTATING:
+            return (present + 1) % (self.thread_count + 1)
+        return 1 + socket_number % self.thread_count if self.thread_count > 0 else LOOP_POLLER
+
+    cdef void measure_load(self, double now_us) noexcept:
+        cdef double cpu_us
+        cdef clockid_t clock
+        cdef int index
+        if self.thread_count_max == 0 or now_us - self.load.window_us < WINDOW_US:
+            return
+        cpu_us = clock_us(CLOCK_THREAD_CPUTIME_ID)
+        for index in range(1, self.thread_count + 1):
+            if thread_clock(&self.pollers[index].thread, &clock) == 0:
+                cpu_us += clock_us(clock)
+        self.load.end_window(now_us, cpu_us)
+
+    cdef void request_step(self) noexcept:
+        """Have the loop take a step when it next looks at its descriptors."""
+        if not (self.is_step_requested or self.is_batching):
+            self.is_step_requested = True
+            eventfd_write(self.pollers[LOOP_POLLER].wake_descriptor, 1)
+
+    cdef void run_own_drafts(self) noexcept:
+        """Carry out what has been drafted for the loop's poller, as far as that can be done at once."""
+        cdef Poller* own = self.pollers[LOOP_POLLER]
+        poller_take(own, &self.drafts[LOOP_POLLER])
+        poller_serve(own, 0)
+        if own.waiting.first != NULL:
+            self.request_step()
+
+    cdef void submit_drafts(self) noexcept:
+        cdef int index
+        for index in range(1, self.thread_count + 1):
+            if self.drafts[index].first != NULL:
+                mailbox_submit(self.pollers[index], &self.drafts[index], False)
+        self.run_own_drafts()
+        self.drafted_write_count = 0
+
+    cdef OperationQueue take_completed(self, int index) noexcept:
+        cdef Completions completed = Completions(OperationQueue(NULL, NULL), 0, False)
+        if index == LOOP_POLLER:
+            completions_move(&completed, &self.pollers[LOOP_POLLER].workspace.completed)
+        else:
+            mailbox_collect(self.pollers[index], &completed)
+        return completed.queue

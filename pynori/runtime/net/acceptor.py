@@ -1,0 +1,56 @@
+"""Gives the connections that arrive at listening sockets to the transport."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from pynori.runtime import log
+
+if TYPE_CHECKING:
+    from pynori_core.net import Network
+
+RETRY_S = 0.1  # after the process has run out of descriptors or memory
+
+
+class Acceptor:
+    """Owns the listening sockets of one address. `accept` makes the protocol of each connection."""
+
+    def __init__(
+        self, network: Network, listening: list[socket.socket], accept: Callable[[], asyncio.Protocol]
+    ) -> None:
+        self._network = network
+        self._listening = listening
+        self._accept = accept
+        self._loop = asyncio.get_running_loop()
+        self._is_failing = False
+        self._watch()
+
+    def close(self) -> None:
+        self._unwatch()
+        for listening in self._listening:
+            listening.close()
+        self._listening = []
+
+    def _watch(self) -> None:
+        for listening in self._listening:
+            self._loop.add_reader(listening.fileno(), self._accept_waiting, listening.fileno())
+
+    def _unwatch(self) -> None:
+        for listening in self._listening:
+            self._loop.remove_reader(listening.fileno())
+
+    def _accept_waiting(self, descriptor: int) -> None:
+        """Without descriptors, connections stay in the kernel's queue, and the loop must not spin on them."""
+        try:
+            self._network.accept(descriptor, self._accept)
+        except OSError as error:
+            if not self._is_failing:
+                log.warn("network", f"new connections have to wait: {error.strerror}")
+            self._is_failing = True
+            self._unwatch()
+            self._loop.call_later(RETRY_S, self._watch)
+        else:
+            self._is_failing = False

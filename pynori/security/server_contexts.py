@@ -1,0 +1,46 @@
+"""The server's side of handshakes: it asks for a client certificate, and takes whichever the client has the key of.
+
+Authentication decides about the certificate afterwards, when it can tell a stranger why it refuses. Sessions are never
+resumed: each connection proves its key and leaves nothing behind.
+
+pyOpenSSL makes the context, and the transport uses it through the functions of the OpenSSL in `cryptography`. Python's
+own `ssl` cannot accept an unknown certificate, and many builds of it hide OpenSSL's functions.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cryptography.hazmat.bindings._rust import _openssl
+from OpenSSL import SSL
+from pynori_core.net import TlsContext
+
+from pynori import limits
+from pynori.security.contexts import CIPHERS
+from pynori.security.credentials import Credential
+
+
+def create_server_context(credential: Credential, protocol: str = "") -> TlsContext:
+    """Return a context that shows a credential, and chooses `protocol` by ALPN if the client offers it."""
+    context = SSL.Context(SSL.TLS_SERVER_METHOD)
+    context.set_min_proto_version(SSL.TLS1_2_VERSION)
+    context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_TICKET | SSL.OP_NO_COMPRESSION)
+    context.set_options(SSL.OP_CIPHER_SERVER_PREFERENCE)
+    context.set_mode(SSL.MODE_RELEASE_BUFFERS)
+    context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
+    context.set_cipher_list(CIPHERS.encode("ascii"))
+    context.set_verify_depth(0)  # A client's chain is not trusted, so it gets no time for its signatures either.
+    context.use_certificate(credential.certificate.x509)
+    for issuer in credential.chain:
+        context.add_extra_chain_cert(issuer.x509)
+    context.use_privatekey(credential.key)
+    address = _address_of(context._context)
+    return TlsContext(context, address, _find_function, protocol.encode("ascii"), limits.HANDSHAKE_SIZE_BYTES_MAX)
+
+
+def _find_function(name: str) -> int:
+    return _address_of(_openssl.ffi.addressof(_openssl.lib, name))
+
+
+def _address_of(pointer: Any) -> int:
+    return int(_openssl.ffi.cast("uintptr_t", pointer))
