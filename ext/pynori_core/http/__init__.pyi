@@ -72,6 +72,7 @@ def result_member(response: Response, is_first: bool) -> bytes | None: ...
 class Shared:
     now: float
     draining: bool
+    state_changes: int
     transport_codings: frozenset[bytes]
     watcher: Callable[[Any, int], None] | None
     def __init__(

@@ -38,7 +38,8 @@ cdef class Target:
     cdef str path
     cdef object route
     cdef str database_name
-    cdef bint is_simple                # the route reads its body as a whole, whatever its type
+    cdef bint is_streamed              # The route reads its body as a stream.
+    cdef bint reads_parts              # It does so if the body is in parts.
 
 
 @cython.final
@@ -48,6 +49,7 @@ cdef class Shared:
     cdef public double now             # seconds of the loop's clock, as of the listener's last tick
     cdef public bint draining          # no connection is kept after its response
     cdef readonly dict heads           # by status, of responses with JSON; the listener clears it when the date changes
+    cdef public long state_changes     # grows when the cluster's state changes, and with it perhaps a topology
     cdef public object watcher         # gets each request that has its response, and the status; or None
     cdef type request_type
     cdef object streamed               # the `body` of a route that reads a stream
@@ -101,8 +103,11 @@ cdef class Wire:
     cdef Py_ssize_t head_size          # bytes of target and fields so far
     cdef int field_count
 
-    # What the last request found up to date: its database, its two etags, and the raft index.
-    cdef tuple fresh
+    # What the last request has found up to date, and `state_changes` at that time.
+    cdef str fresh_database_name
+    cdef bytes fresh_topology_etag
+    cdef bytes fresh_configuration_etag
+    cdef long fresh_state_changes
 
     def __init__(self, listener, Shared shared not None):
         self.listener = listener
@@ -217,10 +222,8 @@ cdef bint wire_take(Wire wire, bytes data) except -1:
     if target is None:
         return False
     route, request.database_name = target.route, target.database_name
-    if not target.is_simple:
-        route = route.for_fields(request.fields)
-        if route.body is wire.shared.streamed:
-            return False
+    if target.is_streamed or (target.reads_parts and may_be_in_parts(request)):
+        return False
     arrival = reader.read_body(data, request)
     if arrival == INCOMPLETE:
         return wire_hold(wire, data)
@@ -234,6 +237,11 @@ cdef bint wire_take(Wire wire, bytes data) except -1:
     return True
 
 
+cdef inline bint may_be_in_parts(RequestBase request) except -1:
+    cdef bytes content_type = request.fields.get(b"content-type", b"")
+    return len(content_type) > 0 and lower_case(PyBytes_AS_STRING(content_type)[0]) == c"m"
+
+
 cdef Target wire_target(Wire wire, RequestBase request):
     """None: there is no route. The parser's way meets the same error, and responds to it."""
     cdef Target target = wire.shared.target
@@ -245,7 +253,8 @@ cdef Target wire_target(Wire wire, RequestBase request):
     except Exception:
         return None
     target.method, target.path = request.method, request.path
-    target.is_simple = target.route.multipart is None and target.route.body is not wire.shared.streamed
+    target.is_streamed = target.route.body is wire.shared.streamed
+    target.reads_parts = target.route.multipart is not None
     wire.shared.target = target
     return target
 
@@ -342,19 +351,20 @@ cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fie
 
 
 cdef bytes wire_freshness(Wire wire, RequestBase request):
-    cdef tuple known = wire.fresh
+    cdef bytes topology_etag = request.fields.get(b"topology-etag")
+    cdef bytes configuration_etag = request.fields.get(b"client-configuration-etag")
     cdef bytes lines
-    topology = request.fields.get(b"topology-etag")
-    configuration = request.fields.get(b"client-configuration-etag")
-    if (topology is None and configuration is None) or not request.database_name:
+    if (topology_etag is None and configuration_etag is None) or not request.database_name:
         return b""
-    raft_index = wire.listener.server.state.raft_index
-    if known is not None and known[0] == request.database_name and known[1] == topology \
-            and known[2] == configuration and known[3] == raft_index:
+    if (wire.fresh_state_changes == wire.shared.state_changes and wire.fresh_database_name == request.database_name
+            and wire.fresh_topology_etag == topology_etag and wire.fresh_configuration_etag == configuration_etag):
         return b""
     lines = wire.listener.freshness(request)
     if not lines:
-        wire.fresh = (request.database_name, topology, configuration, raft_index)
+        wire.fresh_database_name = request.database_name
+        wire.fresh_topology_etag = topology_etag
+        wire.fresh_configuration_etag = configuration_etag
+        wire.fresh_state_changes = wire.shared.state_changes
     return lines
 
 

@@ -7,6 +7,7 @@ when it changes pollers, and the next one goes on with them.
 
 cdef enum:
     READ_BYTES_MAX = 262144
+    SMALL_INPUT_BYTES = 1024           # Most requests fit, and need no memory that one thread takes and another frees.
     PLAIN_BYTES_MAX = READ_BYTES_MAX + 4 * RECORD_BYTES        # One read may also complete records of earlier ones.
 
 cdef enum OperationKind:
@@ -24,7 +25,7 @@ cdef struct Operation:
     int error                          # the errno of a failed connection; 0: none
     bint is_awaited                    # Its completion has to wake the loop.
     Span bytes                         # what is left to send; the first bytes of a handshake; the result of an input
-    char* memory                       # holds `bytes` if the poller has made them; the loop frees it
+    char* memory                       # what the poller has allocated for `bytes`, or NULL; the loop frees it
     const char* refusal                # why a handshake has failed, as a static string; NULL: it has not
 
     # The rest is for WRITE.
@@ -60,6 +61,7 @@ cdef struct Link:
     bint has_notified                  # The notice that ends TLS was made.
     Output records                     # encrypted bytes that the socket has not taken
     size_t records_offset              # of the first of them that is unsent
+    char small_input[SMALL_INPUT_BYTES]        # holds the result of a READ, and is the loop's until the next READ
 
 cdef struct Completions:               # operations on their way back to the loop
     OperationQueue queue

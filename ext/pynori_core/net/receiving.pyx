@@ -30,13 +30,15 @@ cdef Span read_socket(Link* link, Workspace* workspace, size_t capacity) noexcep
 cdef void complete_input(Link* link, Workspace* workspace, Span result) noexcept nogil:
     """Complete the READ or HANDSHAKE with a copy of these bytes."""
     cdef Operation* operation = link.input
-    if result.size > 0:
-        operation.memory = <char*>malloc(result.size)
-        if operation.memory == NULL:
+    cdef char* copy = &link.small_input[0]
+    if result.size > SMALL_INPUT_BYTES:
+        copy = operation.memory = <char*>malloc(result.size)
+        if copy == NULL:
             link.error = ENOMEM
             return
-        memcpy(operation.memory, result.data, result.size)
-    operation.bytes = Span(operation.memory, result.size)
+    if result.size > 0:
+        memcpy(copy, result.data, result.size)
+    operation.bytes = Span(copy, result.size)
     link.input = NULL
     complete(&workspace.completed, operation)
 

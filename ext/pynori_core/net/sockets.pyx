@@ -293,7 +293,7 @@ cdef void socket_draft_input(Socket socket, OperationKind kind) noexcept:
 
 
 cdef Operation* create_write(source, Span data) except NULL:
-    cdef Operation* write = <Operation*>malloc(sizeof(Operation))
+    cdef Operation* write = <Operation*>PyMem_Malloc(sizeof(Operation))
     if write == NULL:
         raise MemoryError()
     memset(write, 0, sizeof(Operation))
@@ -308,7 +308,7 @@ cdef Operation* create_write(source, Span data) except NULL:
 cdef void release_write(Operation* write) noexcept:
     Py_DECREF(<object>write.source)
     free(write.memory)
-    free(write)
+    PyMem_Free(write)
 
 
 cdef int socket_draft_bytes(Socket socket, data) except -1:

@@ -23,6 +23,7 @@ from prometheus_client.core import CounterMetricFamily, Metric
 from pynori_core.http import Shared
 from pynori_core.net import Network
 
+from pynori.cluster.consensus.store import Changed
 from pynori.config import Settings
 from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.connection.deadlines import ListenerLimits, check_time
@@ -299,6 +300,10 @@ class Listener:
             lines += b"Refresh-Client-Configuration: true\r\n"
         return lines if lines and request.may(Permission.READ) else b""  # they tell that the database exists
 
+    def note_state_change(self, changed: Changed) -> None:
+        """Have the etags of each connection's next request compared again."""
+        self.shared.state_changes += 1
+
     def _etags_of(self, database_name: str) -> tuple[int, int]:
         """Etags of the topology and of the client configuration, read again when the cluster's state has moved."""
         state = self.server.state
@@ -338,6 +343,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener.gates = server.databases.tenants.gates.by_name
     listener.audit = server.audit
     listener.workers = set()
+    server.state.listen(listener.note_state_change)
     watched.follow(server.monitor.traffic, listener.shared)
     await listener.start(address)
     if listener.network is not None:

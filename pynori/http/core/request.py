@@ -140,10 +140,7 @@ class Route:
         if request.caller is not ANYBODY:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
-                return line.follow(partial(self._run, request))
-        return self._run(request)
-
-    def _run(self, request: Request) -> Reply:
+                return line.follow(partial(self.call, request))  # The request has its line now, and passes.
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
@@ -155,8 +152,8 @@ class Route:
             if not (self._may_be_behind(error) or self._may_be_lenient(request, error)):
                 raise
             return self._after_refusal(request, error, request.followed())
-        if isinstance(reply, Response):
-            is_missing = reply.status == 404 and self._is_about_state
+        if type(reply) is Response:
+            is_missing = not self.operation and reply.status == 404 and self._is_about_state
             return self._call_again(request, reply, request.followed()) if is_missing else reply
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
 

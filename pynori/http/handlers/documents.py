@@ -86,7 +86,7 @@ def post(request: Request) -> Reply:
 
 def load(request: Request, database: Database, ids: list[str], is_fetched: bool = False) -> Reply:
     query = request.query
-    includes = request.texts("include")
+    includes = query.get("include") or []
     if len(ids) > DOCUMENTS_PER_REQUEST_MAX:
         raise LimitExceeded(f"the request names more ids than DOCUMENTS_PER_REQUEST_MAX ({DOCUMENTS_PER_REQUEST_MAX})")
     if len(includes) > INCLUDES_MAX:
@@ -95,7 +95,7 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
     if len(ids) > LOOP_ITEMS_MAX:
         return load_large(request, database, ids)
     if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch(ids, includes)):
-        return Deferred(fetch, lambda _: load(request, database, ids, True))
+        return Deferred(fetch, partial(load_fetched, request, database, ids))
     try:
         loaded = database.bounded.load(ids, includes, metadata_only)
     except TooLarge:
@@ -104,7 +104,7 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
         raise from_engine(error) from error
     if not loaded.found and len(ids) == 1:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
-    if includes_extensions(request):
+    if not INCLUDE_KEYS.isdisjoint(query):
         return with_extensions(request, database, ids, loaded) or load_large(request, database, ids)
     if "cmpxchg" in query:
         if len(loaded.body) > LOOP_BODY_SIZE_BYTES_MAX:
@@ -113,6 +113,10 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
     return tagged_response(request, loaded.body, loaded.etag)
+
+
+def load_fetched(request: Request, database: Database, ids: list[str], _: None) -> Reply:
+    return load(request, database, ids, is_fetched=True)
 
 
 def with_extensions(request: Request, database: Database, ids: list[str], loaded: LoadedDocuments) -> Response | None:
@@ -151,14 +155,10 @@ async def load_large(request: Request, database: Database, ids: list[str]) -> An
 def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tuple[str, list[str], bytes]:
     """The etag of a load, the ids of its included documents, and the members for what its documents carry."""
     etag, included = snapshot.outline(ids, request.texts("include"))
-    if not includes_extensions(request):
+    if INCLUDE_KEYS.isdisjoint(request.query):
         return etag, included, b""
     members = extension_members(request, snapshot, ids)
     return f"{etag}-{xxh3_64_of(members):x}", included, members
-
-
-def includes_extensions(request: Request) -> bool:
-    return not INCLUDE_KEYS.isdisjoint(request.query)
 
 
 def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool = False) -> bytes:
