@@ -7,7 +7,8 @@
  * soon as it has its response. Otherwise operations are due at that rate, and latency counts from when they were due.
  * The word SERIALOFOPERATION in a request is replaced with the digits of a number that no other operation gets.
  * With PEM_FILE defined at its compilation, it speaks TLS and shows the certificate in that file.
- * Prints: operations, seconds, and the mean, median, 99th and 99.9th percentile of latency in milliseconds.
+ * It prints an empty line when it is connected, and begins when its input ends. So handshakes need not be measured.
+ * Then it prints: operations, seconds, and the mean, median, 99th and 99.9th percentile of latency in milliseconds.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -178,6 +179,9 @@ int main(int count, char **arguments) {
         strcmp(arguments[1], "http") ? is_whole_mongodb : is_whole_http;
     int all = atoi(arguments[4]), idle_count = all, poller = connect_all(atoi(arguments[2]), all);
     read_operations(arguments[3]);
+    puts("");
+    fflush(stdout);
+    getchar();
     struct timespec wall;
     clock_gettime(CLOCK_REALTIME, &wall);
     last_serial = wall.tv_sec * 10000000ULL + wall.tv_nsec / 100;

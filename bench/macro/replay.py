@@ -8,7 +8,7 @@ import statistics
 import struct
 import subprocess
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -62,12 +62,25 @@ class Replay:
                 for left, request in zip(reversed(range(len(operation))), operation, strict=True):
                     file.write(struct.pack("<I", len(request) | (CONTINUES if left else 0)) + request)
 
-    def run(self, address: str, pid: int, seconds: float, rate: float = 0, connections: int = CONNECTIONS) -> Figures:
+    def run(
+        self,
+        address: str,
+        pid: int,
+        seconds: float,
+        rate: float = 0,
+        connections: int = CONNECTIONS,
+        on_connected: Callable[[], object] = lambda: None,
+    ) -> Figures:
         """Send the load for `seconds`, and return its figures. With a `rate`, operations are due at fixed intervals."""
         port, first = address.rpartition(":")[2], self.sent.get(address, 0)
         command = [self.program, self.protocol, port, self.file, connections, seconds, rate, first]
-        before_s = processor_seconds(pid)
-        text = subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, check=True).stdout
+        with subprocess.Popen(list(map(str, command)), stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+            process.stdout.readline()
+            on_connected()
+            before_s = processor_seconds(pid)
+            text, _ = process.communicate()
+        if process.returncode:
+            raise subprocess.CalledProcessError(process.returncode, command)
         count, taken_s, mean_ms, _, p99_ms, _ = map(float, text.split())
         self.sent[address] = first + int(count)
         return Figures(count / taken_s, mean_ms, p99_ms, (processor_seconds(pid) - before_s) / count * 1e6)

@@ -20,6 +20,7 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -37,6 +38,7 @@ COMMON = ("load", "query by a parameter", "load, page of 25 by prefix", "save, o
 CORE_COUNTS = (4, 8, 32)
 SERVE = ["-m", "pynori", "serve", "--log-level=warn"]
 NETWORK_THREAD = "pynori-net"
+QUIET_S = 1  # After a load, sockets stay with the threads for this long.
 
 
 class Servers(NamedTuple):
@@ -82,9 +84,10 @@ def thread_seconds(pid: int) -> tuple[float, float]:
 
 def measure_costs(server: Server, load: Replay, seconds: float) -> Costs:
     pid = server.process.pid
-    loop_before_s, network_before_s = thread_seconds(pid)
+    readings: list[tuple[float, float]] = []
     sent_before = load.sent.get(server.address, 0)
-    figures = load.run(server.address, pid, seconds)
+    figures = load.run(server.address, pid, seconds, on_connected=lambda: readings.append(thread_seconds(pid)))
+    loop_before_s, network_before_s = readings[0]
     loop_s, network_s = thread_seconds(pid)
     count = load.sent[server.address] - sent_before
     return Costs((loop_s - loop_before_s) / count * 1e6, (network_s - network_before_s) / count * 1e6, figures.cpu_us)
@@ -92,6 +95,7 @@ def measure_costs(server: Server, load: Replay, seconds: float) -> Costs:
 
 def measure_times(server: Server, load: Replay, seconds: float) -> tuple[float, float]:
     """Return the microseconds that a lone request takes, and those for each request of 64 clients."""
+    time.sleep(QUIET_S)
     lone = load.run(server.address, server.process.pid, seconds, connections=1)
     many = load.run(server.address, server.process.pid, seconds)
     return lone.mean_ms * 1e3, 1e6 / many.rate

@@ -22,27 +22,26 @@ class Windows:
         self.now_us = 0
         self.cpu_us = 0
 
-    def add(self, busy_share, inputs_per_step, gap_us=30):
-        for _ in range(WINDOW_US // 100):
-            self.load.note_step(inputs_per_step, self.now_us + gap_us, self.now_us + 100)
-            self.now_us += 100
+    def add(self, busy_share, inputs_per_step):
+        for _ in range(100):
+            self.load.note_step(inputs_per_step)
+        self.now_us += WINDOW_US
         self.cpu_us += busy_share * WINDOW_US
         self.load.end_window(self.now_us, self.cpu_us)
         return self.load.is_high
 
 
 @pytest.mark.parametrize(
-    ("busy_share", "inputs_per_step", "gap_us", "is_high"),
+    ("busy_share", "inputs_per_step", "is_high"),
     [
-        pytest.param(0.95, 8, 0, True, id="many clients saturate the loop"),
-        pytest.param(0.95, 1, 2, True, id="two clients take turns without a gap"),
-        pytest.param(0.95, 1, 30, False, id="one client keeps the loop busy"),
-        pytest.param(0.4, 8, 30, False, id="bursts leave the loop time"),
-        pytest.param(1.0, 0, 0, False, id="the loop is busy with other work"),
+        pytest.param(0.95, 8, True, id="many clients saturate the loop"),
+        pytest.param(0.95, 1, False, id="one client keeps the loop busy"),
+        pytest.param(0.4, 8, False, id="bursts leave the loop time"),
+        pytest.param(1.0, 0, False, id="the loop is busy with other work"),
     ],
 )
-def test_threads_are_used_only_where_requests_wait_for_each_other(busy_share, inputs_per_step, gap_us, is_high):
-    assert Windows().add(busy_share, inputs_per_step, gap_us) == is_high
+def test_threads_are_used_only_where_requests_wait_for_each_other(busy_share, inputs_per_step, is_high):
+    assert Windows().add(busy_share, inputs_per_step) == is_high
 
 
 def test_threads_stay_until_a_whole_second_was_quiet():

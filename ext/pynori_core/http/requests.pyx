@@ -1,8 +1,8 @@
 """The attributes of a request, and what most handlers ask of them: its query string and its conditions."""
 
+from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdint cimport INT64_MAX
-from libc.stdlib cimport free, malloc
 from libc.string cimport memchr, memcmp
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
@@ -150,7 +150,7 @@ cdef dict query_read(str query_text):
     cdef const char* end = here + size
     cdef const char* pair_end
     cdef const char* key_end
-    cdef char* room = <char*>malloc(size + 1)
+    cdef char* room = <char*>PyMem_Malloc(size + 1)
     if room == NULL:
         raise MemoryError
     try:
@@ -167,7 +167,7 @@ cdef dict query_read(str query_text):
                     (<list>values).append(value)
             here = pair_end + 1
     finally:
-        free(room)
+        PyMem_Free(room)
     return query
 
 

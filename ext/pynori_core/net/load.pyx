@@ -1,9 +1,11 @@
 """Decides whether the load calls for threads.
 
 A thread adds two wake-ups to a request, so it pays only where requests would otherwise wait for each other. That is the
-case when the loop is busy and input arrives while it works. One client that sends request after request may keep the
-loop as busy, but gains nothing. Once threads are in use the thresholds are halved, and the load has to stay below them
-for a whole second, so that sockets do not change hands all the time.
+case when the loop is busy and its steps find input of several sockets. One client that sends request after request may
+keep the loop as busy, but gains nothing.
+
+Once threads are in use the thresholds are halved, and the load has to stay below them for a whole second, so that
+sockets do not change hands all the time.
 """
 
 cdef enum:
@@ -12,7 +14,6 @@ cdef enum:
     BUSY_PERCENT = 70                  # of one core, for the loop and the threads together
     PARALLEL_PERCENT = 110             # More CPU time than one core has shows by itself that requests overlap.
     QUEUED_PERCENT = 50                # of the inputs
-    QUEUED_GAP_US_MAX = 12             # from the end of one step to the next input; no client responds sooner
 
 
 @cython.final
@@ -24,16 +25,12 @@ cdef class Load:
     cdef double window_us              # the start of the present window
     cdef double window_cpu_us          # the CPU time that had been used by then
     cdef size_t input_count            # in this window
-    cdef size_t queued_count           # of those inputs, the ones that have had to wait for another
-    cdef double step_end_us            # of the last step that had input
+    cdef size_t queued_count           # of those inputs, the ones that shared their step with another
 
-    cpdef void note_step(self, size_t input_count, double start_us, double end_us) noexcept:
-        if input_count == 0:
-            return
+    cpdef void note_step(self, size_t input_count) noexcept:
         self.input_count += input_count
-        if input_count > 1 or start_us - self.step_end_us < QUEUED_GAP_US_MAX:
+        if input_count > 1:
             self.queued_count += input_count
-        self.step_end_us = end_us
 
     cpdef void end_window(self, double now_us, double cpu_us) noexcept:
         """Judge the window that ends now, and begin the next. `cpu_us` is the CPU time of the loop and the threads."""

@@ -6,7 +6,7 @@ together, so alternating between them less often saves CPU time also where there
 """
 
 cdef enum:
-    BATCH_WRITES_MAX = 16              # that are submitted together; meanwhile their clients have work
+    BATCH_WRITES_MAX = 32              # that are submitted together; meanwhile their clients have work
     BATCH_DELAY_US_MAX = 300           # No further protocol is called while a write has waited so long.
     ACCEPTS_MAX = 32                   # of one call, after which the other connections are served
 
@@ -45,7 +45,7 @@ cdef class Network(Pollers):
         """The number of threads that sockets are given to at present."""
         if self.is_closed():
             return 0
-        self.measure_load(clock_us(CLOCK_MONOTONIC))
+        self.measure_load()
         return self.thread_count if self.uses_threads() else 0
 
     @property
@@ -72,15 +72,14 @@ cdef class Network(Pollers):
 
     def step(self):
         """Called by the loop when its poller has events, or was woken."""
-        cdef double start_us = clock_us(CLOCK_MONOTONIC)
         cdef size_t inputs_before = self.input_count
         cdef Poller* own = self.pollers[LOOP_POLLER]
         cdef int index
         if self.is_closed():
             return
-        self.measure_load(start_us)
+        self.measure_load()
         self.is_step_requested = False
-        self.is_batching = True
+        self.is_stepping = True
         try:
             poller_poll(own, 0)
             poller_take(own, &self.drafts[LOOP_POLLER])
@@ -89,8 +88,8 @@ cdef class Network(Pollers):
                 collect_completed(self, index)
             self.advance_due_sockets()
         finally:
-            self.end_batch()
-        self.load.note_step(self.input_count - inputs_before, start_us, clock_us(CLOCK_MONOTONIC))
+            self.end_step()
+        self.load.note_step(self.input_count - inputs_before)
 
     def close(self):
         """Abort all connections and end the threads. The protocols are told in the next iteration of the loop."""
@@ -116,28 +115,33 @@ cdef class Network(Pollers):
 
     cdef int advance_due_sockets(self) except -1:
         """Those that become due meanwhile wait for the next step, so that the loop's other work gets its turn."""
+        cdef list due = self.due
+        cdef Py_ssize_t count = len(due)
+        cdef Py_ssize_t advanced_count = 0
         cdef double submitted_us = clock_us(CLOCK_MONOTONIC)
-        cdef Socket socket
-        for _ in range(len(self.due)):
-            socket = self.due.popleft()
-            socket.is_due = False
-            try:
-                socket_advance(socket)
-            except Exception as error:
-                socket_fail(socket, error)
-            if self.is_closed():
-                break
-            if self.drafted_write_count == 0:
-                continue
-            if (self.drafted_write_count >= BATCH_WRITES_MAX
-                    or clock_us(CLOCK_MONOTONIC) - submitted_us > BATCH_DELAY_US_MAX):
-                self.submit_drafts()
-                submitted_us = clock_us(CLOCK_MONOTONIC)
+        self.is_batching = count > 1
+        try:
+            while advanced_count < count and not self.is_closed():
+                advanced_count += 1
+                advance_or_fail(due[advanced_count - 1])
+                if self.is_batch_complete(submitted_us):
+                    self.submit_drafts()
+                    submitted_us = clock_us(CLOCK_MONOTONIC)
+        finally:
+            del due[:advanced_count]
         return 0
 
-    cdef int end_batch(self) except -1:
+    cdef inline bint is_batch_complete(self, double submitted_us) noexcept:
+        if self.drafted_write_count == 0 or self.is_closed():
+            return False
+        if self.drafted_write_count >= BATCH_WRITES_MAX:
+            return True
+        return clock_us(CLOCK_MONOTONIC) - submitted_us > BATCH_DELAY_US_MAX
+
+    cdef int end_step(self) except -1:
         if self.is_closed():
             return 0
+        self.is_stepping = False
         self.is_batching = False
         self.submit_drafts()
         collect_completed(self, LOOP_POLLER)
@@ -149,7 +153,7 @@ cdef class Network(Pollers):
         """Free the pollers and close all sockets, after one attempt at their writes. Return the sockets."""
         cdef list sockets = list(self.sockets)
         cdef int index
-        self.is_batching = True        # No step will follow.
+        self.is_stepping = True        # So no further step is requested.
         self.stop_threads()
         poller_poll(self.pollers[LOOP_POLLER], 0)
         self.run_own_drafts()
@@ -163,3 +167,12 @@ cdef class Network(Pollers):
             socket_release(socket)
         self.due.clear()
         return sockets
+
+
+cdef int advance_or_fail(Socket socket) except -1:
+    socket.is_due = False
+    try:
+        socket_advance(socket)
+    except Exception as error:
+        socket_fail(socket, error)
+    return 0

@@ -4,8 +4,6 @@ Poller 0 is the loop's own. It runs with the GIL held, because its calls never b
 keep the GIL for milliseconds. The others have threads, which start when they are first needed.
 """
 
-from collections import deque
-
 cdef enum:
     THREADS_MAX = 64
     LOOP_POLLER = 0
@@ -29,8 +27,9 @@ cdef class Pollers:
     cdef Codecs codecs
     cdef readonly frozenset codings            # that `Socket.write_compressed` accepts
     cdef set sockets                           # all that are open; this keeps their links alive
-    cdef object due                            # a deque of the sockets that have something to act on
-    cdef bint is_batching                      # Drafts wait, since a step is under way that will submit them.
+    cdef list due                              # the sockets that have something to act on
+    cdef bint is_stepping                      # A step is under way, which submits all drafts at its end.
+    cdef bint is_batching                      # That step serves several sockets, so their writes wait for each other.
     cdef bint is_step_requested
     cdef size_t drafted_write_count
     cdef size_t input_count                    # that protocols have been given
@@ -40,7 +39,7 @@ cdef class Pollers:
         self.loop = loop
         self.load = Load()
         self.sockets = set()
-        self.due = deque()
+        self.due = []
         self.pollers[LOOP_POLLER] = poller_create(&self.codecs, handshake_steps_max, -1)
         if self.pollers[LOOP_POLLER] == NULL:
             PyErr_SetFromErrno(OSError)
@@ -81,7 +80,8 @@ cdef class Pollers:
             return (present + 1) % (self.thread_count + 1)
         return 1 + socket_number % self.thread_count if self.thread_count > 0 else LOOP_POLLER
 
-    cdef void measure_load(self, double now_us) noexcept:
+    cdef void measure_load(self) noexcept:
+        cdef double now_us = clock_us(CLOCK_MONOTONIC)
         cdef double cpu_us
         cdef clockid_t clock
         cdef int index
@@ -95,7 +95,7 @@ cdef class Pollers:
 
     cdef void request_step(self) noexcept:
         """Have the loop take a step when it next looks at its descriptors."""
-        if not (self.is_step_requested or self.is_batching):
+        if not (self.is_step_requested or self.is_stepping):
             self.is_step_requested = True
             eventfd_write(self.pollers[LOOP_POLLER].wake_descriptor, 1)
 

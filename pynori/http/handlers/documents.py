@@ -70,10 +70,10 @@ INCLUDE_KEYS = frozenset(LOAD_INCLUDES)
 def get(request: Request) -> Reply:
     """Return documents by id with their includes, by prefix, or the newest ones."""
     database = request.open_database().database
-    ids = request.query.get("id")
-    if ids is None:
+    query = request.query
+    if "id" not in query:
         return list_documents(request, database)
-    return load(request, database, ids)
+    return load(request, database, query["id"])
 
 
 def post(request: Request) -> Reply:
@@ -104,7 +104,8 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
         raise from_engine(error) from error
     if not loaded.found and len(ids) == 1:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
-    if not INCLUDE_KEYS.isdisjoint(query):
+    has_options = len(query) > 1 or "id" not in query
+    if has_options and not INCLUDE_KEYS.isdisjoint(query):
         return with_extensions(request, database, ids, loaded) or load_large(request, database, ids)
     if "cmpxchg" in query:
         if len(loaded.body) > LOOP_BODY_SIZE_BYTES_MAX:

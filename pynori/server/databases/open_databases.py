@@ -67,7 +67,7 @@ class OpenDatabases:
         Raises: DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded, DatabaseLoadFailure (all 503);
         DatabaseNotRelevant.
         """
-        found = self._open.get(name) or self._open.get(name.lower())
+        found = self._open.get(name.lower())
         if found is not None:
             # A removed node has forgotten its databases a moment before it closes them.
             if self._state.was_removed and not self._state.records.has(name):
