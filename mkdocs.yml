@@ -63,6 +63,7 @@ nav:
       - production.md
       - deployment.md
       - operating.md
+      - cores.md
       - cluster.md
       - key-value-operations.md
       - studio-administration.md

@@ -11,7 +11,7 @@ import contextlib
 import re
 
 from pynori.runtime.net.address import Address
-from pynori.runtime.net.sockets import dial, listen
+from pynori.runtime.net.sockets import Listening, dial, listen
 
 _CALLER = re.compile(rb'Pynori-Hello: .*"url": ?"\w+:/+127\.0\.0\.(\d+):')
 _CHANNEL = b"GET /cluster/channel"
@@ -25,7 +25,7 @@ class Relays:
     def __init__(self) -> None:
         self.cuts: set[tuple[int, int]] = set()  # from which node nothing comes to which
         self.delays: dict[int, float] = {}  # by node, the seconds that each piece to or from it takes
-        self._servers: dict[int, asyncio.AbstractServer] = {}
+        self._servers: dict[int, Listening] = {}
 
     async def open(self, node: int, public: Address, target: Address) -> None:
         """Relay connections at `public` to a node, unless that is done already."""

@@ -9,6 +9,7 @@ own `ssl` cannot accept an unknown certificate, and many builds of it hide OpenS
 
 from __future__ import annotations
 
+from importlib.metadata import version
 from typing import Any
 
 from cryptography.hazmat.bindings._rust import _openssl
@@ -16,12 +17,28 @@ from OpenSSL import SSL
 from pynori_core.net import TlsContext
 
 from pynori import limits
+from pynori.errors import InvalidArgument
 from pynori.security.contexts import CIPHERS
 from pynori.security.credentials import Credential
 
 
 def create_server_context(credential: Credential, protocol: str = "") -> TlsContext:
-    """Return a context that shows a credential, and chooses `protocol` by ALPN if the client offers it."""
+    """Return a context that shows a credential, and chooses `protocol` by ALPN if the client offers it.
+
+    Raises: InvalidArgument.
+    """
+    try:
+        context = _configure_context(credential)
+        address = _address_of(context._context)
+        return TlsContext(context, address, _find_function, protocol.encode("ascii"), limits.HANDSHAKE_SIZE_BYTES_MAX)
+    except SSL.Error as error:
+        raise InvalidArgument(f"OpenSSL refuses the certificate or its key: {error}") from None
+    except AttributeError as error:
+        versions = f"cryptography {version('cryptography')} with pyOpenSSL {version('pyopenssl')}"
+        raise InvalidArgument(f"{versions} lacks what TLS needs ({error}). Install earlier versions.") from None
+
+
+def _configure_context(credential: Credential) -> SSL.Context:
     context = SSL.Context(SSL.TLS_SERVER_METHOD)
     context.set_min_proto_version(SSL.TLS1_2_VERSION)
     context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_TICKET | SSL.OP_NO_COMPRESSION)
@@ -34,8 +51,7 @@ def create_server_context(credential: Credential, protocol: str = "") -> TlsCont
     for issuer in credential.chain:
         context.add_extra_chain_cert(issuer.x509)
     context.use_privatekey(credential.key)
-    address = _address_of(context._context)
-    return TlsContext(context, address, _find_function, protocol.encode("ascii"), limits.HANDSHAKE_SIZE_BYTES_MAX)
+    return context
 
 
 def _find_function(name: str) -> int:

@@ -18,10 +18,12 @@ from OpenSSL import SSL
 
 from pynori import limits
 from pynori.config import Settings
+from pynori.errors import InvalidArgument
 from pynori.http.connection import network
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import listen
 from pynori.runtime.net.tls import NODE_PROTOCOL, Handshakes
+from pynori.security import server_contexts
 from pynori.security.issuing import issue, rsa_key
 from pynori.security.server_contexts import create_server_context
 from tests.net.modes import MODES
@@ -231,6 +233,14 @@ def test_handshakes_are_bounded(certificates: Certificates, monkeypatch: pytest.
             assert silent.recv(1) == b""
 
     assert len(with_echo(certificates, client)) == 1
+
+
+@pytest.mark.parametrize("transport_mode", ["no thread"], indirect=True)
+def test_a_library_without_a_needed_function_is_named(certificates: Certificates, monkeypatch) -> None:
+    find_function = server_contexts._find_function
+    monkeypatch.setattr(server_contexts, "_find_function", lambda name: find_function(f"{name}_renamed"))
+    with pytest.raises(InvalidArgument, match=r"cryptography \d.* lacks what TLS needs .*SSL_CTX_set_verify_renamed"):
+        create_server_context(certificates.server)
 
 
 def test_no_session_is_resumed(certificates: Certificates) -> None:

@@ -323,7 +323,7 @@ cdef double wire_respond(Wire wire, RequestBase request, Response response) exce
 
 
 cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fields, bytes coding) except -1:
-    """Write a response whose `fields` are complete except for its length. An empty `coding` leaves the body as it is."""
+    """Write a response whose `fields` lack only its length. An empty `coding` leaves the body as it is."""
     cdef bytes body = response.body
     cdef int status = response.status
     cdef bint is_bare = status == 204 or status == 304

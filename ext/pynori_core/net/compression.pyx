@@ -1,5 +1,8 @@
 """Compresses with the libraries that Python's modules for zstd and gzip contain, called by their addresses."""
 
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uintptr_t
+from libc.stdlib cimport calloc, free
+
 cdef enum:
     ZSTD_LEVEL = 1
     ZSTD_SHORT_BYTES_MAX = 16384       # these four as in pynori/http/core/compression.py

@@ -8,6 +8,8 @@ Once threads are in use the thresholds are halved, and the load has to stay belo
 sockets do not change hands all the time.
 """
 
+cimport cython
+
 cdef enum:
     WINDOW_US = 50000                  # over which the load is measured
     QUIET_US = 1000000

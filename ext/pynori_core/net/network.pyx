@@ -5,6 +5,13 @@ submits what they have written in batches. The kernel's TCP code and the interpr
 together, so alternating between them less often saves CPU time also where there are no threads.
 """
 
+cimport cython
+from cpython.exc cimport PyErr_SetFromErrno
+from libc.errno cimport EAGAIN, ECONNABORTED, EINTR, EPROTO, errno
+from posix.time cimport CLOCK_MONOTONIC
+from posix.types cimport pid_t
+from posix.unistd cimport close, getpid
+
 cdef enum:
     BATCH_WRITES_MAX = 32              # that are submitted together; meanwhile their clients have work
     BATCH_DELAY_US_MAX = 300           # No further protocol is called while a write has waited so long.

@@ -5,6 +5,8 @@ poller from its ATTACH until its DETACH is complete. So neither needs a lock. A 
 when it changes pollers, and the next one goes on with them.
 """
 
+from pynori_core.base cimport Output
+
 cdef enum:
     READ_BYTES_MAX = 262144
     SMALL_INPUT_BYTES = 1024           # Most requests fit, and need no memory that one thread takes and another frees.

@@ -6,6 +6,14 @@ Sockets are watched by their edges, so epoll is told about a link only when it c
 No link can starve the others: in one pass it gets one read and one turn of sending, and then waits for the next step.
 """
 
+from libc.errno cimport errno
+from libc.stdint cimport uint32_t
+from libc.stdlib cimport calloc, free
+from posix.time cimport CLOCK_MONOTONIC
+from posix.unistd cimport close
+
+from pynori_core.base cimport Mutex, Thread, mutex_destroy, mutex_init, mutex_lock, mutex_unlock
+
 cdef enum:
     EVENTS_MAX = 256                   # of one step
     POST_DELAY_US_MAX = 300            # A thread serves no further link while the loop has waited so long for a result.

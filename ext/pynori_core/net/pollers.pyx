@@ -4,6 +4,12 @@ Poller 0 is the loop's own. It runs with the GIL held, because its calls never b
 keep the GIL for milliseconds. The others have threads, which start when they are first needed.
 """
 
+from cpython.exc cimport PyErr_SetFromErrno
+from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID
+from posix.types cimport clockid_t
+
+from pynori_core.base cimport thread_join, thread_start
+
 cdef enum:
     THREADS_MAX = 64
     LOOP_POLLER = 0

@@ -4,6 +4,10 @@ A socket is read only for a READ or a HANDSHAKE, of which a link has one at a ti
 buffer ahead of the loop, and a client that sends faster than it is served is held back by TCP.
 """
 
+from libc.errno cimport EAGAIN, EINTR, ENOMEM, EPROTO, errno
+from libc.stdlib cimport malloc
+from libc.string cimport memcpy
+
 
 cdef inline bint link_can_receive(const Link* link) noexcept nogil:
     if link.input == NULL or link.error != 0:
@@ -106,7 +110,10 @@ cdef void accept_handshake(Link* link, Workspace* workspace) noexcept nogil:
 
 
 cdef void refuse_handshake(Link* link, Workspace* workspace, const char* reason) noexcept nogil:
-    """The link is plain again, so that the loop can end it after OpenSSL's alert. An empty reason: the peer has left."""
+    """Make the link plain again, so that the loop can end it after OpenSSL's alert.
+
+    An empty reason says that the peer has left.
+    """
     tls_release(&link.tls)
     link.input.refusal = reason
     complete_input(link, workspace, Span(NULL, 0))

@@ -4,6 +4,14 @@ Bytes are encrypted only as fast as the peer reads, so a link holds at most one 
 `link.error`.
 """
 
+from libc.errno cimport EAGAIN, EINTR, ENOBUFS, ENOMEM, EPROTO, errno
+from libc.stdio cimport snprintf
+from libc.stdlib cimport malloc
+from libc.string cimport memcpy, memset
+from posix.uio cimport iovec
+
+from pynori_core.base cimport output_append, output_release
+
 cdef enum:
     TURN_BYTES = 1048576               # After sending so much, a link waits until the others have been served.
     GATHERED_WRITES_MAX = 64           # of one system call

@@ -7,6 +7,16 @@ It differs from the transports of asyncio in one point: after `write_eof`, furth
 and the protocol hears only of the peer's end. That is how a server lets a client that still sends read its refusal.
 """
 
+cimport cython
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from cpython.mem cimport PyMem_Free, PyMem_Malloc
+from cpython.ref cimport Py_DECREF, Py_INCREF
+from libc.stdlib cimport free
+from libc.string cimport memset
+from posix.unistd cimport close
+
+from pynori_core.base cimport output_init, output_release
+
 import os
 import socket as socket_module
 from asyncio.trsock import TransportSocket

@@ -1,24 +1,12 @@
 """What this module needs of the C library and of Linux."""
 
-cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from cpython.exc cimport PyErr_SetFromErrno
-from cpython.mem cimport PyMem_Free, PyMem_Malloc
-from cpython.ref cimport Py_DECREF, Py_INCREF
-from libc.errno cimport EAGAIN, ECONNABORTED, EINTR, ENOBUFS, ENOMEM, EPROTO, errno
-from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t, uintptr_t
-from libc.stdio cimport snprintf
-from libc.stdlib cimport calloc, free, malloc
-from libc.string cimport memcmp, memcpy, memset
-from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID, clock_gettime, timespec
-from posix.types cimport clockid_t, pid_t
+from cpython.bytes cimport PyBytes_AS_STRING
+from libc.stdint cimport uint32_t, uint64_t
+from posix.time cimport clock_gettime, timespec
+from posix.types cimport clockid_t
 from posix.uio cimport iovec
-from posix.unistd cimport close, getpid
 
-from pynori_core.base cimport (
-    Mutex, Output, Thread, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_append, output_init,
-    output_release, thread_join, thread_start,
-)
+from pynori_core.base cimport Thread
 
 cdef extern from "<sys/socket.h>" nogil:
     ctypedef unsigned int socklen_t

@@ -5,6 +5,10 @@ thread, which the loop's thread shares with the package `cryptography`. It must 
 is examined, and is left empty afterwards.
 """
 
+cimport cython
+from libc.stdint cimport uint8_t, uintptr_t
+from libc.string cimport memcmp
+
 cdef enum:
     RECORD_BYTES = 16384               # the most that one record holds, and the most that OpenSSL gets at once
     CERTIFICATE_BYTES_MAX = 131072     # OpenSSL accepts no more than 100 KB for all certificates of a peer
