@@ -10,7 +10,7 @@ from cpython.exc cimport PyErr_SetFromErrno
 from libc.errno cimport EAGAIN, ECONNABORTED, EINTR, EPROTO, errno
 from posix.time cimport CLOCK_MONOTONIC
 from posix.types cimport pid_t
-from posix.unistd cimport close, getpid
+from posix.unistd cimport getpid
 
 cdef enum:
     BATCH_WRITES_MAX = 32              # that are submitted together; meanwhile their clients have work

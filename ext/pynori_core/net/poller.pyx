@@ -8,7 +8,7 @@ No link can starve the others: in one pass it gets one read and one turn of send
 
 from libc.errno cimport errno
 from libc.stdint cimport uint32_t
-from libc.stdlib cimport calloc, free
+from libc.stdlib cimport free
 from posix.time cimport CLOCK_MONOTONIC
 from posix.unistd cimport close
 
@@ -46,29 +46,24 @@ cdef struct Poller:
     Workspace workspace
 
 
-cdef Poller* poller_create(const Codecs* codecs, int handshake_steps_max, int loop_wake_descriptor) noexcept nogil:
-    """Return a new poller, or NULL with the cause in errno."""
-    global errno
-    cdef Poller* poller = <Poller*>calloc(1, sizeof(Poller))
+cdef int poller_open(Poller* poller, const Codecs* codecs, int handshake_steps_max,
+                     int loop_wake_descriptor) noexcept nogil:
+    """Set up a poller whose memory is from calloc. Return 0 or an errno; it has to be released in either case."""
     cdef epoll_event event
-    cdef int error
-    if poller == NULL:
-        return NULL
     poller.loop_wake_descriptor = loop_wake_descriptor
     poller.handshake_steps_max = handshake_steps_max
     poller.workspace.compressor.codecs = codecs
     mutex_init(&poller.mailbox.lock)
+    poller.wake_descriptor = -1
     poller.epoll = epoll_create1(EPOLL_CLOEXEC)
+    if poller.epoll < 0:
+        return errno
     poller.wake_descriptor = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)
+    if poller.wake_descriptor < 0:
+        return errno
     event.events = EPOLLIN | EPOLLET
     event.data.ptr = NULL
-    if poller.epoll >= 0 and poller.wake_descriptor >= 0:
-        if epoll_ctl(poller.epoll, EPOLL_CTL_ADD, poller.wake_descriptor, &event) == 0:
-            return poller
-    error = errno
-    poller_release(poller)
-    errno = error
-    return NULL
+    return errno if epoll_ctl(poller.epoll, EPOLL_CTL_ADD, poller.wake_descriptor, &event) != 0 else 0
 
 
 cdef void poller_release(Poller* poller) noexcept nogil:

@@ -4,7 +4,9 @@ Poller 0 is the loop's own. It runs with the GIL held, because its calls never b
 keep the GIL for milliseconds. The others have threads, which start when they are first needed.
 """
 
-from cpython.exc cimport PyErr_SetFromErrno
+import os
+
+from libc.stdlib cimport calloc
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_THREAD_CPUTIME_ID
 from posix.types cimport clockid_t
 
@@ -13,6 +15,7 @@ from pynori_core.base cimport thread_join, thread_start
 cdef enum:
     THREADS_MAX = 64
     LOOP_POLLER = 0
+    START_RETRY_US = 10000000          # after the system has refused a thread or its descriptors
 
 cpdef enum HandOver:                   # when sockets go to the threads
     UNDER_LOAD
@@ -28,6 +31,7 @@ cdef class Pollers:
     cdef OperationQueue drafts[THREADS_MAX + 1]        # for each poller, what has not been submitted yet
     cdef int thread_count                      # that have been started
     cdef int thread_count_max
+    cdef double next_start_us                  # no thread is started before
     cdef HandOver hand_over
     cdef readonly Load load
     cdef Codecs codecs
@@ -46,24 +50,36 @@ cdef class Pollers:
         self.load = Load()
         self.sockets = set()
         self.due = []
-        self.pollers[LOOP_POLLER] = poller_create(&self.codecs, handshake_steps_max, -1)
-        if self.pollers[LOOP_POLLER] == NULL:
-            PyErr_SetFromErrno(OSError)
+        self.pollers[LOOP_POLLER] = self.create_poller(handshake_steps_max, -1)
         return 0
 
+    cdef Poller* create_poller(self, int handshake_steps_max, int loop_wake_descriptor) except NULL:
+        cdef Poller* poller = <Poller*>calloc(1, sizeof(Poller))
+        cdef int error
+        if poller == NULL:
+            raise MemoryError()
+        error = poller_open(poller, &self.codecs, handshake_steps_max, loop_wake_descriptor)
+        if error != 0:
+            poller_release(poller)
+            raise OSError(error, os.strerror(error))
+        return poller
+
     cdef void start_threads(self) noexcept:
-        """Start all threads. If the system refuses one, the server makes do with those that it has."""
+        """Start the threads that are missing. If the system refuses one, the others serve until the next attempt."""
         cdef Poller* own = self.pollers[LOOP_POLLER]
         cdef Poller* poller
-        while self.thread_count < self.thread_count_max:
-            poller = poller_create(&self.codecs, own.handshake_steps_max, own.wake_descriptor)
+        while self.thread_count < self.thread_count_max and clock_us(CLOCK_MONOTONIC) >= self.next_start_us:
+            try:
+                poller = self.create_poller(own.handshake_steps_max, own.wake_descriptor)
+            except (OSError, MemoryError):
+                poller = NULL
             if poller != NULL and thread_start(&poller.thread, poller_run, poller) == 0:
                 self.thread_count += 1
                 self.pollers[self.thread_count] = poller
                 continue
             if poller != NULL:
                 poller_release(poller)
-            self.thread_count_max = self.thread_count
+            self.next_start_us = clock_us(CLOCK_MONOTONIC) + START_RETRY_US
 
     cdef void stop_threads(self) noexcept:
         """Let the threads serve what has been drafted once, and wait until they have ended."""
