@@ -7,7 +7,7 @@ workloads whose names hold one of them. Needs `npm` and `cc`. The documents are 
 (GeoNames, CC BY 4.0), with the indexes that all of the queries need. The requests are recorded from the official Python
 client (sessions.py), and both servers must count the same results. A cell has the throughput, the mean and the 99th
 percentile of latency, and the server's CPU time for a request; that of a write includes its indexing. With --tls,
-both servers are restarted with a certificate after the recording, and the requests are sent over TLS.
+both servers are restarted with a certificate once they have their data, and the requests are sent over TLS.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ from replay import COLUMNS, Figures, Replay
 from sessions import READS, WRITES, Place, recorded
 
 DATABASE = "Places"
+SERVE = [sys.executable, "-m", "pynori", "serve", "--log-level=warn"]
+WORKLOADS = READS | WRITES
 OPEN_LOOP = "query with `!=`"
 REGIONS = {"Name": "Cities/Regions", "Maps": ["from c in docs.Cities select new { c.country, c.admin1 }"]}
 
@@ -52,13 +54,18 @@ def prepare(server: Server, places: list[Place], drawn: list[Place]) -> None:
         server.wait_for_indexes()
 
 
-def record_workloads(server: Server, drawn: list[Place], options: argparse.Namespace) -> dict[str, list[bytes]]:
-    """Return the requests of each workload that the options choose."""
-    return {
-        name: recorded(f"http://{server.address}", DATABASE, workload, drawn, options.requests)
-        for name, workload in (READS | WRITES).items()
-        if any(word in name for word in options.words)
-    }
+def record_workloads(names: list[str], places: list[Place], drawn: list[Place], count: int) -> dict[str, list[bytes]]:
+    """Return `count` requests of each workload. Recording runs the writes, so it gets a server of its own."""
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        server = Server(SERVE, Path(folder), stack)
+        prepare(server, places, drawn)
+        return {name: recorded(f"http://{server.address}", DATABASE, WORKLOADS[name], drawn, count) for name in names}
+
+
+def replay_singly(folder: Path, requests: list[bytes], certificate: SharedCertificate | None) -> Replay:
+    """Return a load in which each request is an operation. With a certificate, it is sent over TLS."""
+    pem_path = None if certificate is None else certificate.pem_path
+    return Replay(folder, ([request] for request in requests), pem_path=pem_path)
 
 
 def require_equal_counts(servers: list[Server], requests: list[bytes]) -> None:
@@ -116,25 +123,25 @@ def main() -> None:
     options = parser.parse_args()
     places = read_places(options.packages)
     drawn = [place for place in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", place["name"])]
+    names = [name for name in WORKLOADS if any(word in name for word in options.words)]
+    requests_by_name = record_workloads(names, places, drawn, options.requests)
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as stack:
         folder = Path(name)
-        servers = [Server([sys.executable, "-m", "pynori", "serve", "--log-level=warn"], folder / "own", stack)]
+        servers = [Server(SERVE, folder / "own", stack)]
         if options.ravendb:
             servers.append(Server(options.ravendb, folder / "peer", stack))
         for server in servers:
             prepare(server, places, drawn)
         print(f"{len(places):,} cities: {COLUMNS} of each server; ratios of throughput and of CPU time", flush=True)
-        requests_by_name = record_workloads(servers[0], drawn, options)
-        pem_path = None
+        certificate = None
         if options.tls:
             certificate = SharedCertificate(folder)
-            pem_path = certificate.pem_path
             for server in servers:
                 server.restart_with_tls(certificate)
         ratios = []
         for name, requests in requests_by_name.items():
             require_equal_counts(servers, requests)
-            ratios.append(measure(name, servers, Replay(folder, zip(requests), pem_path=pem_path), options))
+            ratios.append(measure(name, servers, replay_singly(folder, requests, certificate), options))
         if options.ravendb:
             for what, values in zip(("throughput", "CPU time"), zip(*ratios, strict=True), strict=True):
                 print(f"{what}: {min(values):.1f} to {max(values):.1f}, median {statistics.median(values):.1f}")

@@ -25,18 +25,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from applications import DATABASE, prepare, read_places
+from applications import SERVE, WORKLOADS, prepare, read_places, record_workloads, replay_singly
 from beside_ravendb import Server, settle
 from certificate import SharedCertificate
 from harness import ROOT
 from replay import Replay
-from sessions import READS, WRITES, recorded
 
 from pynori.http.connection.network import default_thread_count
 
 COMMON = ("load", "query by a parameter", "load, page of 25 by prefix", "save, one indexed document")
 CORE_COUNTS = (4, 8, 32)
-SERVE = ["-m", "pynori", "serve", "--log-level=warn"]
 NETWORK_THREAD = "pynori-net"
 QUIET_S = 1  # After a load, sockets stay with the threads for this long.
 
@@ -65,7 +63,7 @@ def build_release(commit: str) -> list[str]:
     script = f"from tests.system.upgrade.rolling import build_release; print(build_release({commit!r}))"
     built = subprocess.run([sys.executable, "-c", script], cwd=ROOT, check=True, stdout=subprocess.PIPE, text=True)
     folder = Path(built.stdout.splitlines()[-1])
-    return ["env", "-C", str(folder), f"PYTHONPATH={folder}:{folder / 'ext'}", sys.executable, *SERVE]
+    return ["env", "-C", str(folder), f"PYTHONPATH={folder}:{folder / 'ext'}", *SERVE]
 
 
 def thread_seconds(pid: int) -> tuple[float, float]:
@@ -142,7 +140,7 @@ def run(servers: Servers, requests_by_name: dict[str, list[bytes]], folder: Path
     ratios = []
     default_rows = []
     for name, requests in requests_by_name.items():
-        load = Replay(folder, zip(requests))
+        load = replay_singly(folder, requests, None)
         ratios.append(print_costs(name, servers, load, options))
         if name in COMMON:
             default_rows.append(time_defaults(name, servers, load, options))
@@ -150,7 +148,7 @@ def run(servers: Servers, requests_by_name: dict[str, list[bytes]], folder: Path
     for server in servers:
         server.restart_with_tls(certificate)
     for name in COMMON:
-        load = Replay(folder, zip(requests_by_name[name]), pem_path=certificate.pem_path)
+        load = replay_singly(folder, requests_by_name[name], certificate)
         print_costs(f"{name}, TLS", servers, load, options)
         default_rows.append(time_defaults(f"{name}, TLS", servers, load, options))
     print(f"\nThe loop's time without TLS: median ratio {statistics.median(ratios):.2f} of {len(ratios)} workloads\n")
@@ -169,21 +167,18 @@ def main() -> None:
     options = parser.parse_args()
     places = read_places(options.packages)
     drawn = [place for place in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", place["name"])]
+    names = [name for name in WORKLOADS if name in COMMON or any(word in name for word in options.words)]
+    requests_by_name = record_workloads(names, places, drawn, options.requests)
     forcing = ["--Network.Threads=1", "--Network.HandOver=Always"]
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as stack:
         folder = Path(temporary)
         servers = Servers(
             Server(build_release(options.release), folder / "release", stack),
-            Server([sys.executable, *SERVE, *forcing], folder / "forced", stack),
-            Server([sys.executable, *SERVE], folder / "default", stack),
+            Server([*SERVE, *forcing], folder / "forced", stack),
+            Server(SERVE, folder / "default", stack),
         )
         for server in servers:
             prepare(server, places, drawn)
-        requests_by_name = {
-            name: recorded(f"http://{servers.default.address}", DATABASE, workload, drawn, options.requests)
-            for name, workload in (READS | WRITES).items()
-            if name in COMMON or any(word in name for word in options.words)
-        }
         run(servers, requests_by_name, folder, options)
 
 

@@ -565,8 +565,8 @@ OPTIONS: tuple[Option, ...] = (
         "network_hand_over",
         _one_of("UnderLoad", "Always", "Rotating"),
         ("network-hand-over",),
-        "When connections go to those threads. Always suits benchmarks. Rotating moves a connection after each "
-        "request, which is slow and meant for tests.",
+        "When connections go to those threads. Always suits benchmarks. Rotating moves a connection with each "
+        "read and write, which is slow and meant for tests.",
     ),
     Option(
         "Memory.BudgetInMb",

@@ -190,6 +190,27 @@ def test_refresh_headers(run, open_api) -> None:
     run(main())
 
 
+def test_a_connection_that_was_up_to_date_hears_of_a_later_change(run, open_api) -> None:
+    """A connection remembers that its etags were current, but only until the cluster's state changes."""
+
+    async def main() -> None:
+        async with open_api() as api:
+            reader, writer = await api.door.connect()
+
+            async def is_told_to_refresh() -> bool:
+                fields = b'Host: a\r\nClient-Configuration-Etag: "0"\r\n'
+                writer.write(b"HEAD /databases/db/docs?id=a HTTP/1.1\r\n%b\r\n" % fields)
+                return b"Refresh-Client-Configuration" in await reader.readuntil(b"\r\n\r\n")
+
+            assert not await is_told_to_refresh()
+            assert not await is_told_to_refresh()
+            await api.json("PUT", "/databases/db/admin/configuration/client", {"Disabled": False}, 204)
+            assert await is_told_to_refresh()
+            writer.close()
+
+    run(main())
+
+
 def test_known_raft_index(run, open_api) -> None:
     """A request that knows a raft index is answered when this node has applied it."""
 

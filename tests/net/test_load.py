@@ -52,7 +52,7 @@ def test_threads_stay_until_a_whole_second_was_quiet():
     assert [windows.add(0.8, 1) for _ in range(21)] == [True] * 20 + [False]
 
 
-def test_a_socket_follows_the_load_with_its_next_request():
+def test_a_socket_follows_the_load_with_its_next_read_or_write():
     async def main():
         async with serve({"network_threads": 2}) as served:
             client, server = await served.connect()
@@ -70,8 +70,8 @@ def test_a_socket_follows_the_load_with_its_next_request():
             await ask(b"second")
             assert (served.network.threads_in_use, served.network.move_count - moves_before) == (2, 1)
             load.end_window(later_us + 2e6, 2 * WINDOW_US)
-            await ask(b"third")
-            await ask(b"fourth")
+            server.transport.write(b"news")
+            await client.exchange_until(lambda: client.heard and served.network.move_count - moves_before == 2)
             assert (served.network.threads_in_use, served.network.move_count - moves_before) == (0, 2)
 
     with pytest.MonkeyPatch.context() as patch:

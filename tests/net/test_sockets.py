@@ -6,6 +6,7 @@ import os
 import resource
 import socket
 import ssl
+from functools import partial
 
 import pytest
 import uvloop
@@ -138,12 +139,19 @@ def test_input_after_the_end_is_discarded_so_that_the_refusal_arrives(mode, tls)
 @every_mode
 @with_and_without_tls
 @pytest.mark.parametrize("ending", ["close", "abort", "network"])
-def test_a_short_write_just_before_the_end_is_sent(mode, tls, ending):
+@pytest.mark.parametrize("is_later", [False, True], ids=["at once", "from a callback"])
+def test_a_short_write_just_before_the_end_is_sent(mode, tls, ending, is_later):
     async def main():
         async with serve(mode, tls) as served:
             client, server = await served.connect()
             end = served.network.close if ending == "network" else getattr(server.transport, ending)
-            server.on_data += [lambda: server.transport.write(b"bye"), end]
+
+            def say_goodbye():
+                server.transport.write(b"bye")
+                end()
+
+            loop = asyncio.get_running_loop()
+            server.on_data.append(partial(loop.call_soon, say_goodbye) if is_later else say_goodbye)
             client.write(b"?")
             await client.exchange_until(lambda: client.has_heard_end and server.is_lost)
             assert client.heard == b"bye"
@@ -153,20 +161,24 @@ def test_a_short_write_just_before_the_end_is_sent(mode, tls, ending):
 
 
 @every_mode
-def test_a_protocol_that_raises_ends_alone(mode):
+@pytest.mark.parametrize("error", [ValueError("a defect"), asyncio.CancelledError()], ids=repr)
+def test_a_protocol_that_raises_ends_alone(mode, error):
+    def fail():
+        raise error
+
     async def main():
         async with serve(mode) as served:
             served.create_protocol = Echo
             pairs = [await served.connect() for _ in range(40)]
             broken_client, broken = pairs.pop(20)
-            broken.on_data.append(lambda: 1 / 0)
+            broken.on_data.append(fail)
             for client in served.clients:
                 client.write(b"?")
                 client.send()
             for client, _ in pairs:
                 await client.exchange_until(lambda client=client: client.heard == b"?")
             await broken_client.exchange_until(lambda: broken_client.has_heard_end and broken.is_lost)
-            assert isinstance(broken.failure, ZeroDivisionError)
+            assert broken.failure is error
             assert served.reported.pop() is broken.failure
 
     uvloop.run(main())

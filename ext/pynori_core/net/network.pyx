@@ -116,7 +116,7 @@ cdef class Network(Pollers):
             socket.protocol = create_protocol()
             socket.protocol.connection_made(socket)
             socket_advance(socket)
-        except Exception as error:
+        except BaseException as error:
             socket_fail(socket, error)
         return socket_submit(socket)
 
@@ -159,15 +159,22 @@ cdef class Network(Pollers):
     cdef list release(self):
         """Free the pollers and close all sockets, after one attempt at their writes. Return the sockets."""
         cdef list sockets = list(self.sockets)
+        cdef Socket socket
         cdef int index
         self.is_stepping = True        # So no further step is requested.
         self.stop_threads()
         poller_poll(self.pollers[LOOP_POLLER], 0)
         self.run_own_drafts()
         for socket in sockets:
-            (<Socket>socket).is_aborted = True
+            socket.is_aborted = True
         for index in range(self.thread_count + 1):
             collect_completed(self, index)
+        for socket in sockets:
+            if socket.place == PLACE_DETACHED:         # It was moving, and its last writes have reached no poller.
+                socket_attach(socket, LOOP_POLLER)
+        self.run_own_drafts()
+        collect_completed(self, LOOP_POLLER)
+        for index in range(self.thread_count + 1):
             poller_release(self.pollers[index])
             self.pollers[index] = NULL
         for socket in sockets:
@@ -180,6 +187,6 @@ cdef int advance_or_fail(Socket socket) except -1:
     socket.is_due = False
     try:
         socket_advance(socket)
-    except Exception as error:
+    except BaseException as error:
         socket_fail(socket, error)
     return 0

@@ -20,7 +20,7 @@ cdef enum:
 cpdef enum HandOver:                   # when sockets go to the threads
     UNDER_LOAD
     ALWAYS
-    ROTATING                           # They go to the next poller after each read, as a test of the moves.
+    ROTATING                           # They go to the next poller after each read and write, as a test of the moves.
 
 
 cdef class Pollers:
@@ -94,7 +94,7 @@ cdef class Pollers:
         return self.thread_count_max > 0 and (self.load.is_high or self.hand_over != UNDER_LOAD)
 
     cdef int choose_poller(self, size_t socket_number, int present, bint is_handshake) noexcept:
-        """Return the poller for the next input of a socket. A handshake is always worth a thread."""
+        """Return the poller that a socket should have now. A handshake is always worth a thread."""
         if not (self.uses_threads() or is_handshake):
             return LOOP_POLLER
         self.start_threads()

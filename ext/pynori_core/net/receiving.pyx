@@ -8,6 +8,9 @@ from libc.errno cimport EAGAIN, EINTR, ENOMEM, EPROTO, errno
 from libc.stdlib cimport malloc
 from libc.string cimport memcpy
 
+cdef enum:
+    HANDSHAKE_READ_BYTES = 4096        # What follows the handshake in such a read is not held to EMPTY_RECORDS_MAX.
+
 
 cdef inline bint link_can_receive(const Link* link) noexcept nogil:
     if link.input == NULL or link.error != 0:
@@ -73,7 +76,7 @@ cdef Span decrypt_received(Link* link, Workspace* workspace, Span received) noex
 
 
 cdef void link_shake_hands(Link* link, Workspace* workspace) noexcept nogil:
-    """Take one step of a HANDSHAKE, which may cost as much as a hundred small requests."""
+    """Take one step of a HANDSHAKE, which may take a millisecond."""
     cdef Span received = link.input.bytes
     cdef TlsOutcome outcome = TLS_NEEDS_INPUT
     cdef const char* reason = NULL
@@ -82,10 +85,10 @@ cdef void link_shake_hands(Link* link, Workspace* workspace) noexcept nogil:
         link.error = ENOMEM
         return
     if received.size == 0:
-        received = read_socket(link, workspace, RECORD_BYTES)
+        received = read_socket(link, workspace, HANDSHAKE_READ_BYTES)
     link.handshake_size += received.size
     while received.size > 0 and outcome == TLS_NEEDS_INPUT:
-        if not tls_feed(&link.tls, &received):
+        if tls_feed(&link.tls, &received, RECORD_BYTES) < 0:
             link.error = ENOMEM
             return
         outcome = tls_shake_hands(&link.tls, &reason)

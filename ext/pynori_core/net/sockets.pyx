@@ -1,10 +1,15 @@
 """An accepted connection as a transport of asyncio.
 
 Its methods draft operations for its poller. When one comes back complete, the socket only notes the result and becomes
-due. Its protocol is called later, from a step of the network, and so never from within one of its own calls.
+due. Its protocol is called later, from a step of the network. Only `pause_writing` is called from within a write.
 
-It differs from the transports of asyncio in one point: after `write_eof`, further writes and all input are discarded,
-and the protocol hears only of the peer's end. That is how a server lets a client that still sends read its refusal.
+It differs from the transports of asyncio in these points:
+
+- After `write_eof`, further writes and all input are discarded, and the protocol hears only of the peer's end. That is
+  how a server lets a client that still sends read its refusal.
+- A write counts as unsent until its poller reports it. So on a thread, any write above the limit pauses the protocol.
+  One batch of encrypted records may be unsent without being counted.
+- The address of a peer is a host and a port, also with IPv6.
 """
 
 cimport cython
@@ -292,11 +297,15 @@ cdef void socket_detach(Socket socket) noexcept:
         socket.place = PLACE_DETACHING
 
 
-cdef void socket_draft_input(Socket socket, OperationKind kind) noexcept:
-    """Ask for the next input. This is when a socket changes pollers, so an idle one stays where it is."""
-    socket.next_poller_index = socket.network.choose_poller(socket.number, socket.poller_index, kind == HANDSHAKE)
+cdef void socket_follow_load(Socket socket, bint is_handshake) noexcept:
+    """Begin a move if the socket belongs elsewhere. Only reads and writes ask, so an idle one stays where it is."""
+    socket.next_poller_index = socket.network.choose_poller(socket.number, socket.poller_index, is_handshake)
     if socket.next_poller_index != socket.poller_index:
         socket_detach(socket)
+
+
+cdef void socket_draft_input(Socket socket, OperationKind kind) noexcept:
+    socket_follow_load(socket, kind == HANDSHAKE)
     socket.input_operation.kind = kind
     socket.input_state = INPUT_SUBMITTED
     socket_draft(socket, &socket.input_operation)
@@ -340,6 +349,8 @@ cdef void socket_draft_write(Socket socket, Operation* write) noexcept:
 
 cdef int socket_end_writes(Socket socket) except -1:
     """Submit the drafted writes, and pause the protocol if too much remains unsent."""
+    if not socket.is_ending:
+        socket_follow_load(socket, False)
     socket_submit(socket)
     if not socket.awaits_last_write or socket.is_writing_paused or socket.is_ending:
         return 0
@@ -348,7 +359,7 @@ cdef int socket_end_writes(Socket socket) except -1:
         socket.is_writing_paused = True
         try:
             socket.protocol.pause_writing()
-        except Exception as error:
+        except BaseException as error:
             socket_fail(socket, error)
     return 0
 
@@ -371,10 +382,13 @@ cdef int socket_abort(Socket socket, failure) except -1:
 
 
 cdef int socket_fail(Socket socket, error) except -1:
-    """Report an exception of the protocol, and end the connection."""
+    """End the connection after an exception of its protocol, and report that as the transports of asyncio do."""
+    socket_abort(socket, error)
+    if isinstance(error, (KeyboardInterrupt, SystemExit)):
+        raise error
     if not isinstance(error, OSError):
         socket.network.loop.call_exception_handler({"message": "a connection has failed", "exception": error})
-    return socket_abort(socket, error)
+    return 0
 
 
 # ---- from the poller to the loop
@@ -424,7 +438,8 @@ cdef int socket_advance(Socket socket) except -1:
         if socket.is_aborted and socket.backlog.first == NULL:
             socket_release(socket)
             return socket_report_loss(socket)
-        socket.network.move_count += socket.next_poller_index != socket.poller_index
+        if socket.next_poller_index != socket.poller_index:
+            socket.network.move_count += 1
         socket_attach(socket, socket.next_poller_index)
         if socket.is_aborted:          # The writes that came before the abort get their one attempt.
             socket_detach(socket)

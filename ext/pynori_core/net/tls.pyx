@@ -6,11 +6,14 @@ is examined, and is left empty afterwards.
 """
 
 cimport cython
-from libc.stdint cimport uint8_t, uintptr_t
+from libc.stdint cimport uint8_t, uint16_t, uintptr_t
 from libc.string cimport memcmp
 
 cdef enum:
     RECORD_BYTES = 16384               # the most that one record holds, and the most that OpenSSL gets at once
+    RECORD_HEADER_BYTES = 5            # The last two are the size of the rest.
+    # Of the records of one read, so many may hold no data. A key update has 27 bytes and costs as much as a request.
+    EMPTY_RECORDS_MAX = 16
     CERTIFICATE_BYTES_MAX = 131072     # OpenSSL accepts no more than 100 KB for all certificates of a peer
 
 cdef enum:                             # the values of OpenSSL's constants
@@ -74,6 +77,8 @@ cdef struct TlsSession:
     void* ssl                          # NULL: the connection is plain
     void* incoming                     # two buffers in memory, which `ssl` owns
     void* outgoing
+    size_t header_size                 # bytes that have arrived of the header of the peer's present record
+    size_t record_size_left            # bytes that are missing of the rest of it
 
 
 @cython.final
@@ -146,14 +151,40 @@ cdef void tls_release(TlsSession* session) noexcept nogil:
         session.ssl = NULL
 
 
-cdef bint tls_feed(TlsSession* session, Span* received) noexcept nogil:
-    """Give OpenSSL the next piece of what has arrived. Its buffer never shrinks, so the piece is small."""
-    cdef int size = <int>min(received.size, <size_t>RECORD_BYTES)
-    if size > 0 and session.library.buffer_write(session.incoming, received.data, size) != size:
+cdef size_t tls_scan(TlsSession* session, Span* piece, size_t record_count_max) noexcept nogil:
+    """Follow the peer's records through a piece, and cut it short after so many. Return how many begin in it."""
+    cdef size_t offset = 0
+    cdef size_t record_count = 0
+    cdef size_t size
+    while offset < piece.size and (session.header_size > 0 or record_count < record_count_max):
+        if session.header_size == 0:
+            record_count += 1
+        if session.header_size < RECORD_HEADER_BYTES:
+            session.record_size_left = <uint16_t>(session.record_size_left << 8 | <uint8_t>piece.data[offset])
+            session.header_size += 1
+            offset += 1
+        if session.header_size == RECORD_HEADER_BYTES:
+            size = min(session.record_size_left, piece.size - offset)
+            session.record_size_left -= size
+            offset += size
+            if session.record_size_left == 0:
+                session.header_size = 0
+    piece.size = offset
+    return record_count
+
+
+cdef ssize_t tls_feed(TlsSession* session, Span* received, size_t record_count_max) noexcept nogil:
+    """Give OpenSSL the next piece of what has arrived. Its buffer never shrinks, so the piece is small.
+
+    Return the number of records that begin in the piece, or -1 if there is no memory for it.
+    """
+    cdef Span piece = Span(received.data, min(received.size, <size_t>RECORD_BYTES))
+    cdef size_t record_count = tls_scan(session, &piece, record_count_max)
+    if piece.size > 0 and session.library.buffer_write(session.incoming, piece.data, <int>piece.size) <= 0:
         session.library.clear_errors()
-        return False
-    span_skip(received, size)
-    return True
+        return -1
+    span_skip(received, piece.size)
+    return record_count
 
 
 cdef size_t tls_take_output(TlsSession* session, char* buffer, size_t capacity) noexcept nogil:
@@ -207,11 +238,15 @@ cdef TlsOutcome tls_decrypt(TlsSession* session, Span received, char* buffer, si
     cdef TlsOutcome outcome
     cdef const char* reason
     cdef int result
+    cdef ssize_t record_count
+    cdef ssize_t empty_count = 0
     size[0] = 0
     session.library.clear_errors()
     while True:
-        if not tls_feed(session, &received):
+        record_count = tls_feed(session, &received, EMPTY_RECORDS_MAX)
+        if record_count < 0:
             return TLS_FAILED
+        empty_count += record_count
         while True:
             if size[0] + RECORD_BYTES > capacity:
                 return TLS_FAILED
@@ -219,7 +254,10 @@ cdef TlsOutcome tls_decrypt(TlsSession* session, Span received, char* buffer, si
             if result <= 0:
                 break
             size[0] += result
+            empty_count -= 1
         outcome = tls_outcome(session, result, &reason)
+        if empty_count > EMPTY_RECORDS_MAX:
+            return TLS_FAILED
         if outcome != TLS_NEEDS_INPUT or received.size == 0:
             return outcome
 

@@ -29,7 +29,7 @@ class ListenerLimits:
     tick_s: float = TICK_S
     budget_bytes: int | None = None  # for bodies, and as much for answers; None: a part of the server's memory
     budget_wait_ms: int = BUDGET_WAIT_MS_MAX
-    has_rounds: bool = True  # False: the loop's own transports serve plain connections, as a simulation needs
+    uses_native_transport: bool = True  # False: the loop's own, for plain connections, as a simulation needs
 
 
 def check_time(connection: Connection, limits: ListenerLimits, now: float) -> None:

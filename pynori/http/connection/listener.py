@@ -75,7 +75,8 @@ class _Deaf(asyncio.Protocol):
 class Listener:
     """All connections of one listening socket, and what they share.
 
-    `network` is the transport of the server's main listener, which has to be closed last. That one makes its own.
+    Without a `network`, the listener makes one and closes it at its end. A server's other listeners get that of its
+    main listener, so they have to be closed before it.
     """
 
     address: Address  # with the port that was bound, after `start`
@@ -128,7 +129,7 @@ class Listener:
         await self._listen(address, accept)
 
     async def _listen(self, address: Address, accept: Callable[[], asyncio.Protocol]) -> None:
-        if self.network is None and (self.limits.has_rounds or self.secured):
+        if self.network is None and (self.limits.uses_native_transport or self.secured):
             self.network = create_network(self.server.settings)
         if self.network is not None:
             self.shared.transport_codings = self.network.codings

@@ -135,12 +135,12 @@ class Route:
             return self
         return replace(self, handler=self.multipart, body=Body.STREAM)
 
-    def call(self, request: Request) -> Reply:
+    def call(self, request: Request, is_admitted: bool = False) -> Reply:
         """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
-        if request.caller is not ANYBODY:
+        if request.caller is not ANYBODY and not is_admitted:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
-                return line.follow(partial(self.call, request))  # The request has its line now, and passes.
+                return line.follow(partial(self.call, request, is_admitted=True))
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
@@ -153,7 +153,7 @@ class Route:
                 raise
             return self._after_refusal(request, error, request.followed())
         if type(reply) is Response:
-            is_missing = not self.operation and reply.status == 404 and self._is_about_state
+            is_missing = reply.status == 404 and self._is_about_state
             return self._call_again(request, reply, request.followed()) if is_missing else reply
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
 
