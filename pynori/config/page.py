@@ -94,7 +94,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("SUBSCRIPTION_NAME_SIZE_BYTES_MAX", "the name of a subscription", "Use a shorter name."),
         Limit("SUBSCRIPTION_MESSAGE_SIZE_BYTES_MAX", "a message from a worker", "Use an official client."),
         Limit("HEADER_TIMEOUT_MS", "the time to receive request headers", "Look for a slow client or network."),
-        Limit("BODY_RATE_BYTES_PER_SECOND_MIN", "the slowest body", "Look for a slow client or network."),
+        Limit(
+            "BODY_RATE_BYTES_PER_SECOND_MIN",
+            "the slowest body of a request or a response",
+            "Look for a slow client or network.",
+        ),
         Limit("IDLE_TIMEOUT_MS", "an idle connection", "Connect again; clients do so by themselves."),
         Limit("RPC_MESSAGE_SIZE_BYTES_MAX", "a gRPC request", "Send several smaller batches."),
         Limit("KV_VALUE_SIZE_BYTES_MAX", "a value of the key-value service", "Split the value."),

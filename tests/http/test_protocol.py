@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from pynori.errors import OperationFailed
+from pynori.http.connection.deadlines import check_time
 from pynori.http.connection.listener import ListenerLimits
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Body, Request, Route
@@ -524,6 +525,41 @@ def test_stream_that_fails(run, open_door) -> None:
     run(main())
 
 
+def test_a_stream_that_fails_does_not_look_whole_without_keep_alive(run, open_door) -> None:
+    """It has chunks although the connection is to be closed. HTTP/1.0 has none, and gets a reset."""
+
+    async def main() -> None:
+        async with open_door(ROUTES) as door:
+            (answer,) = await door.ask(get("/numbers?count=3", b"Connection: close\r\n"))
+            assert (answer.body, answer.fields["transfer-encoding"]) == (b"0\n1\n2\n", "chunked")
+            with pytest.raises(ConnectionResetError):
+                await door.send(b"GET /numbers?count=3&size=100000&fail=yes HTTP/1.0\r\n\r\n", end=False)
+
+    run(main())
+
+
+def test_pipelined_requests_leave_other_connections_their_turns(run, open_door) -> None:
+    served = []
+
+    def note(request: Request) -> Response:
+        served.append(request.query_text)
+        return Response(204)
+
+    async def main() -> None:
+        async with open_door([Route("GET", "/note", note, NONE)]) as door:
+            address = ("127.0.0.1", door.listener.address.port)
+            with socket.create_connection(address) as flooder, socket.create_connection(address) as other:
+                await until(lambda: len(door.listener.connections) == 2)
+                flooder.sendall(get("/note?flood") * 500)
+                while not served:
+                    await asyncio.sleep(0)
+                assert len(served) < 50
+                other.sendall(get("/note?other"))
+                await until(lambda: len(served) == 501)
+
+    run(main())
+
+
 def test_pipelined_answers_that_nobody_reads(run, open_door) -> None:
     """A client that sends requests and reads nothing is not read from any more."""
 
@@ -591,6 +627,40 @@ def test_one_byte_at_a_time(run, open_door) -> None:
             assert answer.status == 408
             assert "HEADER_TIMEOUT_MS" in json.loads(answer.body)["Message"]
             writer.close()
+
+    run(main())
+
+
+@pytest.mark.parametrize("more", [b"", b"Connection: close\r\n"])
+def test_a_slow_reader_gets_its_whole_response_and_a_stalled_one_is_cut(run, open_door, more: bytes) -> None:
+    """The test moves the clock of the deadlines. The slow reader takes longer than all of them together."""
+    body = bytes(12_000_000)
+    limits = ListenerLimits(tick_s=3_600)
+
+    def read(client: socket.socket, size: int) -> None:
+        while size > 0:
+            data = client.recv(size)
+            assert data, "the response was cut off"
+            size -= len(data)
+
+    async def main() -> None:
+        async with open_door([Route("GET", "/large", lambda _: Response(200, body), NONE)], limits) as door:
+            with socket.socket() as client:
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 * KIB)
+                client.connect(("127.0.0.1", door.listener.address.port))
+                client.sendall(get("/large", more))
+                await until(lambda: any(each.write_paused for each in door.listener.connections))
+                (connection,) = door.listener.connections
+                now = door.listener.shared.now
+                for _ in range(8):
+                    await asyncio.to_thread(read, client, 400_000)
+                    now += 100
+                    check_time(connection, limits, now)
+                    assert not connection.transport.is_closing()
+                for _ in range(10):
+                    now += 100
+                    check_time(connection, limits, now)
+                assert connection.transport.is_closing()
 
     run(main())
 

@@ -121,7 +121,7 @@ class Client:
         if not self.unsent or self.is_broken:
             return
         try:
-            del self.unsent[: self.socket.send(self.unsent[:size_max])]
+            del self.unsent[: self.socket.send(self.unsent[:size_max], socket.MSG_NOSIGNAL)]
         except BlockingIOError:
             pass
         except OSError:

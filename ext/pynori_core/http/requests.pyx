@@ -31,6 +31,7 @@ cdef class RequestBase:
     cdef public object claim           # of a large body
     cdef public object audit_line
     cdef public bint keep_alive
+    cdef public bint is_http_1_0       # Its client knows no chunks.
     cdef public bint unread            # a part of it will never be read
     cdef dict parsed_query
 

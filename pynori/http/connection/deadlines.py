@@ -14,6 +14,7 @@ from pynori.limits import (
     IDLE_TIMEOUT_MS,
     LINGER_MS,
 )
+from pynori.runtime.net.delivery import measure_delivery
 
 TICK_S = 1.0
 
@@ -35,6 +36,8 @@ class ListenerLimits:
 def check_time(connection: Connection, limits: ListenerLimits, now: float) -> None:
     """End what takes longer than its limit; now: seconds of the loop's clock."""
     connection.release_held()
+    if connection.closing or connection.write_paused:
+        check_delivery(connection, limits, now)
     silent = now - connection.active_at > limits.idle_timeout_ms / 1_000
     if connection.closing:
         if silent or (connection.close_deadline and now > connection.close_deadline):
@@ -50,6 +53,20 @@ def check_time(connection: Connection, limits: ListenerLimits, now: float) -> No
         check_body(connection, limits, now, silent)
     elif connection.current is None and silent:
         connection.close(linger=False)
+
+
+def check_delivery(connection: Connection, limits: ListenerLimits, now: float) -> None:
+    """A client that reads slowly is not silent, and the time to linger begins when it has its whole response."""
+    delivery = None if connection.transport is None else measure_delivery(connection.transport)
+    if delivery is None:
+        return
+    # A receiver acknowledges in large steps, so half of the slowest rate is enough.
+    progress_size_min = BODY_RATE_BYTES_PER_SECOND_MIN * limits.idle_timeout_ms / 1_000 / 2
+    if delivery.acknowledged_size - connection.acknowledged_size >= progress_size_min:
+        connection.acknowledged_size = delivery.acknowledged_size
+        connection.active_at = now
+    if connection.close_deadline and not delivery.is_complete:
+        connection.close_deadline = now + limits.linger_ms / 1_000
 
 
 def check_body(connection: Connection, limits: ListenerLimits, now: float, silent: bool) -> None:

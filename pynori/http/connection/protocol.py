@@ -7,7 +7,7 @@ calls the handlers and writes whole responses.
 
 Invariants:
 - `current` is the request whose answer is due; `queue` holds later ones, in order. current None => queue empty, unless
-  writing is paused.
+  writing is paused or the connection waits for its next turn.
 - After `closing` is set nothing more is parsed; what still arrives is thrown away until the peer or a deadline ends it.
 """
 
@@ -51,6 +51,7 @@ from pynori.limits import (
     REQUEST_HEAD_SIZE_BYTES_MAX,
     STREAM_CHUNK_SIZE_BYTES,
 )
+from pynori.runtime.net.delivery import set_reset_on_close
 from pynori.runtime.net.sockets import peer_has_gone
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.gates import Gate
@@ -59,6 +60,7 @@ from pynori.runtime.scheduling.tasks import cancel_with_arguments
 LONG_READS = frozenset(("query", "stream", "multi_get"))  # operations of routes
 RESET = b"RESET "
 STAND_IN = b"PATCH "  # as long, so that positions stay true
+STARTS_PER_TURN_MAX = 4  # One read may hold thousands of pipelined requests. Other connections go in between.
 
 log = logging.getLogger("pynori.http")
 
@@ -121,6 +123,8 @@ class Connection(Wire, asyncio.Protocol):
         self.admission = Admission()
         self.queue = deque[Request]()
         self.task: asyncio.Task[None] | None = None
+        self.starts_in_turn = 0
+        self.is_turn_requested = False
         self.is_streaming = False  # the head of the current response is out
 
         # Flow and end.
@@ -131,6 +135,7 @@ class Connection(Wire, asyncio.Protocol):
         self.upgraded: Request | None = None  # that has asked for it
         self.behind_upgrade = b""  # what came behind the request that asks for an upgrade
         self.close_deadline = 0.0
+        self.acknowledged_size = 0  # by the peer, when it last counted as reading
         self.window_at = 0.0  # begin of the window over which the body's rate is measured, or of the head
         self.window_size = 0
 
@@ -147,6 +152,7 @@ class Connection(Wire, asyncio.Protocol):
 
     def parse(self, data: bytes) -> None:
         """Feed what has arrived to the parser."""
+        self.starts_in_turn = 0
         rest = self.feed(data)
         while self.head_without_offer:
             head, self.head_without_offer = self.head_without_offer, b""
@@ -246,6 +252,7 @@ class Connection(Wire, asyncio.Protocol):
             route = route.for_fields(self.fields)
         request = Request(self.listener, self.caller, method, path, query, self.fields, route, database_name, b"")
         request.keep_alive = self.parser.should_keep_alive() and version == "1.1"
+        request.is_http_1_0 = version != "1.1"
         return request
 
     def on_body(self, data: bytes) -> None:
@@ -319,11 +326,27 @@ class Connection(Wire, asyncio.Protocol):
     # ---------------------------------------------------------------- requests to answers
 
     def submit(self, request: Request) -> None:
-        if self.current is None and not self.queue and not self.write_paused:
+        if not self.queue and self.take_start():
             self.start(request)
         else:
             self.queue.append(request)
             self.update_reading()
+
+    def take_start(self) -> bool:
+        """Return whether a request may start now. If only the turn is over, ask the loop for the next one."""
+        if self.current is not None or self.write_paused:
+            return False
+        if self.starts_in_turn < STARTS_PER_TURN_MAX:
+            self.starts_in_turn += 1
+            return True
+        if not self.is_turn_requested:
+            self.is_turn_requested = True
+            self.listener.loop.call_soon(self.take_turn)
+        return False
+
+    def take_turn(self) -> None:
+        self.is_turn_requested = False
+        self.advance()
 
     def change_caller(self, caller: Caller) -> bool:
         """Go on with other permissions. False: a request under way has lost some, so the connection must end."""
@@ -376,7 +399,8 @@ class Connection(Wire, asyncio.Protocol):
 
     def advance(self) -> None:
         """Run what waits, and continue reading when there is room again."""
-        while self.queue and self.current is None and not self.write_paused and not self.closing:
+        self.starts_in_turn = 0
+        while self.queue and not self.closing and self.take_start():
             self.start(self.queue.popleft())
         self.close_if_done()
         if not self.closing:
@@ -397,7 +421,8 @@ class Connection(Wire, asyncio.Protocol):
             await close_chunks(response.chunks)
             return
         listener = self.listener
-        chunked = request.keep_alive and response.size_bytes is None
+        chunked = response.size_bytes is None and not request.is_http_1_0
+        ends_by_closing = response.size_bytes is None and request.is_http_1_0
         close = not request.keep_alive or self.shared.draining or request.unread
         fields = response.fields + self.freshness(request)
         coding = b""
@@ -409,6 +434,10 @@ class Connection(Wire, asyncio.Protocol):
             fields += b"Transfer-Encoding: chunked\r\n"
         if close:
             fields += b"Connection: close\r\n"
+        if ends_by_closing:
+            # A part must not look like the whole, so any end is a reset until the kernel has the last byte.
+            set_reset_on_close(transport, True)
+            transport.set_write_buffer_limits(high=0)
         transport.write(listener.head(response.status, response.content_type) + fields + b"\r\n")
         if request.method == "HEAD":
             await close_chunks(response.chunks)
@@ -417,6 +446,8 @@ class Connection(Wire, asyncio.Protocol):
         if self.transport is not None:
             if chunked and request.method != "HEAD":
                 self.transport.write(b"0\r\n\r\n")
+            if ends_by_closing and not transport.is_closing():
+                set_reset_on_close(transport, False)
             self.active_at = self.shared.now
             self.count(request, response.status)
             if close:

@@ -1,0 +1,42 @@
+"""What the kernel knows about the bytes that were written to a TCP connection, and how their end looks to the peer.
+
+The kernel holds up to megabytes for a slow reader, and tells the writer nothing until a large part of them is gone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+from contextlib import suppress
+from typing import NamedTuple
+
+# Of Linux's `tcp_info`: tcpi_unacked, tcpi_bytes_acked and tcpi_notsent_bytes, which it has had since 4.6.
+_TCP_INFO = struct.Struct("=24xI92xQ16xI")
+_LINGER = struct.Struct("ii")
+
+
+class Delivery(NamedTuple):
+    acknowledged_size: int  # bytes that the peer's machine has got since the connection began
+    is_complete: bool  # it has got all that was written
+
+
+def measure_delivery(transport: asyncio.Transport) -> Delivery | None:
+    """Return how far the peer has got what was written, or None if the system does not tell."""
+    own = transport.get_extra_info("socket")
+    if own is None:
+        return None
+    try:
+        info = own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        unacknowledged_count, acknowledged_size, unsent_size = _TCP_INFO.unpack(info)
+    except (OSError, struct.error):
+        return None
+    return Delivery(acknowledged_size, not (unacknowledged_count or unsent_size or transport.get_write_buffer_size()))
+
+
+def set_reset_on_close(transport: asyncio.Transport, is_on: bool) -> None:
+    """Choose whether closing the socket, also by the death of the process, is an error for the peer or a clean end."""
+    own = transport.get_extra_info("socket")
+    if own is not None:
+        with suppress(OSError):
+            own.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER.pack(is_on, 0))
