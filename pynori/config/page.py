@@ -96,10 +96,15 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("HEADER_TIMEOUT_MS", "the time to receive request headers", "Look for a slow client or network."),
         Limit(
             "BODY_RATE_BYTES_PER_SECOND_MIN",
-            "the slowest body of a request or a response",
+            "the slowest body",
             "Look for a slow client or network.",
         ),
         Limit("IDLE_TIMEOUT_MS", "an idle connection", "Connect again; clients do so by themselves."),
+        Limit(
+            "DELIVERED_SIZE_BYTES_MIN",
+            "the least that a client's machine must accept of a response within that time",
+            "Read faster. A large receive buffer accepts data in larger, rarer steps.",
+        ),
         Limit("RPC_MESSAGE_SIZE_BYTES_MAX", "a gRPC request", "Send several smaller batches."),
         Limit("KV_VALUE_SIZE_BYTES_MAX", "a value of the key-value service", "Split the value."),
         Limit("RPC_BATCH_KEYS_MAX", "keys of a batch of the key-value service", "Send several batches."),

@@ -17,6 +17,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Body, Request, Route
 from pynori.http.core.response import Deferred, Response, StreamResponse, json_response
 from pynori.limits import ZSTD_FRAMES_MAX
+from pynori.runtime.net.delivery import measure_delivery
 from pynori.runtime.zstd import zstd
 from tests.waiting import until
 
@@ -538,7 +539,9 @@ def test_a_stream_that_fails_does_not_look_whole_without_keep_alive(run, open_do
     run(main())
 
 
-def test_pipelined_requests_leave_other_connections_their_turns(run, open_door) -> None:
+def test_pipelined_requests_leave_other_connections_their_turns(run, open_door, monkeypatch) -> None:
+    """Without a thread, the other request is read in the very next turn."""
+    monkeypatch.setattr("pynori.http.connection.network.default_thread_count", lambda _: 0)
     served = []
 
     def note(request: Request) -> Response:
@@ -556,6 +559,7 @@ def test_pipelined_requests_leave_other_connections_their_turns(run, open_door) 
                 assert len(served) < 50
                 other.sendall(get("/note?other"))
                 await until(lambda: len(served) == 501)
+                assert served.index("other") < 100
 
     run(main())
 
@@ -632,7 +636,7 @@ def test_one_byte_at_a_time(run, open_door) -> None:
 
 
 @pytest.mark.parametrize("more", [b"", b"Connection: close\r\n"])
-def test_a_slow_reader_gets_its_whole_response_and_a_stalled_one_is_cut(run, open_door, more: bytes) -> None:
+def test_a_slow_reader_is_cut_only_when_it_stalls(run, open_door, more: bytes) -> None:
     """The test moves the clock of the deadlines. The slow reader takes longer than all of them together."""
     body = bytes(12_000_000)
     limits = ListenerLimits(tick_s=3_600)
@@ -661,6 +665,66 @@ def test_a_slow_reader_gets_its_whole_response_and_a_stalled_one_is_cut(run, ope
                     now += 100
                     check_time(connection, limits, now)
                 assert connection.transport.is_closing()
+
+    run(main())
+
+
+def test_the_time_to_linger_begins_when_the_response_has_arrived(run, open_door) -> None:
+    """The whole response fits into the kernel's buffer. A close before its delivery could turn into a reset."""
+    body = bytes(100_000)
+    limits = ListenerLimits(tick_s=3_600)
+
+    async def main() -> None:
+        async with open_door([Route("GET", "/large", lambda _: Response(200, body), NONE)], limits) as door:
+            with socket.socket() as client:
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8 * KIB)
+                client.connect(("127.0.0.1", door.listener.address.port))
+                await until(lambda: door.listener.connections)
+                (connection,) = door.listener.connections
+                transport = connection.transport
+                transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 200 * KIB)
+                client.sendall(get("/large", b"Connection: close\r\n"))
+                await until(lambda: connection.closing and transport.get_write_buffer_size() == 0)
+                now = door.listener.shared.now
+                check_time(connection, limits, now + 30)
+                assert not transport.is_closing()
+                received = await asyncio.to_thread(lambda: b"".join(iter(lambda: client.recv(65_536), b"")))
+                assert received.endswith(b"\r\n\r\n" + body)
+                await until(lambda: measure_delivery(transport).is_complete)
+                check_time(connection, limits, now + 31)
+                assert not transport.is_closing()
+                check_time(connection, limits, now + 33)
+                assert transport.is_closing()
+
+    run(main())
+
+
+def test_a_head_that_waits_behind_pipelined_requests_is_not_late(run, open_door) -> None:
+    limits = ListenerLimits(tick_s=3_600)
+
+    async def main() -> None:
+        async with open_door(ROUTES, limits) as door:
+            reader, writer = await door.connect()
+            await until(lambda: door.listener.connections)
+            (connection,) = door.listener.connections
+            connection.data_received(get("/echo") * 200 + b"GET /ec")
+            check_time(connection, limits, door.listener.shared.now + 100)
+            writer.write(get("/echo")[len(b"GET /ec") :])
+            writer.write_eof()
+            assert [answer.status for answer in door.parse(await reader.read())] == [200] * 201
+            writer.close()
+
+    run(main())
+
+
+@pytest.mark.parametrize("count", range(3, 10))
+def test_a_streamed_body_may_follow_the_end_of_a_turn(run, open_door, count: int) -> None:
+    """It also expects a 100, and the client has ended its direction before its turn comes."""
+
+    async def main() -> None:
+        async with open_door(ROUTES) as door:
+            answers = await door.ask(get("/echo?text=x") * count + post("/count", b"abc", b"Expect: 100-continue\r\n"))
+            assert [answer.body for answer in answers if answer.status != 100] == [b"x"] * count + [b"3"]
 
     run(main())
 

@@ -1,5 +1,6 @@
 """When sockets go to threads and come back, and how many threads there are."""
 
+import resource
 import time
 
 import pytest
@@ -52,31 +53,56 @@ def test_threads_stay_until_a_whole_second_was_quiet():
     assert [windows.add(0.8, 1) for _ in range(21)] == [True] * 20 + [False]
 
 
-def test_a_socket_follows_the_load_with_its_next_read_or_write():
+@pytest.fixture
+def under_load(monkeypatch):
+    """Undo what `ci/transport` may have chosen."""
+    monkeypatch.setitem(network.HAND_OVERS, "UnderLoad", network.HandOver.UNDER_LOAD)
+
+
+def pretend_high_load(load):
+    """Return the end of the pretended window. It is so late that the network ends none of its own."""
+    later_us = time.monotonic() * 1e6 + 1e9
+    load.end_window(later_us, 0)
+    load.end_window(later_us + WINDOW_US, 2 * WINDOW_US)
+    return later_us + WINDOW_US
+
+
+async def send(client, server, request):
+    client.write(request)
+    await client.exchange_until(lambda: server.heard.endswith(request))
+
+
+def test_a_socket_follows_the_load_with_its_next_read_or_write(under_load):
     async def main():
         async with serve({"network_threads": 2}) as served:
             client, server = await served.connect()
-
-            async def ask(request):
-                client.write(request)
-                await client.exchange_until(lambda: server.heard.endswith(request))
-
-            later_us = time.monotonic() * 1e6 + 1e9  # The network's own windows end before this, and are passed over.
-            load = served.network.load
-            load.end_window(later_us, 0)
-            moves_before = served.network.move_count
-            load.end_window(later_us + WINDOW_US, 2 * WINDOW_US)
-            await ask(b"first")
-            await ask(b"second")
-            assert (served.network.threads_in_use, served.network.move_count - moves_before) == (2, 1)
-            load.end_window(later_us + 2e6, 2 * WINDOW_US)
+            high_us = pretend_high_load(served.network.load)
+            await send(client, server, b"first")
+            await send(client, server, b"second")
+            assert (served.network.threads_in_use, served.network.move_count) == (2, 1)
+            served.network.load.end_window(high_us + 2e6, 2 * WINDOW_US)
             server.transport.write(b"news")
-            await client.exchange_until(lambda: client.heard and served.network.move_count - moves_before == 2)
-            assert (served.network.threads_in_use, served.network.move_count - moves_before) == (0, 2)
+            await client.exchange_until(lambda: client.heard and served.network.move_count == 2)
+            assert served.network.threads_in_use == 0
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setitem(network.HAND_OVERS, "UnderLoad", network.HandOver.UNDER_LOAD)
-        uvloop.run(main())
+    uvloop.run(main())
+
+
+def test_the_loop_serves_alone_if_no_thread_can_be_set_up(under_load):
+    async def main():
+        async with serve({"network_threads": 2}) as served:
+            client, server = await served.connect()
+            pretend_high_load(served.network.load)
+            limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+            try:
+                await send(client, server, b"first")
+                await send(client, server, b"second")
+            finally:
+                resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+            assert (served.network.threads_in_use, served.network.move_count) == (0, 0)
+
+    uvloop.run(main())
 
 
 @pytest.mark.parametrize(("processors", "thread_count"), [(1, 0), (2, 1), (3, 1), (4, 2), (6, 4), (32, 4)])

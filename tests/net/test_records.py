@@ -74,6 +74,11 @@ def test_padding_empty_records_and_key_updates_are_accepted(hear):
     assert (server.heard, server.has_heard_end) == (b"xxxx", True)
 
 
+def test_an_empty_record_before_each_one_with_data_is_accepted(hear):
+    server = hear(lambda writer: [writer.record(b"") + writer.record(bytes(1_000)) for _ in range(200)])
+    assert (len(server.heard), server.has_heard_end) == (200_000, True)
+
+
 def test_a_flood_of_key_updates_ends_its_connection(hear):
     """They are mixed with data, so that a bound on records in a row would not stop them."""
     server = hear(lambda writer: [writer.key_update() + writer.record(b"x") for _ in range(1_000)])

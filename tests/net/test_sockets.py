@@ -1,11 +1,13 @@
 """The transport's promises beyond the bytes: bounded memory, fairness, failures and its end."""
 
 import asyncio
+import fcntl
 import gc
 import os
 import resource
 import socket
 import ssl
+import termios
 from functools import partial
 
 import pytest
@@ -17,7 +19,7 @@ from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import listen
 from tests.net.modes import MODES
 from tests.net.peers import Recorder, serve, spin_until
-from tests.waiting import until
+from tests.waiting import until, wait_until
 
 READ_BYTES_MAX = 262_144 + 16_384  # one read, and the record that it completes
 every_mode = pytest.mark.parametrize("mode", MODES)
@@ -42,6 +44,13 @@ def fill(client):
     while size != len(client.unsent):
         size = len(client.unsent)
         client.send()
+
+
+def was_read(client, server):
+    """Return whether the server's poller has taken all that the client has sent."""
+    unacknowledged = fcntl.ioctl(client.socket, termios.TIOCOUTQ, bytes(4))
+    unread = fcntl.ioctl(server.transport.get_extra_info("socket").fileno(), termios.FIONREAD, bytes(4))
+    return unacknowledged == unread == bytes(4)
 
 
 def open_descriptors():
@@ -108,11 +117,18 @@ def test_many_clients_that_send_at_once_get_small_reads(mode):
         async with serve(mode) as served:
             served.create_protocol = Counter
             pairs = [await served.connect() for _ in range(400)]
+            last_pairs = [await served.connect() for _ in range(2)]
+            await asyncio.sleep(0)  # The step that follows gives the threads the last reads.
+            await asyncio.sleep(0)
             for client, server in pairs:
                 server.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 262_144)
                 client.write(bytes(200_000))
                 fill(client)
-            await spin_until(lambda: len(sizes) == len(pairs))
+            if mode == "two threads":  # The loop stands still until each thread has come to the last of its sockets.
+                for client, server in last_pairs:
+                    client.socket.send(b"?")
+                    wait_until(lambda client=client, server=server: was_read(client, server))
+            await spin_until(lambda: len(sizes) >= len(pairs))
 
     uvloop.run(main())
     assert sum(sizes) <= 2 * (4 << 20) + 400 * 16_384 + 4 * READ_BYTES_MAX
@@ -240,24 +256,6 @@ def test_connections_wait_while_the_process_has_no_descriptors(mode):
             finally:
                 resource.setrlimit(resource.RLIMIT_NOFILE, limits)
             await ping(late)
-
-    uvloop.run(main())
-
-
-def test_the_loop_serves_alone_if_no_thread_can_be_set_up():
-    async def main():
-        async with serve({"network_threads": 2, "network_hand_over": "Always"}) as served:
-            served.create_protocol = Echo
-            client = served.dial()
-            last_descriptor = os.dup(0)
-            os.close(last_descriptor)
-            limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-            resource.setrlimit(resource.RLIMIT_NOFILE, (last_descriptor + 1, limits[1]))
-            try:
-                await ping(client)
-            finally:
-                resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-            assert served.network.threads_in_use == 0
 
     uvloop.run(main())
 

@@ -22,7 +22,7 @@ class RequestBase:
     claim: Any
     audit_line: Any
     keep_alive: bool
-    is_http_1_0: bool
+    accepts_chunks: bool
     unread: bool
     def __init__(
         self, listener: Any, caller: Any, method: str, path: str, query_text: str, fields: dict[bytes, bytes],

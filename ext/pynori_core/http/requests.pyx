@@ -31,13 +31,14 @@ cdef class RequestBase:
     cdef public object claim           # of a large body
     cdef public object audit_line
     cdef public bint keep_alive
-    cdef public bint is_http_1_0       # Its client knows no chunks.
+    cdef public bint accepts_chunks    # A client of HTTP/1.0 does not.
     cdef public bint unread            # a part of it will never be read
     cdef dict parsed_query
 
     def __cinit__(self):
         self.began_us = now_us()
         self.keep_alive = True
+        self.accepts_chunks = True
 
     def __init__(self, listener, caller, str method not None, str path not None, str query_text not None,
                  dict fields not None, route, str database_name not None, body):

@@ -14,6 +14,7 @@ cdef enum:
     RECORD_HEADER_BYTES = 5            # The last two are the size of the rest.
     # Of the records of one read, so many may hold no data. A key update has 27 bytes and costs as much as a request.
     EMPTY_RECORDS_MAX = 16
+    EMPTY_RECORD_DATA_BYTES = 512      # So much data in that read allows one more.
     CERTIFICATE_BYTES_MAX = 131072     # OpenSSL accepts no more than 100 KB for all certificates of a peer
 
 cdef enum:                             # the values of OpenSSL's constants
@@ -256,7 +257,7 @@ cdef TlsOutcome tls_decrypt(TlsSession* session, Span received, char* buffer, si
             size[0] += result
             empty_count -= 1
         outcome = tls_outcome(session, result, &reason)
-        if empty_count > EMPTY_RECORDS_MAX:
+        if empty_count > EMPTY_RECORDS_MAX + <ssize_t>(size[0] // EMPTY_RECORD_DATA_BYTES):
             return TLS_FAILED
         if outcome != TLS_NEEDS_INPUT or received.size == 0:
             return outcome

@@ -10,6 +10,7 @@ from pynori.limits import (
     BODY_RATE_BYTES_PER_SECOND_MIN,
     BUDGET_WAIT_MS_MAX,
     CONNECTIONS_MAX,
+    DELIVERED_SIZE_BYTES_MIN,
     HEADER_TIMEOUT_MS,
     IDLE_TIMEOUT_MS,
     LINGER_MS,
@@ -46,7 +47,9 @@ def check_time(connection: Connection, limits: ListenerLimits, now: float) -> No
         if silent:
             connection.abort()
     elif connection.in_head:
-        if now - connection.window_at > limits.header_timeout_ms / 1_000:
+        if connection.reading_paused:  # The rest of the head waits behind pipelined requests.
+            connection.window_at = now
+        elif now - connection.window_at > limits.header_timeout_ms / 1_000:
             name = f"HEADER_TIMEOUT_MS ({limits.header_timeout_ms})"
             connection.reject(RequestTimeout(f"the request head took longer than {name}"))
     elif connection.in_body:
@@ -60,9 +63,7 @@ def check_delivery(connection: Connection, limits: ListenerLimits, now: float) -
     delivery = None if connection.transport is None else measure_delivery(connection.transport)
     if delivery is None:
         return
-    # A receiver acknowledges in large steps, so half of the slowest rate is enough.
-    progress_size_min = BODY_RATE_BYTES_PER_SECOND_MIN * limits.idle_timeout_ms / 1_000 / 2
-    if delivery.acknowledged_size - connection.acknowledged_size >= progress_size_min:
+    if delivery.acknowledged_size - connection.acknowledged_size >= DELIVERED_SIZE_BYTES_MIN:
         connection.acknowledged_size = delivery.acknowledged_size
         connection.active_at = now
     if connection.close_deadline and not delivery.is_complete:

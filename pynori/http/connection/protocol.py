@@ -252,7 +252,7 @@ class Connection(Wire, asyncio.Protocol):
             route = route.for_fields(self.fields)
         request = Request(self.listener, self.caller, method, path, query, self.fields, route, database_name, b"")
         request.keep_alive = self.parser.should_keep_alive() and version == "1.1"
-        request.is_http_1_0 = version != "1.1"
+        request.accepts_chunks = version == "1.1"
         return request
 
     def on_body(self, data: bytes) -> None:
@@ -333,7 +333,7 @@ class Connection(Wire, asyncio.Protocol):
             self.update_reading()
 
     def take_start(self) -> bool:
-        """Return whether a request may start now. If only the turn is over, ask the loop for the next one."""
+        """Use up one start of this turn, or return False. If only the turn is over, ask the loop for the next one."""
         if self.current is not None or self.write_paused:
             return False
         if self.starts_in_turn < STARTS_PER_TURN_MAX:
@@ -421,8 +421,8 @@ class Connection(Wire, asyncio.Protocol):
             await close_chunks(response.chunks)
             return
         listener = self.listener
-        chunked = response.size_bytes is None and not request.is_http_1_0
-        ends_by_closing = response.size_bytes is None and request.is_http_1_0
+        chunked = response.size_bytes is None and request.accepts_chunks
+        ends_by_closing = response.size_bytes is None and not request.accepts_chunks
         close = not request.keep_alive or self.shared.draining or request.unread
         fields = response.fields + self.freshness(request)
         coding = b""
@@ -435,7 +435,7 @@ class Connection(Wire, asyncio.Protocol):
         if close:
             fields += b"Connection: close\r\n"
         if ends_by_closing:
-            # A part must not look like the whole, so any end is a reset until the kernel has the last byte.
+            # A part must not look like the whole, so any end is a reset until the last write is complete.
             set_reset_on_close(transport, True)
             transport.set_write_buffer_limits(high=0)
         transport.write(listener.head(response.status, response.content_type) + fields + b"\r\n")

@@ -17,17 +17,17 @@ _LINGER = struct.Struct("ii")
 
 
 class Delivery(NamedTuple):
-    acknowledged_size: int  # bytes that the peer's machine has got since the connection began
-    is_complete: bool  # it has got all that was written
+    acknowledged_size: int  # bytes that the peer's machine has received since the connection began
+    is_complete: bool  # it has received all that was written
 
 
 def measure_delivery(transport: asyncio.Transport) -> Delivery | None:
-    """Return how far the peer has got what was written, or None if the system does not tell."""
-    own = transport.get_extra_info("socket")
-    if own is None:
+    """Return how far the peer has received what was written, or None if the system does not tell."""
+    connection_socket = transport.get_extra_info("socket")
+    if connection_socket is None:
         return None
     try:
-        info = own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        info = connection_socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         unacknowledged_count, acknowledged_size, unsent_size = _TCP_INFO.unpack(info)
     except (OSError, struct.error):
         return None
@@ -36,7 +36,7 @@ def measure_delivery(transport: asyncio.Transport) -> Delivery | None:
 
 def set_reset_on_close(transport: asyncio.Transport, is_on: bool) -> None:
     """Choose whether closing the socket, also by the death of the process, is an error for the peer or a clean end."""
-    own = transport.get_extra_info("socket")
-    if own is not None:
+    connection_socket = transport.get_extra_info("socket")
+    if connection_socket is not None:
         with suppress(OSError):
-            own.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER.pack(is_on, 0))
+            connection_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER.pack(is_on, 0))
