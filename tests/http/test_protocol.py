@@ -669,8 +669,9 @@ def test_a_slow_reader_is_cut_only_when_it_stalls(run, open_door, more: bytes) -
     run(main())
 
 
-def test_the_time_to_linger_begins_when_the_response_has_arrived(run, open_door) -> None:
-    """The whole response fits into the kernel's buffer. A close before its delivery could turn into a reset."""
+@pytest.mark.parametrize("is_idle", [False, True], ids=["asked to close", "closed as idle"])
+def test_the_time_to_linger_begins_when_the_response_has_arrived(run, open_door, is_idle: bool) -> None:
+    """The whole response fits into the kernel's buffer. After a close, the client's next request would reset it."""
     body = bytes(100_000)
     limits = ListenerLimits(tick_s=3_600)
 
@@ -683,11 +684,14 @@ def test_the_time_to_linger_begins_when_the_response_has_arrived(run, open_door)
                 (connection,) = door.listener.connections
                 transport = connection.transport
                 transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 200 * KIB)
-                client.sendall(get("/large", b"Connection: close\r\n"))
-                await until(lambda: connection.closing and transport.get_write_buffer_size() == 0)
+                client.sendall(get("/large", b"" if is_idle else b"Connection: close\r\n"))
+                await until(lambda: connection.requests and transport.get_write_buffer_size() == 0)
+                if is_idle:
+                    connection.close(linger=False)
                 now = door.listener.shared.now
                 check_time(connection, limits, now + 30)
                 assert not transport.is_closing()
+                client.sendall(get("/large"))
                 received = await asyncio.to_thread(lambda: b"".join(iter(lambda: client.recv(65_536), b"")))
                 assert received.endswith(b"\r\n\r\n" + body)
                 await until(lambda: measure_delivery(transport).is_complete)

@@ -51,7 +51,7 @@ from pynori.limits import (
     REQUEST_HEAD_SIZE_BYTES_MAX,
     STREAM_CHUNK_SIZE_BYTES,
 )
-from pynori.runtime.net.delivery import set_reset_on_close
+from pynori.runtime.net.delivery import measure_delivery, set_reset_on_close
 from pynori.runtime.net.sockets import peer_has_gone
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.gates import Gate
@@ -621,13 +621,15 @@ class Connection(Wire, asyncio.Protocol):
         """Close the connection after what is written.
 
         linger: read on for a while until the peer closes too. A peer that still sends would get a reset, which discards
-        the answer that it has not read.
+        the answer that it has not read. The connection also lingers if an answer is still on its way.
         """
         transport = self.transport
         if transport is None or self.closing:
             return
         self.closing = True
         self.drop_requests()
+        if not linger and (delivery := measure_delivery(transport)) is not None:
+            linger = delivery.has_unsent
         if linger and not self.peer_done and transport.can_write_eof():
             self.close_deadline = self.shared.now + self.listener.linger_s
             if self.reading_paused:

@@ -18,6 +18,7 @@ _LINGER = struct.Struct("ii")
 
 class Delivery(NamedTuple):
     acknowledged_size: int  # bytes that the peer's machine has received since the connection began
+    has_unsent: bool  # some bytes have not even left this machine
     is_complete: bool  # it has received all that was written
 
 
@@ -31,7 +32,8 @@ def measure_delivery(transport: asyncio.Transport) -> Delivery | None:
         unacknowledged_count, acknowledged_size, unsent_size = _TCP_INFO.unpack(info)
     except (OSError, struct.error):
         return None
-    return Delivery(acknowledged_size, not (unacknowledged_count or unsent_size or transport.get_write_buffer_size()))
+    has_unsent = unsent_size > 0 or transport.get_write_buffer_size() > 0
+    return Delivery(acknowledged_size, has_unsent, not has_unsent and unacknowledged_count == 0)
 
 
 def set_reset_on_close(transport: asyncio.Transport, is_on: bool) -> None:
