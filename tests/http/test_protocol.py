@@ -406,8 +406,14 @@ def test_expect_continue(run, open_door) -> None:
 def test_streamed_body_holds_the_sender_back(run, open_door) -> None:
     """While a handler reads slowly the server stops reading the socket instead of collecting the body."""
 
+    async def count_after_pause(request: Request) -> Response:
+        """On a busy machine the bytes may come no faster than `count` reads them, so it lets the buffer fill first."""
+        await until(lambda: any(connection.reading_paused for connection in request.listener.connections))
+        await asyncio.sleep(0.01)
+        return await count(request)
+
     async def main() -> None:
-        async with open_door(ROUTES) as door:
+        async with open_door([Route("POST", "/count", count_after_pause, NONE, Body.STREAM)]) as door:
             reader, writer = await door.connect()
             total = 24 * KIB * KIB
             writer.write(b"POST /count?ms=2 HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % total)
