@@ -80,9 +80,10 @@ def test_what_keeps_a_database_loaded(on_disk: OnDisk) -> None:
         await unload(api)
         reader, writer = await api.door.connect()
         writer.write(f"GET {DB}/streams/docs HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode())
-        await reader.readuntil(b"\r\n\r\n")
+        head = await reader.readuntil(b"\r\n\r\n")
         assert await stays(api)
-        assert len(json.loads(await reader.read())["Results"]) == 17
+        (response,) = api.door.parse(head + await reader.read())
+        assert len(json.loads(response.body)["Results"]) == 17
         writer.close()
         await unload(api)
 
