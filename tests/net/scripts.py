@@ -170,12 +170,15 @@ def random_script(seed):
     return random.Random(seed).randbytes(161)
 
 
-async def play(script):
-    """Play one script, and return its `Play`."""
+async def play(script, may_end_early=True):
+    """Play one script, and return its `Play`. Without `may_end_early`, the actions that end a direction do nothing."""
     mode = list(MODES)[script[0] % len(MODES)]
     tls_version = TLS_VERSIONS[script[0] // len(MODES) % len(TLS_VERSIONS)]
     async with serve(mode, tls_version) as served:
         game = Play(*await served.connect())
+        if not may_end_early:
+            for action in ENDING_ACTIONS:
+                setattr(game, action, lambda _: None)
         for code, choice in zip(script[1::2], script[2::2], strict=False):
             action = ACTIONS[code % len(ACTIONS)]
             if action == "loop_runs":
