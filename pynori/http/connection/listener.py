@@ -75,15 +75,14 @@ class _Deaf(asyncio.Protocol):
 class Listener:
     """All connections of one listening socket, and what they share.
 
-    Without a `network`, the listener makes one and closes it at its end. A server's other listeners get that of its
-    main listener, so they have to be closed before it.
+    A server's further listeners share the transport of its `main` one. The last of them to be closed closes it.
     """
 
     address: Address  # with the port that was bound, after `start`
 
-    def __init__(self, server: Server, router: Router, limits: ListenerLimits, network: Network | None = None) -> None:
+    def __init__(self, server: Server, router: Router, limits: ListenerLimits, main: Listener | None = None) -> None:
         self.server = server
-        self.network = network
+        self.network: Network | None = None if main is None else main.network
         self.routes = router.routes
         self.find = router.find
         self.limits = limits
@@ -109,7 +108,7 @@ class Listener:
         self._owner = OwningThread("the etags that a listener remembers")
         self._etags: dict[str, tuple[int, int, int]] = {}
         self._sockets: sockets.Listening | None = None
-        self._owns_network = network is None
+        self._network_users: set[Listener] = set() if main is None else main._network_users
         self._empty: asyncio.Future[None] | None = None
         self._is_frozen = False
         self._tick()
@@ -132,6 +131,7 @@ class Listener:
         if self.network is None and (self.limits.uses_native_transport or self.secured):
             self.network = create_network(self.server.settings)
         if self.network is not None:
+            self._network_users.add(self)
             self.shared.transport_codings = self.network.codings
         try:
             self.address, self._sockets = await sockets.listen(address, accept, self.handshakes, self.network)
@@ -192,7 +192,8 @@ class Listener:
             self.door.close()
         for transport in self._given_away:
             transport.abort()
-        if self.network is not None and self._owns_network:
+        self._network_users.discard(self)
+        if self.network is not None and not self._network_users:
             self.network.close()
         self._ticker.cancel()
 

@@ -27,7 +27,7 @@ class _ProbeListener(Listener):
             routes.append(Route("GET", "/health", monitoring.without_causes, Permission.NONE))
         router = Router(routes, is_whole_api=False)
         bounds = ListenerLimits(limits.PROBE_CONNECTIONS_MAX, idle_timeout_ms=limits.HEADER_TIMEOUT_MS)
-        super().__init__(main.server, router, bounds, main.network)
+        super().__init__(main.server, router, bounds, main)
 
 
 async def listen_for_probes(main: Listener, address: Address) -> Listener:

@@ -50,7 +50,7 @@ class RpcListener(Listener):
         server, service = main.server, main.server.kv
         assert service is not None
         router = Router([route for route in main.routes if route.path == CHANNEL_PATH], is_whole_api=False)
-        super().__init__(server, router, main.limits, main.network)
+        super().__init__(server, router, main.limits, main)
         self.audit = main.audit
         routes = [
             *KeyMethods(service, server.metrics).routes(),
