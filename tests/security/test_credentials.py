@@ -2,9 +2,11 @@
 
 import base64
 import contextlib
+import gc
 import random
 import subprocess
 import textwrap
+import warnings
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -100,7 +102,15 @@ def test_only_a_client_with_pem_works_without_the_extra(certificates: Certificat
         uvloop.run(Server.start(Settings(run_in_memory=True, **certificates.settings)))
 
 
-@pytest.mark.filterwarnings("error")
+@pytest.fixture
+def warnings_are_errors():
+    """The garbage of earlier tests is collected first, since its unclosed files would warn in this one."""
+    gc.collect()
+    with warnings.catch_warnings(action="error"):
+        yield
+
+
+@pytest.mark.usefixtures("warnings_are_errors")
 @settings(max_examples=3, deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=True)
 @given(seed=strategies.integers())
 def test_malformed_certificates_are_refused(certificates: Certificates, seed: int) -> None:
