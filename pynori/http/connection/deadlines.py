@@ -31,7 +31,8 @@ class ListenerLimits:
     tick_s: float = TICK_S
     budget_bytes: int | None = None  # for bodies, and as much for answers; None: a part of the server's memory
     budget_wait_ms: int = BUDGET_WAIT_MS_MAX
-    uses_native_transport: bool = True  # False: the loop's own, for plain connections, as a simulation needs
+    # Whether the native transport serves plain connections. A simulation needs the loop's own. The name is released.
+    has_rounds: bool = True
 
 
 def check_time(connection: Connection, limits: ListenerLimits, now: float) -> None:

@@ -128,7 +128,7 @@ class Listener:
         await self._listen(address, accept)
 
     async def _listen(self, address: Address, accept: Callable[[], asyncio.Protocol]) -> None:
-        if self.network is None and (self.limits.uses_native_transport or self.secured):
+        if self.network is None and (self.limits.has_rounds or self.secured):
             self.network = create_network(self.server.settings)
         if self.network is not None:
             self._network_users.add(self)

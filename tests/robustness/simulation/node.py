@@ -139,9 +139,7 @@ class Node:
 
     async def _start(self, rand: SeededRand) -> None:
         server = await Server.start(self._settings, NodeClock(self), rand, on_demand=True)
-        self._listener = await listen(
-            server, Address("http", self.name, 8080), ListenerLimits(uses_native_transport=False)
-        )
+        self._listener = await listen(server, Address("http", self.name, 8080), ListenerLimits(has_rounds=False))
         server.announce(self.url, "")
         self.server = server
         self._note(f"is up as {server.node_tag}")
