@@ -271,13 +271,19 @@ class PreconditionFailed(Conflict):
 
 
 class LockLost(Conflict):
-    """A lock of the key-value service could not be renewed in time, so another holder may have had it meanwhile."""
+    """A lock of the key-value service is no longer held, so another holder may have had it meanwhile."""
 
     code = "lock_lost"
 
 
+class LeaseLost(Conflict):
+    """A lease of the key-value service has expired or was revoked, and its keys are gone."""
+
+    code = "lease_lost"
+
+
 class VersionMismatch(PreconditionFailed):
-    """A key of the key-value service has another version than the condition names."""
+    """A key of the key-value service has another version or value than the condition names."""
 
     code = "version_mismatch"
 
@@ -500,6 +506,12 @@ class NamedDatabaseDoesNotExist(OperationFailed):
     def __init__(self, name: str) -> None:
         super().__init__(f"Database '{name}' was not found")
         self.name = name
+
+
+class UpgradeRequired(OperationFailed):
+    """A call of the key-value service needs a later version than some node runs."""
+
+    code = "upgrade_required"
 
 
 class ShardDoesNotExist(OperationFailed):

@@ -18,7 +18,7 @@ from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.server import Verb, tls_keywords, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_bytes, show_cells
-from pynori.kv import Client, Version, connect
+from pynori.kv import Client, Namespace, Version, connect
 from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S
 from pynori.rpc.json_forms import entry_form, text_form, version_form
 
@@ -50,10 +50,9 @@ def _version(context: click.Context, option: click.Parameter, text: str | None) 
 _IF_MATCH = click.option("--if-match", metavar="VERSION", callback=_version, help="Only if the key has this version.")
 
 
-def _with_server(verb: Verb) -> Verb:
+def _with_address(verb: Verb) -> Verb:
     options: tuple[Callable[[Verb], Verb], ...] = (
         with_tls,
-        click.option("--base64", "is_base64", is_flag=True, help="The keys and values in the arguments are base64."),
         click.option("--timeout", default=f"{DEFAULT_TIMEOUT_S:g}s", callback=_seconds, metavar="DURATION",
                      show_default=True, help="How long to retry."),
         click.option("--rpc-addr", "--url", "address", default=DEFAULT_ADDRESS, envvar="PYNORI_RPC_ADDR",
@@ -62,6 +61,15 @@ def _with_server(verb: Verb) -> Verb:
     for option in options:
         verb = option(verb)
     return verb
+
+
+def _with_server(verb: Verb) -> Verb:
+    """Add the options of the subcommands that take keys."""
+    base64 = click.option(
+        "--base64", "is_base64", is_flag=True, help="The keys and values in the arguments are base64."
+    )
+    namespace = click.option("--namespace", metavar="NAME", help="Use this namespace instead of the hashed keys.")
+    return _with_address(namespace(base64(verb)))
 
 
 @click.group
@@ -74,6 +82,7 @@ def command() -> None:
     pynori kv get config/limit
     pynori kv scan config/
     pynori kv watch config/ --prefix
+    pynori kv delete jobs/ --prefix --namespace billing
     """
 
 
@@ -106,13 +115,13 @@ def get(key: str, stale: bool, as_json: bool, is_base64: bool, **server: Any) ->
 @_with_server
 def put(
     key: str, value: str | None, file: BinaryIO | None, as_json: bool, is_base64: bool, address: str, timeout: float,
-    **options: Any,
+    namespace: str | None, **options: Any,
 ) -> None:  # fmt: skip
     """Store VALUE, or else standard input, and print the version. Exit code 6: the condition does not hold."""
     if value is not None and file is not None:
         raise click.UsageError("give either VALUE or --file")
     data = _bytes(value, is_base64) if value is not None else _read_value(file or sys.stdin.buffer)
-    with _connected(address, timeout) as kv:
+    with _connected(address, timeout, namespace) as kv:
         version = kv.put(_bytes(key, is_base64), data, **options)
     if as_json:
         print_json(version=version_form(version))
@@ -122,13 +131,21 @@ def put(
 
 @command.command()
 @click.argument("key")
+@click.option("--prefix", "is_prefix", is_flag=True, help="Delete all keys of the --namespace that begin with KEY.")
 @_IF_MATCH
 @AS_JSON
 @DRY_RUN
 @_with_server
-def delete(key: str, if_match: Version | None, as_json: bool, dry_run: bool, is_base64: bool, **server: Any) -> None:
+def delete(
+    key: str, is_prefix: bool, if_match: Version | None, as_json: bool, dry_run: bool, is_base64: bool, **server: Any
+) -> None:
     """Delete KEY. A missing key is not an error."""
     deleted = _bytes(key, is_base64)
+    if is_prefix:
+        if server["namespace"] is None or if_match is not None:
+            raise click.UsageError("--prefix needs --namespace, and excludes --if-match")
+        _delete_prefix(deleted, as_json, dry_run, **server)
+        return
     with _connected(**server) as kv:
         existed = _would_delete(kv, deleted, if_match) if dry_run else kv.delete(deleted, if_match=if_match)
     if as_json:
@@ -139,7 +156,19 @@ def delete(key: str, if_match: Version | None, as_json: bool, dry_run: bool, is_
         say("deleted" if existed else "there was no such key")
 
 
-def _would_delete(kv: Client, key: bytes, if_match: Version | None) -> bool:
+def _delete_prefix(prefix: bytes, as_json: bool, dry_run: bool, address: str, timeout: float, namespace: str) -> None:
+    with _client(address, timeout) as client:
+        kv = client.namespace(namespace)
+        count = sum(1 for _ in kv.scan(prefix, keys_only=True)) if dry_run else kv.delete_prefix(prefix)
+    if as_json:
+        print_json(deleted=count)
+    elif dry_run:
+        show_dry_run(f"delete the keys that begin with '{_shown(prefix)}': {count:,}")
+    else:
+        say(f"deleted keys: {count:,}")
+
+
+def _would_delete(kv: Client | Namespace, key: bytes, if_match: Version | None) -> bool:
     """Return whether a key exists. Raises PreconditionFailed if its deletion would."""
     entry = kv.get(key)
     if if_match is not None and (entry is None or entry.version != if_match):
@@ -203,8 +232,27 @@ def watch(
                 return
 
 
+@command.command()
+@AS_JSON
+@_with_address
+def namespaces(as_json: bool, address: str, timeout: float) -> None:
+    """Print the names of the namespaces that have keys. It needs the clearance of an operator."""
+    with _client(address, timeout) as client:
+        names = client.namespaces()
+    if as_json:
+        print_json(namespaces=names)
+    elif names:
+        show(*names)
+
+
 @contextmanager
-def _connected(address: str, timeout: float) -> Iterator[Client]:
+def _connected(address: str, timeout: float, namespace: str | None) -> Iterator[Client | Namespace]:
+    with _client(address, timeout) as client:
+        yield client if namespace is None else client.namespace(namespace)
+
+
+@contextmanager
+def _client(address: str, timeout: float) -> Iterator[Client]:
     try:
         with connect(address, timeout=timeout, **tls_keywords()) as kv:
             yield kv

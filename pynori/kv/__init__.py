@@ -9,11 +9,16 @@
 
 from pynori.kv.aio import AsyncClient, aconnect
 from pynori.kv.blocking import Client, Lock, Scan, Watch, connect
+from pynori.kv.blocking_namespace import Lease, Namespace, Transaction
+from pynori.kv.lease import AsyncLease
 from pynori.kv.lock import AsyncLock
+from pynori.kv.namespace import AsyncNamespace
 from pynori.kv.streams import AsyncScan, AsyncWatch
+from pynori.kv.transaction import AsyncTransaction
 from pynori.kv.values import Entry, Event, Version, shard_of
 
 __all__ = [  # noqa: RUF022
     "connect", "aconnect", "shard_of", "Client", "Entry", "Event", "Version", "Scan", "Watch", "Lock",
-    "AsyncClient", "AsyncScan", "AsyncWatch", "AsyncLock",
+    "Namespace", "Transaction", "Lease",
+    "AsyncClient", "AsyncScan", "AsyncWatch", "AsyncLock", "AsyncNamespace", "AsyncTransaction", "AsyncLease",
 ]  # fmt: skip

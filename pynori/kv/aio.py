@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar, Unpack
+from typing import Any, Unpack
 
 from pynori import limits
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, UpgradeRequired
 from pynori.kv import values
 from pynori.kv.lock import AsyncLock
+from pynori.kv.namespace import AsyncNamespace
 from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S, TlsKeywords, new_router
 from pynori.kv.retries import Attempts, is_passing
 from pynori.kv.routing import Router
-from pynori.kv.streams import AsyncScan, AsyncWatch
-from pynori.kv.values import Data, Duration, Entry, Version, as_bytes
+from pynori.kv.streams import AsyncScan, AsyncWatch, scan_request, watch_request
+from pynori.kv.values import Data, Duration, Entry, Key, Version, as_bytes
 from pynori.rpc import messages, methods
 from pynori.rpc.messages import ClusterView, ShardInfo
 from pynori.rpc.status import RpcError, Status
 
-Key = TypeVar("Key", bound=Data)
 _PUT_SIZE_BYTES = 64  # of a batch, for each put beside its key and value
 _SHARD_END = 2**32
 
@@ -36,6 +35,11 @@ class AsyncClient:
 
     def __init__(self, router: Router) -> None:
         self._router = router
+
+    @property
+    def router(self) -> Router:
+        """For the classes of this package."""
+        return self._router
 
     def __await__(self) -> Generator[Any, None, AsyncClient]:
         return self.__aenter__().__await__()
@@ -80,6 +84,13 @@ class AsyncClient:
         response = await self._router.call(methods.GET, request, request.key, self._attempts(is_write=False))
         return None if response.version is None else values.entry_of(request.key, response)
 
+    async def get_with_token(self, key: Data, *, stale: bool = False) -> tuple[Entry | None, bytes]:
+        request = messages.GetRequest(as_bytes(key, "key"), values.consistency(stale), with_token=True)
+        response = await self._router.call(methods.GET, request, request.key, self._attempts(is_write=False))
+        if not response.resume_token:
+            raise UpgradeRequired("a node of version 0.2.0 gives no token with a read. Upgrade it first.")
+        return None if response.version is None else values.entry_of(request.key, response), response.resume_token
+
     async def delete(self, key: Data, *, if_match: Version | None = None, idempotency_key: str | None = None) -> bool:
         condition = values.version_message(if_match, "if_match")
         request = messages.DeleteRequest(as_bytes(key, "key"), self._once(idempotency_key), condition)
@@ -116,11 +127,7 @@ class AsyncClient:
         keys_only: bool = False,
         stale: bool = False,
     ) -> AsyncScan:
-        if limit is not None and (not isinstance(limit, int) or limit < 0):
-            raise InvalidArgument(f"limit must be an integer that is not negative, got {limit!r:.60}")
-        bounds = as_bytes(prefix, "prefix"), as_bytes(start_after, "start_after")
-        request = messages.ScanRequest(*bounds, 0, bool(keys_only), values.consistency(stale))
-        return AsyncScan(self._router, request, limit)
+        return AsyncScan(self._router, scan_request(prefix, start_after, limit, keys_only, stale), limit)
 
     def watch(
         self,
@@ -130,15 +137,25 @@ class AsyncClient:
         after: Version | None = None,
         resume_token: bytes = b"",
     ) -> AsyncWatch:
-        watched = prefix if key is None else key
-        if watched is None or (key is not None and prefix is not None):
-            raise InvalidArgument("a watch needs either a key or a prefix")
-        start = values.version_message(after, "after"), as_bytes(resume_token, "resume_token")
-        return AsyncWatch(self._router, messages.WatchRequest(as_bytes(watched, "key"), key is None, *start))
+        return AsyncWatch(self._router, watch_request(key, prefix, after, resume_token))
 
-    def lock(self, key: Data, *, ttl: Duration = 10, timeout: float | None = None) -> AsyncLock:
-        owner = f"{os.uname().nodename}:{os.getpid()}".encode(errors="replace")
-        return AsyncLock(self._router, as_bytes(key, "key"), values.as_seconds(ttl, "ttl"), timeout, owner)
+    def lock(
+        self, key: Data, *, ttl: Duration = 10, timeout: float | None = None, value: Data | None = None
+    ) -> AsyncLock:
+        ttl_s = values.as_seconds(ttl, "ttl")
+        return AsyncLock(self._router, as_bytes(key, "key"), ttl_s, timeout, values.lock_value(value))
+
+    def namespace(self, name: str) -> AsyncNamespace:
+        return AsyncNamespace(self._router, name)
+
+    async def namespaces(self) -> list[str]:
+        names: list[str] = []
+        while True:
+            request = messages.ListNamespacesRequest(names[-1] if names else "")
+            page = await self._router.call(methods.LIST_NAMESPACES, request, None, self._attempts(is_write=False))
+            names += page.names
+            if not page.more:
+                return names
 
     async def cluster(self) -> ClusterView:
         await self._router.start()
@@ -159,9 +176,7 @@ class AsyncClient:
         return Attempts(self._router.timeout_s, is_write)
 
     def _once(self, idempotency_key: str | None) -> str:
-        if idempotency_key is not None and not isinstance(idempotency_key, str):
-            raise InvalidArgument(f"idempotency_key must be a string, got {type(idempotency_key).__name__}")
-        return idempotency_key or self._router.idempotency_key()
+        return self._router.idempotency_key_for(idempotency_key)
 
     async def _put_batch(self, puts: list[messages.PutRequest]) -> list[Version]:
         attempts, versions = self._attempts(is_write=True), dict[int, Version]()

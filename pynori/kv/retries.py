@@ -25,6 +25,7 @@ _BY_STATUS: dict[Status, type[errors.PynoriError]] = {
     Status.DEADLINE_EXCEEDED: errors.RequestTimeout,
     Status.PERMISSION_DENIED: errors.Forbidden,
     Status.FAILED_PRECONDITION: errors.PreconditionFailed,
+    Status.UNIMPLEMENTED: errors.UpgradeRequired,
     Status.UNAVAILABLE: errors.Unavailable,
 }
 # After these failures a write has certainly not been applied.

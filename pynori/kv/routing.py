@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import threading
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -48,6 +49,8 @@ class Router:
         self.timeout_s = timeout_s
         self.view = ClusterView()
         self.is_closed = False
+        # Waiters keep calls open, and must leave room on a connection for the holder's renewals and its release.
+        self.lock_slots = asyncio.Semaphore(limits.RPC_CALLS_MAX // 2)
         self._cluster_id = ""
         self._tls = tls
         self._seeds = seeds
@@ -57,6 +60,7 @@ class Router:
         self._views: ClientStream[ClusterView, ClusterView] | None = None
         self._name = SystemRand().random_bytes(10).hex()
         self._writes = itertools.count()
+        self._writes_lock = threading.Lock()
 
     async def start(self) -> None:
         """Get the view. Raises: NodesNotReachable, Forbidden."""
@@ -80,7 +84,15 @@ class Router:
             await asyncio.wait([self._follower])
 
     def idempotency_key(self) -> str:
-        return f"{self._name}{next(self._writes):x}"
+        """Return a new idempotency key. Any thread may call this."""
+        with self._writes_lock:
+            return f"{self._name}{next(self._writes):x}"
+
+    def idempotency_key_for(self, given: str | None) -> str:
+        """Return the caller's idempotency key, or else a new one."""
+        if given is not None and not isinstance(given, str):
+            raise InvalidArgument(f"idempotency_key must be a string, got {type(given).__name__}")
+        return given or self.idempotency_key()
 
     # ---------------------------------------------------------------- calls
 

@@ -11,14 +11,29 @@ from typing import Any
 from msgspec.structs import replace
 
 from pynori import limits
-from pynori.errors import RequestTimeout, Unavailable
+from pynori.errors import InvalidArgument, RequestTimeout, Unavailable
 from pynori.kv.retries import Attempts, as_error, is_passing
 from pynori.kv.routing import Router
-from pynori.kv.values import Entry, Event, entry_of, version_of
+from pynori.kv.values import Data, Entry, Event, Version, as_bytes, consistency, entry_of, version_message, version_of
 from pynori.rpc import methods
 from pynori.rpc.channel import ClientStream
-from pynori.rpc.messages import ScanRequest, WatchRequest, WatchResponse
+from pynori.rpc.messages import ListRequest, ScanRequest, WatchNamespaceRequest, WatchRequest, WatchResponse
 from pynori.rpc.status import RpcError
+
+
+def scan_request(prefix: Data, start_after: Data, limit: int | None, keys_only: bool, stale: bool) -> ScanRequest:
+    if limit is not None and (not isinstance(limit, int) or limit < 0):
+        raise InvalidArgument(f"limit must be an integer that is not negative, got {limit!r:.60}")
+    bounds = as_bytes(prefix, "prefix"), as_bytes(start_after, "start_after")
+    return ScanRequest(*bounds, 0, bool(keys_only), consistency(stale))
+
+
+def watch_request(key: Data | None, prefix: Data | None, after: Version | None, resume_token: bytes) -> WatchRequest:
+    watched = prefix if key is None else key
+    if watched is None or (key is not None and prefix is not None):
+        raise InvalidArgument("a watch needs either a key or a prefix")
+    start = version_message(after, "after"), as_bytes(resume_token, "resume_token")
+    return WatchRequest(as_bytes(watched, "key"), key is None, *start)
 
 
 class AsyncScan:
@@ -28,8 +43,9 @@ class AsyncScan:
         resume_token: From the first page on, a token for `watch(prefix=...)` that misses no change after the scan.
     """
 
-    def __init__(self, router: Router, request: ScanRequest, limit: int | None) -> None:
+    def __init__(self, router: Router, request: ScanRequest, limit: int | None, namespace: str = "") -> None:
         self.resume_token = b""
+        self._namespace = namespace
         self._router = router
         self._request = request
         self._left = math.inf if limit is None else limit
@@ -50,7 +66,11 @@ class AsyncScan:
         if self._left <= 0:
             return []
         request = replace(self._request, limit=int(min(self._left, limits.RPC_BATCH_KEYS_MAX)))
-        page = await self._router.call(methods.SCAN, request, None, Attempts(self._router.timeout_s, is_write=False))
+        attempts = Attempts(self._router.timeout_s, is_write=False)
+        if name := self._namespace:
+            page = await self._router.call(methods.LIST, ListRequest(name, request), name.encode("ascii"), attempts)
+        else:
+            page = await self._router.call(methods.SCAN, request, None, attempts)
         self.resume_token = self.resume_token or page.resume_token
         self._left = self._left - len(page.entries) if page.more else 0
         if page.entries:
@@ -68,11 +88,12 @@ class AsyncWatch:
         resume_token: Continues after the events that were returned. Those of the current group may come again.
     """
 
-    def __init__(self, router: Router, request: WatchRequest) -> None:
+    def __init__(self, router: Router, request: WatchRequest, namespace: str = "") -> None:
         self.resume_token = request.resume_token
+        self._namespace = namespace
         self._router = router
         self._request = request  # with the token of what has arrived
-        self._stream: ClientStream[WatchRequest, WatchResponse] | None = None
+        self._stream: ClientStream[Any, WatchResponse] | None = None
         self._events = deque[Event]()
         self._group: list[Event] = []  # events whose token has not arrived
         self._has_begun = False
@@ -122,8 +143,13 @@ class AsyncWatch:
         self._drop_stream()
 
     async def _open(self, timeout_s: float) -> None:
-        key = None if self._request.prefix else self._request.key
-        self._stream, first = await self._router.open(methods.WATCH, self._request, key, timeout_s)
+        if name := self._namespace:
+            request = WatchNamespaceRequest(name, self._request)
+            key = name.encode("ascii")
+            self._stream, first = await self._router.open(methods.WATCH_NAMESPACE, request, key, timeout_s)
+        else:
+            key = b"" if self._request.prefix else self._request.key
+            self._stream, first = await self._router.open(methods.WATCH, self._request, key, timeout_s)
         if self._is_closed:
             self._drop_stream()
         self._take(first)

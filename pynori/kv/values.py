@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from datetime import timedelta
 from math import ceil
+from typing import TypeVar
 
 from msgspec import Struct
 from pynori_core import rpc
@@ -13,6 +15,7 @@ from pynori.rpc import messages
 
 Data = bytes | bytearray | memoryview | str
 Duration = float | timedelta
+Key = TypeVar("Key", bound=Data)
 _UINT64_END = 2**64
 
 
@@ -67,6 +70,20 @@ def as_seconds(duration: Duration, name: str) -> float:
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 < seconds * 1_000 < _UINT64_END:
         raise InvalidArgument(f"{name} must be a positive number of seconds or a timedelta, got {duration!r:.60}")
     return seconds
+
+
+def as_id(number: object, name: str) -> int:
+    """Return the id of a lease or the token of a lock. Raises: InvalidArgument."""
+    if isinstance(number, bool) or not isinstance(number, int) or not 0 < number < _UINT64_END:
+        raise InvalidArgument(f"{name} must be a positive integer, got {number!r:.60}. It is 0 until it is granted.")
+    return number
+
+
+def lock_value(value: Data | None) -> bytes:
+    """Return the value of a lock's key: the given one, or else the name of this host and the id of this process."""
+    if value is None:
+        return f"{os.uname().nodename}:{os.getpid()}".encode(errors="replace")
+    return as_bytes(value, "value")
 
 
 def ttl_ms(ttl: Duration | None) -> int:

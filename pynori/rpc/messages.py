@@ -37,6 +37,7 @@ class PutResponse(Message):
 class GetRequest(Message):
     key: Annotated[bytes, 1] = b""
     consistency: Annotated[str, 2] = ""
+    with_token: Annotated[bool, 101] = False
 
 
 class GetResponse(Message):
@@ -49,6 +50,7 @@ class GetResponse(Message):
     version: Annotated[Version | None, 2] = None
     meta: Annotated[Sequence[MetaEntry], 3] = ()
     ttl_ms: Annotated[int, 101] = 0
+    resume_token: Annotated[bytes, 102] = b""
 
 
 class DeleteRequest(Message):
@@ -125,6 +127,110 @@ class WatchEvent(Message):
 class WatchResponse(Message):
     events: Annotated[Sequence[WatchEvent], 1] = ()
     resume_token: Annotated[bytes, 2] = b""
+
+
+class ReadRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    keys: Annotated[Sequence[bytes], 2] = ()
+    consistency: Annotated[str, 3] = ""
+
+
+class ReadResponse(Message):
+    entries: Annotated[Sequence[KeyValue], 1] = ()
+    resume_token: Annotated[bytes, 2] = b""
+
+
+class ListRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    scan: Annotated[ScanRequest | None, 2] = None
+
+
+class WatchNamespaceRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    watch: Annotated[WatchRequest | None, 2] = None
+
+
+class Value(Message):
+    data: Annotated[bytes, 1] = b""
+
+
+class Condition(Message):
+    key: Annotated[bytes, 1] = b""
+    version: Annotated[Version | None, 2] = None
+    value: Annotated[Value | None, 3] = None
+    exists: Annotated[bool, 4] = False
+    lock_token: Annotated[int, 5] = 0
+
+
+class Write(Message):
+    key: Annotated[bytes, 1] = b""
+    value: Annotated[bytes, 2] = b""
+    ttl_ms: Annotated[int, 3] = 0
+    lease: Annotated[int, 4] = 0
+
+
+class TransactRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    conditions: Annotated[Sequence[Condition], 2] = ()
+    puts: Annotated[Sequence[Write], 3] = ()
+    deletes: Annotated[Sequence[bytes], 4] = ()
+    delete_prefixes: Annotated[Sequence[bytes], 5] = ()
+    idempotency_key: Annotated[str, 6] = ""
+    partial: Annotated[bool, 7] = False
+    start_after: Annotated[bytes, 8] = b""
+
+
+class TransactResponse(Message):
+    version: Annotated[Version | None, 1] = None
+    deleted: Annotated[int, 2] = 0
+    continue_after: Annotated[bytes, 3] = b""
+
+
+class LeaseRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    lease: Annotated[int, 2] = 0
+    ttl_ms: Annotated[int, 3] = 0
+    idempotency_key: Annotated[str, 4] = ""
+
+
+class LeaseResponse(Message):
+    lease: Annotated[int, 1] = 0
+    ttl_ms: Annotated[int, 2] = 0
+
+
+class ListNamespacesRequest(Message):
+    start_after: Annotated[str, 1] = ""
+
+
+class ListNamespacesResponse(Message):
+    names: Annotated[Sequence[str], 1] = ()
+    more: Annotated[bool, 2] = False
+
+
+class LockRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    key: Annotated[bytes, 2] = b""
+    holder: Annotated[int, 3] = 0
+    value: Annotated[bytes, 4] = b""
+    ttl_ms: Annotated[int, 5] = 0
+    wait: Annotated[bool, 6] = False
+    renew: Annotated[bool, 7] = False
+    idempotency_key: Annotated[str, 8] = ""
+
+
+class LockResponse(Message):
+    token: Annotated[int, 1] = 0
+
+
+class UnlockRequest(Message):
+    namespace: Annotated[str, 1] = ""
+    key: Annotated[bytes, 2] = b""
+    holder: Annotated[int, 3] = 0
+    idempotency_key: Annotated[str, 4] = ""
+
+
+class UnlockResponse(Message):
+    held: Annotated[bool, 1] = False
 
 
 class ClusterNode(Message):

@@ -38,6 +38,7 @@ class Stream:
         self.call = call
         self.method = method
         self.changed = asyncio.Event()  # set by each event of the call; a handler may set it for its own
+        self.before_end: Callable[[], object] = lambda: None  # may send a last message when `end` is called
         call.state, call.is_followed = self, True
         loop = asyncio.get_running_loop()
         self._task = loop.create_task(handler(self, request))
@@ -78,6 +79,7 @@ class Stream:
 
     def end(self, error: PynoriError | RpcError) -> None:
         """End the call from outside its coroutine."""
+        self.before_end()
         fail(self.call, error)
         self._task.cancel()
 

@@ -2,8 +2,10 @@
 
 From the bottom up: `types`, `messages`, `callbacks` (what the engine asks of Python);
 `node` (what all parts share), `replicas` (files), `routing` (calls without a leader), `roles`,
-`snapshots`, `recovery_guards`, `elections`, `moves`, `deadlines`, `retention`; `commands`, `machine`,
-`tokens`, `watches`, `scans`, `exports`, `keys`; `control` (the engine's slow path), `host`;
+`snapshots`, `recovery_guards`, `elections`, `moves`, `deadlines`, `retention`;
+the state machine: `commands`, `records`, `locks`, `leases`, `transactions`, `expiration`, `events`, `queries`, `parts`,
+`machine`; its calls: `arguments`, `tokens`, `used_shards`, `scans`, `watches`, `exports`, `keys`, `namespaces`;
+`control` (the engine's slow path), `host`;
 and what a host is given: `disk` or `memory_disk`, and `links`.
 `reforming` changes the files while no host has them.
 The steady path is `pynori_core.shards`. DESIGN.md has the rules of Raft, and FORMAT.md the bytes.

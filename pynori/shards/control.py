@@ -29,6 +29,7 @@ from pynori.shards.roles import Roles
 from pynori.shards.routing import Routing
 from pynori.shards.snapshots import Snapshots
 from pynori.shards.types import Timer
+from pynori.shards.used_shards import UsedShards
 from pynori.shards.watches import Watches
 
 _STOPPING = "the key-value service of this node is stopping"
@@ -51,7 +52,8 @@ class Control(Callbacks):
         self.moves = Moves(node, replicas, roles, self.snapshots)
         self.deadlines = Deadlines(node)
         self.retention = Retention(node, replicas)
-        self.watches = Watches(node, self.flags_changed)
+        self.used = UsedShards(node)
+        self.watches = Watches(node, self.used, self.flags_changed)
         self.on_leaders: Callable[[], object] = lambda: None
         self.is_closed = False
         self.is_broken = False  # the disk must be opened again
@@ -62,6 +64,7 @@ class Control(Callbacks):
         self._sessions: dict[int, dict[int, int]] = {}
         self._dropped: dict[Peer, None] = {}  # the peers whose entries were dropped
         self._early: dict[int, dict[tuple[Peer, type], bytes]] = {}  # messages that came before their shard's founders
+        self._early_leaders: dict[int, Peer] = {}  # whose appends came before their shard's founders
         self._must_sync_again = False
         self._syncing_s = self._stalled_s = 0.0  # for how long the running sync, and the present stall, have lasted
         self._health: dict[int, tuple[bool, bool]] = {}  # by raft id: whether it is healthy, and whether it is low
@@ -91,6 +94,11 @@ class Control(Callbacks):
         return group
 
     def follow(self, group: Group, peer: Peer, term: int) -> bool:
+        if self._is_unknown(group.shard):
+            # This node may be a founder. Were it to answer as a blank replica, it would get a snapshot in place of the
+            # log, which watches need from its first entry on.
+            self._early_leaders[group.shard] = peer
+            return False
         return self.roles.follow(group, peer, term)
 
     def reject_append(self, group: Group, previous_index: int, previous_term: int) -> None:
@@ -292,6 +300,8 @@ class Control(Callbacks):
         for shard in [each for each in self._early if not self._is_unknown(each)]:
             for (peer, _), data in self._early.pop(shard).items():
                 self.take_message(peer, shard, data)
+        for shard in [shard for shard in self._early_leaders if not self._is_unknown(shard)]:
+            self.node.tell(self._early_leaders.pop(shard), shard, messages.Wake(False))
 
     def wake(self) -> None:
         """There is work, so the timer runs at its fast rate."""
@@ -370,6 +380,7 @@ class Control(Callbacks):
         self.routing.tick(now)
         self.roles.tick(now)
         self.snapshots.tick(now)
+        self.used.tick(now)
         self.watches.tick(now)
         if node.searches:
             self.elections.search()
@@ -379,6 +390,7 @@ class Control(Callbacks):
             self._sweep(now)
         self.moves.tick()
         is_busy |= self.deadlines.tick(now)
+        is_busy |= self.used.is_busy
         self.flags_changed()
         if node.has_new_leaders:
             node.has_new_leaders = False
@@ -494,6 +506,7 @@ class Control(Callbacks):
             self._timer.cancel()
         self._read_wall()
         self._engine.close()
+        self.used.close(Unavailable(_STOPPING))
         self.watches.close(Unavailable(_STOPPING))
         for call in list(self._engine.calls.values()):
             self.fail(call, Unavailable(_STOPPING))

@@ -4,23 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import msgspec
-from pynori_core.shards import GROW, READ, SHRINK, Engine, result_of, shard_of
+from pynori_core.shards import GROW, READ, SHRINK, Engine, result_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.shards import commands
-from pynori.shards.commands import RESTORE_HEAD, ExportQuery, Item
+from pynori.shards.commands import RESTORE_HEAD, ExportQuery
+from pynori.shards.parts import check_part, items_of
+
+__all__ = ["Export", "Restore", "items_of"]
 
 _WAIT_S = limits.KV_TIMEOUT_MS_MAX / 1_000
-
-
-def items_of(part: bytes) -> list[Item]:
-    """Key, value, term, index and time to live of each key in a part. Raises: InvalidArgument."""
-    try:
-        return commands.decode_items(part)
-    except msgspec.DecodeError as error:
-        raise InvalidArgument(f"a part of a shard's export is malformed: {error}") from None
 
 
 class Export:
@@ -85,7 +79,7 @@ class Restore:
             self._submit(commands.FINISH_RESTORE, b"", lambda index: self._finish())
             return
         try:
-            self._check(part)
+            check_part(part, self._shard, len(self._engine.groups))
         except InvalidArgument as error:
             self._fail(error)
             return
@@ -93,22 +87,6 @@ class Restore:
 
     def _finish(self) -> None:
         self._done(None)
-
-    def _check(self, part: bytes) -> None:
-        count = len(self._engine.groups)
-        if len(part) > limits.KV_PAGE_SIZE_BYTES:
-            raise InvalidArgument(
-                f"a part of an export must have at most {limits.KV_PAGE_SIZE_BYTES} bytes, got {len(part)}"
-            )
-        for key, value, _, _, ttl_ms in items_of(part):
-            is_within = len(value) <= limits.KV_VALUE_SIZE_BYTES_MAX and ttl_ms <= limits.KV_TTL_MS_MAX
-            if not (0 < len(key) <= limits.KV_KEY_SIZE_BYTES_MAX and is_within):
-                raise InvalidArgument(f"the key {key[:64]!r} of the export, its value or its TTL is beyond the limits")
-            if (shard := shard_of(key, count)) != self._shard:
-                raise InvalidArgument(
-                    f"the key {key[:64]!r} belongs to shard {shard}, not {self._shard}. Restore an export to the same"
-                    " shard of a cluster with the same shard count."
-                )
 
     def _fail(self, error: PynoriError) -> None:
         if self._begun:

@@ -12,11 +12,14 @@ from functools import cache
 from pynori.cluster.raft.types import Membership
 from pynori.errors import InvalidArgument, PynoriError, RequestTimeout
 from pynori.runtime.rand import Rand
+from pynori.shards.arguments import seconds_of
 from pynori.shards.control import Control
-from pynori.shards.keys import Keys, seconds_of
+from pynori.shards.keys import Keys
 from pynori.shards.machine import KeyMachine
+from pynori.shards.namespaces import Namespaces
 from pynori.shards.node import Node
 from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler, ShardStatus, Summary
+from pynori.shards.used_shards import Then
 
 _SHARDS_MAX = 65_536  # a frame names a shard in two bytes
 
@@ -47,7 +50,8 @@ class Host:
         control.start(node)
         control.on_leaders = lambda: self.on_leaders()
         control.elections.on_unfounded = lambda shard: self.on_unfounded(shard)
-        self.keys = Keys(node, control.watches)
+        self.keys = Keys(node, control.used, control.watches)
+        self.namespaces = Namespaces(node, control.used, control.watches)
 
     # ------------------------------------------------------------ what happens around it
 
@@ -94,6 +98,7 @@ class Host:
             if not earlier.founders[shard]:
                 search.at, search.steps = 0.0, 0
         self._control.take_early()
+        self._control.watches.add_shards(self._control.used.update())
         node.on_search()
 
     def refuse_writes(self, reason: str) -> None:
@@ -113,6 +118,14 @@ class Host:
     def identify(self, cluster_id: str, marks_tokens: bool) -> None:
         """Refuse the resume tokens of other clusters. `marks_tokens` says that all nodes read tokens that name one."""
         self._control.watches.tokens.identify(cluster_id, marks_tokens)
+
+    def catch_up_with(self, catch_up: Callable[[Then], object]) -> None:
+        """Give the function that calls back once `place` has been told all that the cluster had agreed on before."""
+        self._control.used.catch_up = catch_up
+
+    def upgrade_format(self) -> None:
+        """Mark the files as being of the latest format. The cluster has decided to use it."""
+        self._control.replicas.upgrade()
 
     def name_nodes(self, name_of: Callable[[int], str]) -> None:
         """Have errors call the nodes by these names, instead of their raft ids."""

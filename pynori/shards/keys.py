@@ -12,14 +12,17 @@ from functools import partial
 from pynori_core.shards import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
 
 from pynori import limits
-from pynori.errors import InvalidArgument, KeyMissing, LimitExceeded, PynoriError, VersionMismatch
+from pynori.errors import KeyMissing, PynoriError, VersionMismatch
 from pynori.shards import commands
+from pynori.shards.arguments import bad_key, refusal_of, seconds_of, shard_range
 from pynori.shards.commands import CHANGE_HEAD, CONDITION, DELETE, MISMATCH, NO_VERSION, PUT
 from pynori.shards.exports import Export, Restore
 from pynori.shards.node import Node
-from pynori.shards.scans import Scan
+from pynori.shards.queries import NO_RESULT
+from pynori.shards.scans import Request, Scan
 from pynori.shards.types import Page, Put, Version
-from pynori.shards.watches import Deliver, Watch, Watches
+from pynori.shards.used_shards import UsedShards
+from pynori.shards.watches import Deliver, Target, Watch, Watches
 
 Done = Callable[[Result | PynoriError], object]
 DoneMany = Callable[[list[Result | PynoriError]], object]
@@ -30,22 +33,30 @@ _CALL_S = limits.KV_TIMEOUT_MS / 1_000
 _pack_head = CHANGE_HEAD.pack
 
 
-def seconds_of(timeout_ms: float) -> float:
-    return min(timeout_ms, limits.KV_TIMEOUT_MS_MAX) / 1_000 if timeout_ms > 0 else _CALL_S
-
-
 class Keys:
-    def __init__(self, node: Node, watches: Watches) -> None:
+    def __init__(self, node: Node, used: UsedShards, watches: Watches) -> None:
+        self._used = used
         self._node, self._watches, self._submit = node, watches, node.engine.submit
         self._count = len(node.engine.groups)
 
     def get(self, key: bytes, done: Done, timeout_ms: float = 0, stale: bool = False) -> None:
         """stale: from the nearest replica, which may not have the latest writes."""
         if not 0 < len(key) <= _KEY_MAX:
-            done(_bad_key(key))
+            done(bad_key(key))
             return
         timeout_s = seconds_of(timeout_ms) if timeout_ms else _CALL_S
-        self._submit(shard_of(key, self._count), STALE if stale else READ, _GET + key, done, result_of, timeout_s)
+        shard = shard_of(key, self._count)
+        if self._node.placement.founders[shard]:
+            self._submit(shard, STALE if stale else READ, _GET + key, done, result_of, timeout_s)
+            return
+
+        def confirmed(error: PynoriError | None) -> None:
+            if error is None and shard in self._used:
+                self.get(key, done, timeout_ms, stale)
+            else:
+                done(error or NO_RESULT)
+
+        self._used.confirm(range(shard, shard + 1), confirmed, timeout_s, stale)
 
     def put(
         self, key: bytes, value: bytes, done: Done, timeout_ms: float = 0, ttl_ms: int = 0,
@@ -71,7 +82,7 @@ class Keys:
 
     def _change(self, operation: int, put: Put, done: Done, timeout_ms: float) -> None:
         key, value, ttl_ms, if_match, idempotency_key = put
-        if (error := _refusal(put)) is not None:
+        if (error := refusal_of(put)) is not None:
             done(error)
             return
         head = _pack_head(operation, if_match is not None, len(key), len(idempotency_key), ttl_ms)
@@ -89,7 +100,7 @@ class Keys:
         takes, following, latest = _gathering(len(puts), done), dict[int, int](), dict[bytes, int]()
 
         def start(position: int) -> None:
-            while (error := _refusal(puts[position])) is not None:
+            while (error := refusal_of(puts[position])) is not None:
                 takes[position](error)
                 if (position := following.get(position, -1)) < 0:
                     return
@@ -115,14 +126,24 @@ class Keys:
         after: bytes | None = None, limit: int = 1_000, stale: bool = False, keys_only: bool = False,
     ) -> None:  # fmt: skip
         """A page of at most `limit` keys. It may have fewer although more follow, but then it has at least one."""
-        if max(len(prefix), len(after or b"")) > _KEY_MAX:
-            done(_bad_key(max(prefix, after or b"", key=len)))
-        elif limit < 1:
-            done(InvalidArgument(f"the limit of a scan must be at least 1, got {limit}"))
-        else:
-            limit = min(limit, limits.KV_PAGE_KEYS_MAX)
-            tokens = self._watches.tokens
-            Scan(self._node.engine, prefix, done, seconds_of(timeout_ms), limit, stale, keys_only, tokens).start(after)
+        request = Request(range(self._count), b"", prefix, after, limit, stale, keys_only)
+        Scan(self._node.engine, self._used, self._watches.tokens, request, done, seconds_of(timeout_ms)).start()
+
+    def get_with_token(
+        self, key: bytes, done: Callable[[Page | PynoriError], object], timeout_ms: float = 0, stale: bool = False
+    ) -> None:
+        """Read a key as a page that has it or is empty, and whose token starts a watch of the key."""
+        if not 0 < len(key) <= _KEY_MAX:
+            done(bad_key(key))
+            return
+
+        def take(page: Page | PynoriError) -> None:
+            if isinstance(page, Page):
+                page = Page([item for item in page.items if item[0] == key], False, page.resume)
+            done(page)
+
+        request = Request(shard_range(key, self._count), b"", key, None, 1, stale, False)
+        Scan(self._node.engine, self._used, self._watches.tokens, request, take, seconds_of(timeout_ms)).start()
 
     def watch(
         self, key: bytes, deliver: Deliver, is_prefix: bool = False, after_index: int | None = None, resume: bytes = b""
@@ -131,24 +152,9 @@ class Keys:
 
         It begins now, after the version with the index `after_index` (of one key), or at the token `resume`.
         """
-        shard = shard_of(key, self._count)
-        shards = range(self._count) if is_prefix else range(shard, shard + 1)
-        watch = Watch(self._watches, key, is_prefix, shards, deliver)
-        try:
-            if not (is_prefix or key) or len(key) > _KEY_MAX:
-                raise _bad_key(key)
-            if after_index is not None and (resume or len(shards) > 1):
-                raise InvalidArgument(
-                    "a version can only start the watch of one key, since each shard counts its own versions. Resume"
-                    " the watch of a prefix with the token of a scan or of an earlier watch."
-                )
-            if after_index is not None and not 0 <= after_index < 2**63:
-                raise InvalidArgument(f"the index of a version must be between 0 and {2**63 - 1}, got {after_index}")
-            positions = self._watches.tokens.decode(resume, shards, self._count) if resume else {}
-        except PynoriError as error:
-            self._watches.end(watch, error)
-            return watch
-        self._watches.start(watch, positions if after_index is None else {shard: after_index})
+        shards = range(self._count) if is_prefix else shard_range(key, self._count)
+        watch = Watch(self._watches, Target(b"", key, is_prefix), shards, deliver)
+        self._watches.open(watch, after_index, resume)
         return watch
 
     def export(self, shard: int, deliver: Callable[[bytes | PynoriError | None], object]) -> Export:
@@ -170,27 +176,6 @@ def _changed(outcome: bytes) -> Result | PynoriError:
     if outcome[0] == MISMATCH:
         return VersionMismatch(f"the condition does not hold: the key has term {result.term} and index {result.index}")
     return result
-
-
-def _bad_key(key: bytes) -> PynoriError:
-    if not key:
-        return InvalidArgument("a key must have at least one byte")
-    return LimitExceeded(f"a key must have at most {_KEY_MAX} bytes, got {len(key)}")
-
-
-def _refusal(put: Put) -> PynoriError | None:
-    key, value, ttl_ms, if_match, idempotency_key = put
-    if not 0 < len(key) <= _KEY_MAX:
-        return _bad_key(key)
-    if len(value) > _VALUE_MAX:
-        return LimitExceeded(f"a value must have at most {_VALUE_MAX} bytes, got {len(value)}")
-    if len(idempotency_key) > (most := limits.KV_IDEMPOTENCY_KEY_SIZE_BYTES_MAX):
-        return LimitExceeded(f"an idempotency key must have at most {most} bytes, got {len(idempotency_key)}")
-    if not 0 <= ttl_ms <= limits.KV_TTL_MS_MAX:
-        return InvalidArgument(f"a TTL must be between 0 and {limits.KV_TTL_MS_MAX} ms, got {ttl_ms}")
-    if if_match is not None and not 0 <= min(if_match) <= max(if_match) < 2**64:
-        return InvalidArgument(f"a version must be two unsigned 64-bit integers, got {if_match}")
-    return None
 
 
 def _gathering(count: int, done: DoneMany) -> list[Done]:

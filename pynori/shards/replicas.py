@@ -24,7 +24,7 @@ from pynori.errors import CannotStart
 from pynori.shards.messages import Position
 from pynori.shards.node import ENTRY, Node, log_key
 
-FORMAT = 1
+FORMAT = 2  # the latest. Files keep format 1, which older versions can open, until `upgrade`
 NODE_STORE = 0
 _IDENTITY_KEY = b"identity"
 RECORD_PREFIX, PROGRESS_PREFIX = b"r", b"p"
@@ -73,16 +73,23 @@ class Replicas:
         self._stored_progress: dict[int, _Progress] = {}  # of groups that are not open
 
     def _check_identity(self) -> None:
-        identity = [FORMAT, self._node.id, len(self._engine.groups)]
         stored = self._disk.get(NODE_STORE, _IDENTITY_KEY)
         if stored is None:
-            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(identity))
+            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(1)))
             self._disk.write()
-        elif (found := msgspec.msgpack.decode(stored)) != identity:
+        elif (found := msgspec.msgpack.decode(stored)) not in [self._identity(1), self._identity(FORMAT)]:
             raise CannotStart(
-                f"the key-value files must have the format, node id and shard count {identity}, got {found}. They"
-                " belong to another node or a newer version; move them away to start without them."
+                f"the key-value files must have the format, node id and shard count {self._identity(FORMAT)}, got"
+                f" {found}. They belong to another node or a newer version; move them away to start without them."
             )
+
+    def _identity(self, format: int) -> list[int]:
+        return [format, self._node.id, len(self._engine.groups)]
+
+    def upgrade(self) -> None:
+        """Mark the files as being of the latest format, so that older versions refuse them."""
+        self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(FORMAT)))
+        self._engine.after_sync(lambda: None)
 
     def membership(self, shard: int) -> Membership:
         """Of a group, whether it is open or not."""

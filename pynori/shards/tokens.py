@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from itertools import repeat
 
 import msgspec
 
 from pynori.errors import HistoryGone, InvalidArgument
 from pynori.shards.messages import Number
 
-_UNMARKED, _MARKED = 1, 2  # formats
+_UNMARKED, _MARKED, _SPARSE = 1, 2, 3  # formats
+_SPARSE_SHARE = 3  # a token lists its shards by number if at most one in so many is used
 _MARK_SIZE_BYTES = 8
 
 
@@ -19,6 +21,7 @@ class _Token(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     first_shard: Number
     positions: list[Number]
     mark: bytes = b""
+    shards: list[Number] = []  # of a sparse token, those of its positions; all other shards are at 0
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -42,8 +45,14 @@ class Tokens:
             return _encode((_MARKED, first_shard, positions, self._mark))
         return _encode((_UNMARKED, first_shard, positions))
 
+    def encode_for(self, shards: range, positions: Mapping[int, int]) -> bytes:
+        """Return a token for one shard or all. Those without a position are at 0."""
+        if self._marks_tokens and len(shards) > 1 and len(positions) * _SPARSE_SHARE <= len(shards):
+            return _encode((_SPARSE, 0, list(positions.values()), self._mark, list(positions)))
+        return self.encode(shards[0], list(map(positions.get, shards, repeat(0))))
+
     def decode(self, data: bytes, shards: range, shard_count: int) -> dict[int, int]:
-        """Return the position in each of these shards.
+        """Return the position in each of these shards, or in those of them where it is not 0.
 
         Raises HistoryGone for a token of another cluster, and InvalidArgument for one that does not cover the shards.
         """
@@ -51,8 +60,11 @@ class Tokens:
             token = _decode(data)
         except msgspec.DecodeError:
             raise InvalidArgument("a resume token must come from a watch or a scan, got other bytes") from None
-        if token.format == _MARKED and token.mark != self._mark:
+        if token.format in (_MARKED, _SPARSE) and token.mark != self._mark:
             raise HistoryGone("the resume token is of another cluster. Read the keys again, and watch from there.")
+        is_listed = len(token.shards) == len(token.positions) and max(token.shards, default=0) < shard_count
+        if token.format == _SPARSE and is_listed:
+            return {shard: at for shard, at in zip(token.shards, token.positions, strict=True) if shard in shards}
         first, end = token.first_shard, token.first_shard + len(token.positions)
         if token.format not in (_UNMARKED, _MARKED) or not first <= shards[0] <= shards[-1] < end <= shard_count:
             raise InvalidArgument("a resume token must come from a watch of the same keys in the same cluster")

@@ -44,6 +44,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
     index: int
     shard: int
     is_expired: bool
+    namespace: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,8 @@ Versions of different shards are unrelated, so a watch has a position in each of
 has delivered. Its token is the list of these. Each watched shard has one *feed* on a node, which reads new entries once
 and hands their events to all watches that have caught up. A watch that is behind or paused reads the log by itself,
 so nothing is buffered for it. A replica on this node tells its feed of each change; other leaders are polled.
+
+A shard that has never been used has no feed, and every watch is at 0 there. It gets one when it is founded.
 """
 
 from __future__ import annotations
@@ -11,18 +13,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
-from pynori_core.shards import READ, STALE, Group, Peer
+from pynori_core.shards import READ, STALE, Group, Peer, result_of
 
 from pynori import limits
-from pynori.errors import HistoryGone, Overloaded, PynoriError, RequestTimeout, Unavailable
+from pynori.errors import HistoryGone, InvalidArgument, Overloaded, PynoriError, RequestTimeout, Unavailable
 from pynori.shards import commands
-from pynori.shards.commands import ChangesQuery, PositionQuery
+from pynori.shards.arguments import bad_key
+from pynori.shards.commands import ChangesQuery, PositionQuery, ScanQuery
 from pynori.shards.messages import Changed, Poll
 from pynori.shards.node import Node, is_routed
+from pynori.shards.scans import Part, decode_part
 from pynori.shards.tokens import Tokens
 from pynori.shards.types import Event
+from pynori.shards.used_shards import UsedShards
 
 Deliver = Callable[[list[Event] | PynoriError], object]
 _Changes = tuple[int, bool, list[Event]]  # the index up to which they go, whether more follow, the events
@@ -34,25 +40,48 @@ _decode_position = msgspec.msgpack.Decoder(int).decode
 _decode_changes = msgspec.msgpack.Decoder(_Changes).decode
 
 
+class Target(NamedTuple):
+    """What a watch follows. The empty namespace is the hashed key space."""
+
+    namespace: bytes
+    key: bytes
+    is_prefix: bool
+
+    def covers(self, event: Event) -> bool:
+        is_within = event.key.startswith(self.key) if self.is_prefix else event.key == self.key
+        return is_within and event.namespace == self.namespace
+
+
 class Watch:
     """Invariant: in a shard that is not in `behind`, it has got everything that the shard's feed has read."""
 
-    def __init__(self, watches: Watches, key: bytes, is_prefix: bool, shards: range, deliver: Deliver) -> None:
+    def __init__(self, watches: Watches, target: Target, shards: range, deliver: Deliver) -> None:
         self._watches = watches
-        self.key, self.is_prefix, self.shards, self.deliver = key, is_prefix, shards, deliver
-        self.positions: dict[int, int] = {}
-        self.behind: dict[int, None] = dict.fromkeys(shards)
+        self.target = target
+        self.shards = shards  # one, or all
+        self.deliver = deliver
+        self.positions: dict[int, int] = {}  # in the shards where it may be behind the feed, or ahead of it
+        self.behind: dict[int, None] = {}
         self.reading: set[int] = set()
-        self.unknown = len(shards)  # how many shards have not told their position
-        self.is_paused = self.is_over = False
+        self.unknown = 1  # how many shards have not told their position; at first, it is not known which are used
+        self.is_paused = False
+        self.is_over = False
 
     def position(self, shard: int) -> int:
         own = self.positions.get(shard, 0)
-        return own if shard in self.behind else max(own, self._watches.feeds.get(shard, 0))
+        if self.is_over or shard in self.behind:
+            return own
+        return max(own, self._watches.feeds.get(shard, 0))
 
     def token(self) -> bytes:
-        """Resumes after everything that has been delivered."""
-        return self._watches.tokens.encode(self.shards[0], [self.position(shard) for shard in self.shards])
+        """Return a token that resumes after everything that has been delivered."""
+        if len(self.shards) == 1:
+            positions = {self.shards[0]: self.position(self.shards[0])}
+        elif self.is_over:
+            positions = self.positions
+        else:
+            positions = self._watches.feeds | {shard: self.position(shard) for shard in self.positions}
+        return self._watches.tokens.encode_for(self.shards, positions)
 
     def pause(self) -> None:
         self.is_paused = True
@@ -68,15 +97,22 @@ class Watch:
         self.positions[shard] = self.position(shard)
         self.behind[shard] = None
 
+    def join_feed(self, shard: int) -> None:
+        """Note that the watch has got everything that the shard's feed has read."""
+        self.behind.pop(shard, None)
+        if self.positions.get(shard, 0) <= self._watches.feeds[shard]:
+            self.positions.pop(shard, None)
+
 
 class Watches:
-    def __init__(self, node: Node, feeds_changed: Callable[[], None]) -> None:
+    def __init__(self, node: Node, used: UsedShards, feeds_changed: Callable[[], None]) -> None:
         self._node, self._engine, self._feeds_changed = node, node.engine, feeds_changed
+        self._used = used
         self.tokens = Tokens()
         self.feeds: dict[int, int] = {}  # by shard, the index up to which it has been read
-        self._users: Counter[int] = Counter()
+        self._users: Counter[range] = Counter()  # the number of watches of each shard, and of all shards
         self._all: dict[Watch, None] = {}
-        self._by_key: dict[tuple[bytes, bool], dict[Watch, None]] = {}
+        self._by_target: dict[tuple[bytes, bytes, bool], dict[Watch, None]] = {}
         self._prefix_sizes: Counter[int] = Counter()
         self._due: dict[int, None] = {}  # feeds that may have more to read
         self._reading: set[int] = set()
@@ -84,33 +120,69 @@ class Watches:
         self._polled_at = 0.0
         self.is_polling = False
 
-    def start(self, watch: Watch, positions: dict[int, int]) -> None:
-        """positions: after which it begins; without them it begins now."""
-        if len(self._all) >= limits.KV_WATCHES_MAX:
-            self.end(watch, Overloaded(f"a node serves at most {limits.KV_WATCHES_MAX} watches"))
+    def open(self, watch: Watch, after_index: int | None, resume: bytes) -> None:
+        """Begin a watch now, after an index of its only shard, or at a token. A wrong argument ends it."""
+        _, key, is_prefix = watch.target
+        try:
+            if not (is_prefix or key) or len(key) > limits.KV_KEY_SIZE_BYTES_MAX:
+                raise bad_key(key)
+            positions = self._first_positions(watch.shards, after_index, resume)
+        except PynoriError as error:
+            self.end(watch, error)
+            return
+        self.start(watch, positions)
+
+    def _first_positions(self, shards: range, after_index: int | None, resume: bytes) -> dict[int, int] | None:
+        if after_index is None:
+            return self.tokens.decode(resume, shards, len(self._engine.groups)) if resume else None
+        if resume or len(shards) > 1:
+            raise InvalidArgument(
+                "a version can only start the watch of one key, since each shard counts its own versions. Resume"
+                " the watch of a prefix with the token of a scan or of an earlier watch."
+            )
+        if not 0 <= after_index < 2**63:
+            raise InvalidArgument(f"the index of a version must be between 0 and {2**63 - 1}, got {after_index}")
+        return {shards[0]: after_index}
+
+    def start(self, watch: Watch, positions: dict[int, int] | None) -> None:
+        """Begin a watch after these positions, of which those that are missing are 0. With None it begins now."""
+        watch.positions = {shard: position for shard, position in (positions or {}).items() if position}
+        self._used.confirm(watch.shards, partial(self._register, watch, positions is None), _WAIT_S)
+
+    def _register(self, watch: Watch, begins_now: bool, error: PynoriError | None) -> None:
+        if error is None and len(self._all) >= limits.KV_WATCHES_MAX:
+            error = Overloaded(f"a node serves at most {limits.KV_WATCHES_MAX} watches")
+        for shard, position in watch.positions.items():
+            if error is None and shard not in self._used:
+                error = _too_far(shard, 0, position)
+        if error is not None or watch.is_over:
+            self.end(watch, error)
             return
         self._all[watch] = None
-        self._by_key.setdefault((watch.key, watch.is_prefix), {})[watch] = None
-        self._prefix_sizes[len(watch.key)] += watch.is_prefix
-        self._users.update(watch.shards)
-        watch.positions = positions
-        for shard in watch.shards:
-            self._engine.submit(shard, READ, _POSITION, partial(self._located, watch, shard), _decode_position, _WAIT_S)
+        self._by_target.setdefault(watch.target, {})[watch] = None
+        self._prefix_sizes[len(watch.target.key)] += watch.target.is_prefix
+        self._users[watch.shards] += 1
+        shards = self._used.among(watch.shards)
+        watch.behind = dict.fromkeys(shards)
+        watch.unknown += len(shards)
+        for shard in shards:
+            located = partial(self._located, watch, shard, begins_now)
+            self._engine.submit(shard, READ, _POSITION, located, _decode_position, _WAIT_S)
+        self._count_located(watch)
 
-    def _located(self, watch: Watch, shard: int, position: int | PynoriError) -> None:
+    def _located(self, watch: Watch, shard: int, begins_now: bool, position: int | PynoriError) -> None:
         if watch.is_over:
             return
         if isinstance(position, PynoriError):
             self.end(watch, position)
             return
-        if watch.positions.setdefault(shard, position) > position:
-            text = f"shard {shard} is at index {position}, so a watch cannot begin after {watch.positions[shard]}"
-            self.end(watch, HistoryGone(text + ". Read the keys again, and watch from there."))
+        if watch.positions.setdefault(shard, position if begins_now else 0) > position:
+            self.end(watch, _too_far(shard, position, watch.positions[shard]))
             return
-        if shard not in self.feeds:
-            self.feeds[shard] = position
-            self._node.groups[shard].is_watched = True
-            self.changed([shard] if self._node.groups[shard].applied > position else [])
+        self._add_feed(shard, position)
+        self._count_located(watch)
+
+    def _count_located(self, watch: Watch) -> None:
         watch.unknown -= 1
         if not watch.unknown:
             self._feeds_changed()
@@ -118,24 +190,53 @@ class Watches:
             watch.deliver([])
             self.catch_up(watch)
 
+    def _add_feed(self, shard: int, position: int) -> None:
+        if shard not in self.feeds:
+            group = self._engine.group(shard)
+            self.feeds[shard] = position
+            group.is_watched = True
+            self.changed([shard] if group.applied > position else [])
+
+    def _watches_of(self, shard: int) -> list[Watch]:
+        if not self._is_watched(shard):
+            return []
+        return [watch for watch in self._all if shard in watch.shards]
+
+    def _is_watched(self, shard: int) -> bool:
+        return bool(self._users[range(shard, shard + 1)] or self._users[range(len(self._engine.groups))])
+
+    def add_shards(self, shards: list[int]) -> None:
+        """Follow shards that have just been founded from their first entry on."""
+        for shard in filter(self._is_watched, shards):
+            self._add_feed(shard, 0)
+            for watch in self._all:
+                if watch.unknown and shard in watch.shards:  # it must get no event before it is established
+                    watch.fall_behind(shard)
+            self.is_polling = True
+        if shards and self.feeds:
+            self._feeds_changed()
+            self._engine.touch(None)  # the ticks must run
+
     def end(self, watch: Watch, error: PynoriError | None) -> None:
         if watch.is_over:
             return
+        if watch in self._all:
+            self._unregister(watch)
         watch.is_over = True
-        for shard in watch.shards:
-            watch.fall_behind(shard)
-        if self._all.pop(watch, watch) is None:
-            name = (watch.key, watch.is_prefix)
-            del self._by_key[name][watch]
-            if not self._by_key[name]:
-                del self._by_key[name]
-            self._prefix_sizes[len(watch.key)] -= watch.is_prefix
-            self._users.subtract(watch.shards)
-            for shard in watch.shards:
-                if not self._users[shard] and self.feeds.pop(shard, None) is not None:
-                    self._node.groups[shard].is_watched = False
         if error is not None:
             watch.deliver(error)
+
+    def _unregister(self, watch: Watch) -> None:
+        del self._all[watch]
+        del self._by_target[watch.target][watch]
+        if not self._by_target[watch.target]:
+            del self._by_target[watch.target]
+        self._prefix_sizes[len(watch.target.key)] -= watch.target.is_prefix
+        self._users[watch.shards] -= 1
+        for shard in self._used.among(watch.shards):
+            watch.fall_behind(shard)
+            if not self._is_watched(shard) and self.feeds.pop(shard, None) is not None:
+                self._node.groups[shard].is_watched = False
 
     def close(self, error: PynoriError) -> None:
         for watch in list(self._all):
@@ -164,10 +265,29 @@ class Watches:
             if shard in watch.reading:
                 continue
             if watch.positions[shard] >= self.feeds[shard]:
-                del watch.behind[shard]
+                watch.join_feed(shard)
             else:
                 watch.reading.add(shard)
-                self._read(shard, watch.positions[shard], watch.key, partial(self._caught, watch, shard))
+                self._read(shard, watch.positions[shard], watch.target.key, partial(self._read_behind, watch, shard))
+
+    def _read_behind(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
+        """Take what a watch has missed. Without the log, the version of a single key may prove that this is nothing."""
+        if not isinstance(changes, HistoryGone) or watch.target.is_prefix or watch.is_over:
+            self._caught(watch, shard, changes)
+            return
+        namespace, key, _ = watch.target
+
+        def compare(part: Part | PynoriError) -> None:
+            if isinstance(part, PynoriError):
+                self._caught(watch, shard, part)
+                return
+            applied, items, _ = part
+            indexes = [result_of(outcome).index for found_key, outcome, _ in items if found_key == key]
+            is_unchanged = bool(indexes) and indexes[0] <= watch.positions[shard]
+            self._caught(watch, shard, (applied, False, []) if is_unchanged else changes)
+
+        query = commands.encode(ScanQuery(key, None, 1, 0, 0, namespace))
+        self._engine.submit(shard, READ, query, compare, decode_part, _WAIT_S)
 
     def _caught(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
         watch.reading.discard(shard)
@@ -180,7 +300,7 @@ class Watches:
             self.is_polling = True
         else:
             watch.positions[shard] = changes[0]
-            if events := [each for each in changes[2] if watch.is_prefix or each.key == watch.key]:
+            if events := list(filter(watch.target.covers, changes[2])):
                 watch.deliver(events)
             self.catch_up(watch)
 
@@ -202,6 +322,9 @@ class Watches:
                     return
 
     def _fed(self, shard: int, after: int, changes: _Changes | PynoriError) -> None:
+        if isinstance(changes, HistoryGone) and self.feeds.get(shard) == after:
+            self._engine.submit(shard, READ, _POSITION, partial(self._skip, shard, after), _decode_position, _WAIT_S)
+            return
         self._reading.discard(shard)
         has_more = self.feeds.get(shard) != after  # it has ended, or begun again
         if not has_more and not isinstance(changes, PynoriError):
@@ -209,18 +332,32 @@ class Watches:
             self._dispatch(shard, changes[0], changes[2])
         elif not has_more and isinstance(changes, PynoriError):
             self.is_polling = True
-            for watch in [] if _may_pass(changes) else [each for each in self._all if shard in each.shards]:
+            for watch in [] if _may_pass(changes) else self._watches_of(shard):
                 self.end(watch, changes)
         self.changed([shard] if has_more else [])
+
+    def _skip(self, shard: int, after: int, position: int | PynoriError) -> None:
+        """Move a feed past entries that are gone. Each of its watches finds out by itself whether it can follow."""
+        if isinstance(position, PynoriError):
+            self._fed(shard, after, position)
+            return
+        watches = self._watches_of(shard) if self.feeds.get(shard) == after else []
+        for watch in watches:
+            if shard not in watch.behind:
+                watch.fall_behind(shard)
+        self._fed(shard, after, (position, True, []))
+        for watch in watches:
+            self.catch_up(watch)
 
     def _dispatch(self, shard: int, index: int, events: list[Event]) -> None:
         batches: dict[Watch, list[Event]] = {}
         sizes = [size for size, count in self._prefix_sizes.items() if count]
         for event in events:
-            key = event.key
-            for name in ((key, False), *((key[:size], True) for size in sizes if size <= len(key))):
-                for watch in self._by_key.get(name, ()):
-                    if shard not in watch.behind and event.index > watch.positions[shard]:
+            namespace, key = event.namespace, event.key
+            prefixes = [(namespace, key[:size], True) for size in sizes if size <= len(key)]
+            for target in ((namespace, key, False), *prefixes):
+                for watch in self._by_target.get(target, ()):
+                    if shard not in watch.behind and event.index > watch.positions.get(shard, 0):
                         batches.setdefault(watch, []).append(event)
         # Until its own delivery, the token of a watch must not reach beyond these events.
         for watch in batches:
@@ -228,7 +365,7 @@ class Watches:
         self.feeds[shard] = max(index, self.feeds[shard])
         for watch, batch in batches.items():
             if not watch.is_paused and not watch.is_over and shard not in watch.reading:
-                watch.behind.pop(shard, None)
+                watch.join_feed(shard)
                 watch.deliver(batch)
 
     def tick(self, now: float) -> None:
@@ -263,6 +400,13 @@ class Watches:
         ]
         if changed:
             self._node.tell(peer, 0, Changed(changed))
+
+
+def _too_far(shard: int, position: int, wanted: int) -> HistoryGone:
+    return HistoryGone(
+        f"shard {shard} is at index {position}, so a watch cannot begin after {wanted}. Read the keys again, and watch"
+        " from there."
+    )
 
 
 def _may_pass(error: PynoriError) -> bool:

@@ -1,8 +1,9 @@
 """Makes the golden files of the current format of shards: python -m tests.compat.make_shards. Once for each format.
 
-One node with four shards, as a crash leaves it: a truncated log, a restored shard, deleted and expiring keys, and
-idempotency keys. Beside it are the frames of a short exchange between three nodes, and a part of an export. Do not
-make the files of a released version again: nothing else shows what that version wrote.
+One node with four shards, as a crash leaves it: a truncated log, a restored shard, deleted and expiring keys,
+idempotency keys, and a namespace with a lease and a lock that has a waiter. Beside it are the frames of a short
+exchange between three nodes, and parts of exports. Do not make the files of a released version again: nothing else
+shows what that version wrote.
 """
 
 import asyncio
@@ -12,6 +13,10 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+from pynori_core.shards import shard_of
+
+from pynori.shards.commands import AcquireLock, Transaction, Write
+from pynori.shards.parts import OF_NAMESPACES
 from pynori.shards.replicas import FORMAT
 from pynori.shards.types import ABSENT, HostOptions, Put
 from tests.shards.simulation import Simulation
@@ -23,6 +28,7 @@ HERE = Path(__file__).resolve().parent / "shards"
 async def fill(folder: Path, crashed: Path) -> dict:
     async with Alone(folder, options=HostOptions(log_size_bytes=2_000, log_entries_min=4)) as node:
         keys = node.keys
+        node.host.upgrade_format()
         await call(keys.put_many, [Put(b"key-%d" % each, b"value %d" % each) for each in range(100)])
         part = asyncio.get_running_loop().create_future()
         export = keys.export(0, part.set_result)
@@ -37,11 +43,31 @@ async def fill(folder: Path, crashed: Path) -> dict:
         await call(keys.put, b"expires", b"late", ttl_ms=10**12)
         once = await call(keys.put, b"once", b"first", idempotency_key=b"name")
         await call(keys.put, b"once", b"refused", if_match=ABSENT)
+        namespace = await fill_namespace(node)
         page = await call(keys.scan, b"")
         await call(keys.put, b"last", b"its entry is durable, and its effect may not be")
         shutil.copytree(folder, crashed)
     values = {key.decode(): [each.value.decode(), each.term, each.index] for key, each in page.items}
-    return {"values": values, "once": once.index, "token": page.resume.hex(), "part": part.result().hex()}
+    facts = {"values": values, "once": once.index, "token": page.resume.hex(), "part": part.result().hex()}
+    return facts | {"namespace": namespace}
+
+
+async def fill_namespace(node: Alone) -> dict:
+    calls = node.host.namespaces
+    lease = (await call(calls.grant_lease, b"shop", 10**12)).number
+    puts = [Write(b"leased", b"1", 0, lease), Write(b"timed", b"2", 10**12), Write(b"old/1", b"3")]
+    first = await call(calls.transact, Transaction(b"shop", b"name", puts=puts))
+    await call(calls.transact, Transaction(b"shop", b"", prefixes=[b"old/"]))
+    claims = [AcquireLock(b"shop", b"", b"lock", holder, b"%d" % holder, 10**12, True, False) for holder in (1, 2)]
+    token, _ = [(await call(calls.acquire, claim)).number for claim in claims]
+    parts = asyncio.Queue()
+    export = node.keys.export(shard_of(b"shop", 4), parts.put_nowait)
+    part = b""
+    while not part.startswith(OF_NAMESPACES):
+        export.next()
+        part = await parts.get()
+    export.cancel()
+    return {"lease": lease, "first": first.index, "token": token, "part": part.hex()}
 
 
 def frames() -> list[list]:

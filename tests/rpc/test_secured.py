@@ -58,6 +58,29 @@ def outcome(call, request) -> str:
     return "OK"
 
 
+# The statuses of calls that have the permission, but name something that does not exist.
+ALLOWED = {
+    **dict.fromkeys(("SnapshotShard", "RestoreShard", "TransferShard"), "NOT_FOUND"),
+    **dict.fromkeys(("RenewLease", "RevokeLease"), "FAILED_PRECONDITION"),
+}
+
+
+def namespace_calls(name: str) -> dict:
+    """Return, for each method that takes a namespace, the level that it needs (1 to read, 2 to write) and a request."""
+    m = generated.messages()
+    return {
+        "Read": (1, m.ReadRequest(namespace=name, keys=[b"a"])),
+        "List": (1, m.ListRequest(namespace=name)),
+        "WatchNamespace": (1, m.WatchNamespaceRequest(namespace=name, watch=m.WatchRequest(key=b"a"))),
+        "Transact": (2, m.TransactRequest(namespace=name, deletes=[b"a"])),
+        "GrantLease": (2, m.LeaseRequest(namespace=name, ttl_ms=1)),
+        "RenewLease": (2, m.LeaseRequest(namespace=name, lease=1)),
+        "RevokeLease": (2, m.LeaseRequest(namespace=name, lease=1)),
+        "Lock": (2, m.LockRequest(namespace=name, key=b"c", holder=1, ttl_ms=1)),
+        "Unlock": (2, m.UnlockRequest(namespace=name, key=b"c", holder=1)),
+    }
+
+
 @pytest.mark.parametrize(
     ("clearance", "permissions", "level"),
     [
@@ -75,13 +98,16 @@ def test_each_method_needs_its_permission(server: Secured, clearance: str, permi
         "Watch": (1, m.WatchRequest(key=b"a")), "WatchCluster": (1, m.ClusterView()),
         "Put": (2, m.PutRequest(key=b"a")), "Delete": (2, m.DeleteRequest(key=b"b")),
         "BatchPut": (2, m.BatchPutRequest()),
+        "Lock": (2, m.LockRequest(key=b"c", holder=1, ttl_ms=1)), "Unlock": (2, m.UnlockRequest(key=b"c", holder=1)),
+        **{name: (3, request) for name, (_, request) in namespace_calls("shop").items() if "ock" not in name},
+        "ListNamespaces": (3, m.ListNamespacesRequest()),
         **dict.fromkeys(("SnapshotShard", "RestoreShard", "TransferShard"), (3, m.ShardInfo(id=99))),
     }  # fmt: skip
     with server.channel(user) as channel:
         assert channel.unary_unary(health.CHECK.path.decode())(b"") == b"\x08\x01"
         for name, call in vars(generated.stub(channel)).items():
             needed, request = needs[name]
-            allowed = "NOT_FOUND" if needed == 3 else "OK"
+            allowed = ALLOWED.get(name, "OK")
             assert outcome(call, request) == (allowed if level >= needed else "PERMISSION_DENIED"), name
     for method, target, needed in (("GET", "/kv", 1), ("GET", "/kv/a", 1), ("PUT", "/kv/a", 2), ("DELETE", "/kv/b", 2)):
         assert (server.http(user, method, target) != 403) == (level >= needed)
@@ -89,6 +115,38 @@ def test_each_method_needs_its_permission(server: Secured, clearance: str, permi
     lines = [each for each in audit_lines(server.folder / "data" / "Audit") if each.get("thumbprint") == thumbprint]
     snapshots = [each["outcome"] for each in lines if each.get("action") == "gRPC /norikv.v1.Admin/SnapshotShard"]
     assert snapshots == ["failed" if level == 3 else "refused"], json.dumps(lines)
+
+
+def test_each_namespace_has_its_own_permission(server: Secured) -> None:
+    user = server.user(**{"@kv/Written": "ReadWrite", "@kv/read": "Read"})
+    with server.channel(user) as channel:
+        stub = generated.stub(channel)
+        for namespace, level in (("WRITTEN", 2), ("read", 1), ("other", 0), ("written.", 0)):
+            for name, (needed, request) in namespace_calls(namespace).items():
+                expected = ALLOWED.get(name, "OK") if level >= needed else "PERMISSION_DENIED"
+                assert outcome(getattr(stub, name), request) == expected, (namespace, name)
+            for method, path, needed in (("GET", "", 1), ("GET", "/a", 1), ("PUT", "/a", 2), ("DELETE", "/a", 2)):
+                assert (server.http(user, method, f"/kv{path}?namespace={namespace}") != 403) == (level >= needed)
+    assert server.http(user, "GET", "/kv") == 403
+    with server.connect(user) as kv:
+        for call in (lambda: kv.get("a"), lambda: kv.lock("a").acquire(), kv.namespaces):
+            with pytest.raises(errors.Forbidden):
+                call()
+        with pytest.raises(errors.Forbidden, match="lacks the permission 'read' for '@kv/other'"):
+            kv.namespace("other").get("a")
+    malformed = definition(server.certificates.client("user"), **{"@kv/a b": "Read"})
+    assert server.http(server.certificates.server, "PUT", "/admin/certificates", malformed) == 400
+
+
+def test_a_watch_ends_with_the_permission_for_its_namespace(server: Secured) -> None:
+    user = server.user(**{"@kv/kept": "ReadWrite", "@kv/lost": "Read"})
+    with server.connect(user) as kv:
+        kept, lost = (kv.namespace(name).watch(prefix="") for name in ("kept", "lost"))
+        edited = definition(user, **{"@kv/kept": "ReadWrite"})
+        assert server.http(server.certificates.server, "POST", "/admin/certificates/edit", edited) == 201
+        with pytest.raises(errors.Forbidden, match="@kv/lost"):
+            next(lost)
+        assert kv.namespace("kept").put("a", "") == next(kept).version
 
 
 def test_strangers_are_told_why(server: Secured, certificates: secured.Certificates) -> None:

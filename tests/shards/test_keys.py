@@ -198,7 +198,8 @@ def test_a_watch_of_a_key_begins_after_a_version(cluster: Simulation) -> None:
 
 def test_a_watch_says_when_its_history_is_gone() -> None:
     cluster, deliveries = Simulation(1, shards=1, options=HostOptions(log_size_bytes=1_000, log_entries_min=4)), []
-    first = fill(cluster, {b"k%d" % each: b"v" for each in range(100)})[0]
+    first = cluster.call(keys_at(cluster, 0).put, b"k0", b"first")
+    fill(cluster, {b"k%d" % each: b"v" for each in range(100)})
     cluster.run(2)
     keys_at(cluster, 1).watch(b"k0", deliveries.append, after_index=first.index)
     cluster.run(1)

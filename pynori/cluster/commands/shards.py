@@ -12,10 +12,12 @@ from __future__ import annotations
 from typing import Any
 
 from pynori import limits
+from pynori.cluster.commands import levels
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.model.shard_table import (
     ALIVE,
+    FORMAT,
     LAYOUT,
     NODES,
     PLAN,
@@ -80,6 +82,12 @@ def _founded(founders: list[int], nodes: dict[int, Value], index: int) -> Value:
         "founders": founders, "replicas": founders, "holders": founders, "goal": None,
         "step": 0, "leader": founders[0], "term": 0, "etag": index,
     }  # fmt: skip
+
+
+def upgrade(view: View, fields: Fields, index: int) -> None:
+    """Allow entries of format 2 in the shards. No node of an earlier level can be added from then on."""
+    view.put("cluster", FORMAT, 2)
+    levels.note_level(view)
 
 
 def revive(view: View, fields: Fields, index: int) -> None:

@@ -121,6 +121,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("shards.revive", 1, shards.revive),
         Command("shards.set_states", 1, shards.set_states),
         Command("shards.start", 1, shards.start),
+        Command("shards.upgrade", 1, shards.upgrade),
         Command("subscription.acknowledge", 1, subscriptions.acknowledge),
         Command("subscription.create", 1, subscriptions.create),
         Command("subscription.delete", 1, subscriptions.delete),

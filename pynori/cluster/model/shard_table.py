@@ -15,6 +15,7 @@ LEVEL: Final = 3  # of the nodes that know the commands
 PREFIX: Final = "kv/"
 NODES: Final = "kv/nodes"
 LAYOUT: Final = "kv/layout"  # from the first use on
+FORMAT: Final = "kv/format"  # once the shards may hold entries of format 2
 PLAN: Final = "kv/plan"
 SHARD: Final = "kv/shard/"
 SCHEDULES: Final = "kv/schedules"

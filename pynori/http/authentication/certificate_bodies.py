@@ -12,8 +12,9 @@ from pynori import limits
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state.certificates import Rights
 from pynori.errors import InvalidArgument
-from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS
+from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS, NAMESPACE_PREFIX
 from pynori.http.core.request import Request, one_spelling
+from pynori.rpc.names import parse_namespace
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
 
@@ -54,7 +55,9 @@ def given_rights(definition: dict[str, Any]) -> Rights:
         raise InvalidArgument(f"'Name' must have 1 to {most} printable characters")
     permissions = {}
     for database, access in (definition.get("Permissions") or {}).items():
-        if database != KEYS:
+        if database.startswith(NAMESPACE_PREFIX):
+            parse_namespace(database.removeprefix(NAMESPACE_PREFIX))
+        elif database != KEYS:
             check_name(one_spelling(database))
         permissions[one_spelling(database)] = _one_of(ACCESSES, access, f"the permission for '{database}'")
     clearance = _one_of(CLEARANCES, definition.get("SecurityClearance"), "'SecurityClearance'")

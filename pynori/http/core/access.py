@@ -59,6 +59,7 @@ class Caller:
 
 OPERATOR = Permission.OPERATOR  # looked up with every request
 KEYS = "@kv"  # stands for the key-value service among the databases of a certificate; no database can have this name
+NAMESPACE_PREFIX = KEYS + "/"  # before the name of one of its namespaces
 # By the words of the clients: what a certificate holds for the server, and for a database.
 CLEARANCES = {
     "ValidUser": Permission.READ,

@@ -2,39 +2,40 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Sized
+from collections.abc import Sized
 from functools import partial
-from math import inf
-from typing import Any
 
 from pynori_core.rpc import Call
 from pynori_core.shards import Result
 
 from pynori import limits
-from pynori.errors import LimitExceeded, Overloaded, PynoriError, RequestTimeout, Unavailable
+from pynori.errors import LimitExceeded, Overloaded, PynoriError
 from pynori.http.core.access import Permission
-from pynori.http.handlers.key_value import may_be_stale, status_label
+from pynori.http.grpc.unary import (
+    ENTRY_SIZE_BYTES,
+    UnaryMethods,
+    entry_message,
+    page_limit,
+    time_left_ms,
+    version_pair,
+)
+from pynori.http.handlers.key_value import may_be_stale
 from pynori.rpc import messages, methods
-from pynori.rpc.connection import Route, fail
+from pynori.rpc.connection import Route
 from pynori.rpc.messages import KeyValue, Version
 from pynori.rpc.status import as_rpc_error
 from pynori.runtime.metrics import Metrics
 from pynori.server.kv.service import KvService
+from pynori.shards.queries import NO_RESULT
 from pynori.shards.types import Page, Put
 
-ENTRY_SIZE_BYTES = 48  # of a response, for each entry beside its key and value
 Outcomes = list[Result | PynoriError]
 _frame_put, _frame_get = methods.PUT.frame_response, methods.GET.frame_response
 
 
-class KeyMethods:
-    """Calls are counted here, on the node that the client has asked."""
-
+class KeyMethods(UnaryMethods):
     def __init__(self, service: KvService, metrics: Metrics) -> None:
-        self._service = service
-        self._waiting: set[asyncio.Task[None]] = set()
-        self._counters = metrics.key_requests
+        super().__init__(service, metrics)
         self._count_put, self._count_get, self._count_delete = (
             metrics.key_requests(operation, "success").observe for operation in ("put", "get", "delete")
         )
@@ -49,32 +50,13 @@ class KeyMethods:
             Route(methods.SCAN, partial(self._with_room, "scan", self._scan), Permission.READ),
         ]
 
-    def _failed(self, operation: str, call: Call, error: PynoriError) -> None:
-        fail(call, error)
-        self._counters(operation, status_label(error)).observe(call.elapsed_ms())
-
-    def _not_begun(self, operation: str, call: Call, error: PynoriError, again: Callable[[], object]) -> None:
-        """A node that is joining its cluster keeps a call for a while, since clients come as soon as it listens."""
-        wait_ms = min(limits.RPC_STARTING_WAIT_MS, call.timeout * 500 if call.timeout >= 0 else inf) - call.elapsed_ms()
-        if type(error) is not Unavailable or wait_ms <= 0:
-            self._failed(operation, call, error)
-            return
-        waiting = asyncio.create_task(self._service.wait_until_serving(wait_ms))
-        self._waiting.add(waiting)
-        waiting.add_done_callback(self._waiting.discard)
-        waiting.add_done_callback(lambda task: task.cancelled() or again())
-
-    def _succeeded(self, operation: str, call: Call, frame: bytes) -> None:
-        call.reply(frame)
-        self._counters(operation, "success").observe(call.elapsed_ms())
-
     # ---------------------------------------------------------------- one key
 
     def _put(self, call: Call, request: messages.PutRequest) -> None:
         match = request.if_match
         try:
             self._service.store.put(
-                request.key, request.value, partial(self._put_done, call), _timeout_ms(call), request.ttl_ms,
+                request.key, request.value, partial(self._put_done, call), time_left_ms(call), request.ttl_ms,
                 None if match is None else (match.term, match.index), request.idempotency_key.encode(),
             )  # fmt: skip
         except PynoriError as error:
@@ -90,11 +72,21 @@ class KeyMethods:
     def _get(self, call: Call, request: messages.GetRequest) -> None:
         try:
             stale = may_be_stale(request.consistency) if request.consistency else False
-            self._service.store.get(request.key, partial(self._get_done, call, request), _timeout_ms(call), stale)
+            store = self._service.store
+            if request.with_token:
+                store.get_with_token(request.key, partial(self._got_page, call, request), time_left_ms(call), stale)
+            else:
+                store.get(request.key, partial(self._get_done, call, request, b""), time_left_ms(call), stale)
         except PynoriError as error:
             self._not_begun("get", call, error, partial(self._get, call, request))
 
-    def _get_done(self, call: Call, request: messages.GetRequest, result: Result | PynoriError) -> None:
+    def _got_page(self, call: Call, request: messages.GetRequest, page: Page | PynoriError) -> None:
+        if isinstance(page, PynoriError):
+            self._failed("get", call, page)
+        else:
+            self._get_done(call, request, page.resume, page.items[0][1] if page.items else NO_RESULT)
+
+    def _get_done(self, call: Call, request: messages.GetRequest, token: bytes, result: Result | PynoriError) -> None:
         if isinstance(result, PynoriError):
             self._failed("get", call, result)
             return
@@ -107,13 +99,13 @@ class KeyMethods:
                 self._failed("get", call, error)
                 return
         version = Version(result.term, result.index) if result.found else None
-        call.reply(_frame_get(messages.GetResponse(value, version, (), result.ttl_ms)))
+        call.reply(_frame_get(messages.GetResponse(value, version, (), result.ttl_ms, token)))
         self._count_get(call.elapsed_ms())
 
     def _delete(self, call: Call, request: messages.DeleteRequest) -> None:
         try:
             self._service.store.delete(
-                request.key, partial(self._delete_done, call), _timeout_ms(call), _condition(request.if_match),
+                request.key, partial(self._delete_done, call), time_left_ms(call), version_pair(request.if_match),
                 request.idempotency_key.encode(),
             )  # fmt: skip
         except PynoriError as error:
@@ -133,25 +125,16 @@ class KeyMethods:
         try:
             _check_batch(request.puts)
             puts = [
-                Put(each.key, each.value, each.ttl_ms, _condition(each.if_match), each.idempotency_key.encode())
+                Put(each.key, each.value, each.ttl_ms, version_pair(each.if_match), each.idempotency_key.encode())
                 for each in request.puts
             ]
-            self._service.store.put_many(puts, partial(self._batch_put_done, call), _timeout_ms(call))
+            self._service.store.put_many(puts, partial(self._batch_put_done, call), time_left_ms(call))
         except PynoriError as error:
             self._not_begun("batch_put", call, error, partial(self._batch_put, call, request))
 
     def _batch_put_done(self, call: Call, outcomes: Outcomes) -> None:
         response = messages.BatchPutResponse([_put_result(each) for each in outcomes])
         self._succeeded("batch_put", call, methods.BATCH_PUT.frame_response(response))
-
-    def _with_room(self, operation: str, begin: Callable[[Call, Any], None], call: Call, request: Any) -> None:
-        """Begin a call whose response may be large."""
-        again = partial(self._with_room, operation, begin, call, request)
-        try:
-            if call.session.reserve(call, limits.RPC_RESPONSE_SIZE_BYTES, again):
-                begin(call, request)
-        except PynoriError as error:
-            self._not_begun(operation, call, error, again)
 
     def _batch_get(self, call: Call, request: messages.BatchGetRequest) -> None:
         _check_batch(request.keys)
@@ -167,14 +150,14 @@ class KeyMethods:
                 size_bytes += len(key) + len(result.value) + ENTRY_SIZE_BYTES
                 if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
                     break
-                entries.append(_entry(key, result))
+                entries.append(entry_message(key, result))
 
         def go_on(outcomes: Outcomes) -> None:
             try:
                 take(outcomes)
                 keys = request.keys[len(entries) : len(entries) + limits.RPC_BATCH_READ_STEP]
                 if keys and size_bytes <= limits.RPC_RESPONSE_SIZE_BYTES and not call.is_closed:
-                    store.get_many(keys, go_on, _timeout_ms(call), stale)
+                    store.get_many(keys, go_on, time_left_ms(call), stale)
                 else:
                     frame = methods.BATCH_GET.frame_response(messages.BatchGetResponse(entries))
                     self._succeeded("batch_get", call, frame)
@@ -185,47 +168,15 @@ class KeyMethods:
 
     def _scan(self, call: Call, request: messages.ScanRequest) -> None:
         self._service.store.scan(
-            request.prefix, partial(self._scan_done, call), _timeout_ms(call), request.start_after or None,
-            min(request.limit or limits.RPC_BATCH_KEYS_MAX, limits.RPC_BATCH_KEYS_MAX),
-            may_be_stale(request.consistency), request.keys_only,
+            request.prefix, partial(self._scan_done, call), time_left_ms(call), request.start_after or None,
+            page_limit(request.limit), may_be_stale(request.consistency), request.keys_only,
         )  # fmt: skip
-
-    def _scan_done(self, call: Call, page: Page | PynoriError) -> None:
-        if isinstance(page, PynoriError):
-            self._failed("scan", call, page)
-            return
-        entries, size_bytes = [], 0
-        for key, result in page.items:
-            size_bytes += len(key) + len(result.value) + ENTRY_SIZE_BYTES
-            if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
-                break
-            entries.append(_entry(key, result))
-        response = messages.ScanResponse(entries, page.more or len(entries) < len(page.items), page.resume)
-        self._succeeded("scan", call, methods.SCAN.frame_response(response))
-
-
-def _timeout_ms(call: Call) -> float:
-    """What is left of the call's deadline; 0: it has none. Raises: RequestTimeout."""
-    if call.timeout < 0:
-        return 0
-    left_ms = call.timeout * 1_000 - call.elapsed_ms()
-    if left_ms <= 0:
-        raise RequestTimeout("the deadline of the call had passed before it could begin")
-    return left_ms
-
-
-def _condition(version: Version | None) -> tuple[int, int] | None:
-    return None if version is None else (version.term, version.index)
 
 
 def _check_batch(items: Sized) -> None:
     if len(items) > limits.RPC_BATCH_KEYS_MAX:
         most = limits.RPC_BATCH_KEYS_MAX
         raise LimitExceeded(f"a batch must have at most RPC_BATCH_KEYS_MAX ({most}) keys, got {len(items)}")
-
-
-def _entry(key: bytes, result: Result) -> KeyValue:
-    return KeyValue(key, result.value, Version(result.term, result.index) if result.found else None, result.ttl_ms)
 
 
 def _put_result(outcome: Result | PynoriError) -> messages.PutResult:

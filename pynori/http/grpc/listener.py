@@ -20,6 +20,7 @@ from pynori.http.core.router import Router
 from pynori.http.grpc.admin import admin_routes
 from pynori.http.grpc.callers import CallerConnection
 from pynori.http.grpc.keys import KeyMethods
+from pynori.http.grpc.namespaces import NamespaceMethods
 from pynori.http.grpc.watches import Watches
 from pynori.rpc import methods
 from pynori.rpc.health import health_routes
@@ -37,6 +38,7 @@ __all__ = ["RpcListener", "listen_for_rpc", "require_library"]
 
 CHANNEL_PATH = "/cluster/channel"
 PREFACE = b"PRI"  # how HTTP/2 begins
+SERVICES = (methods.KV, methods.NAMESPACES, methods.LOCKS, methods.META, methods.ADMIN)
 Accept = Callable[[], asyncio.Protocol]
 
 
@@ -54,9 +56,10 @@ class RpcListener(Listener):
         self.audit = main.audit
         routes = [
             *KeyMethods(service, server.metrics).routes(),
+            *NamespaceMethods(service, server.metrics).routes(),
             *Watches(service).routes(),
             *admin_routes(service, main.audit),
-            *health_routes((methods.KV, methods.META, methods.ADMIN), self._is_ready),
+            *health_routes(SERVICES, self._is_ready),
         ]
         self.rpc = RpcServer(with_reflection(routes), main.bodies.size_bytes)
         self.newcomers: dict[_Newcomer, None] = {}  # the oldest first

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Any
 from urllib.parse import unquote_to_bytes
 
@@ -13,15 +12,17 @@ from pynori_core.http import now_us
 
 from pynori import limits
 from pynori.errors import BadRequest, InvalidArgument, KeyMissing, NoLeader, PynoriError, VersionMismatch
-from pynori.http.core.access import KEYS, Caller, Permission
+from pynori.http.core.access import KEYS, NAMESPACE_PREFIX, Caller, Permission
 from pynori.http.core.request import ANY_ETAG, Request
 from pynori.http.core.response import PACKED, Deferred, Response, etag_field, json_response
-from pynori.rpc.json_forms import entry_form, text_form, version_form
+from pynori.rpc.json_forms import Versioned, entry_form, text_form, version_form
+from pynori.rpc.names import parse_namespace
 
 if TYPE_CHECKING:
     from pynori_core.shards import Result
 
-    from pynori.shards.keys import Keys
+    from pynori.shards.commands import Transaction
+    from pynori.shards.host import Host
     from pynori.shards.types import Page
 
 # Whether a read may be stale, for each consistency level that NoriKV's server or clients name.
@@ -31,6 +32,7 @@ CONSISTENCIES = {
 }  # fmt: skip
 # The label `status` of the metrics, by the code of an error.
 _STATUSES = {NoLeader.code: "not_leader", VersionMismatch.code: "cas_failed", KeyMissing.code: "cas_not_found"}
+Done = Callable[[Any], None]
 _ETAG = re.compile(r"([0-9]{1,19})-([0-9]{1,19})")
 _VALUE_FIELDS = b"X-Content-Type-Options: nosniff\r\nCache-Control: no-cache\r\n"
 
@@ -47,57 +49,90 @@ def status_label(outcome: object) -> str:
     return _STATUSES.get(outcome.code, "error") if isinstance(outcome, PynoriError) else "success"
 
 
-def lacks(caller: Caller, permission: Permission) -> str:
+def scope_of(namespace: bytes) -> str:
+    """Return the name under which a certificate has its permission for a namespace, or for the hashed keys."""
+    return NAMESPACE_PREFIX + namespace.decode("ascii") if namespace else KEYS
+
+
+def lacks(caller: Caller, permission: Permission, scope: str = KEYS) -> str:
     """The message for a caller who may not do this with keys."""
-    what = f"the permission '{permission.text}' for '{KEYS}'"
+    what = f"the permission '{permission.text}' for '{scope}'"
     what = "the clearance of an operator" if permission >= Permission.OPERATOR else what
     return f"the certificate '{caller.name}' lacks {what}, which this call of the key-value service needs"
 
 
 def get(request: Request) -> Deferred:
-    """Return the value of a key, with its version as the ETag. It needs read for `@kv`."""
-    store, stale = _store(request, Permission.READ), may_be_stale(request.text("consistency"))
+    """Return the value of a key, with its version as the ETag. It needs read for `@kv`, or for `@kv/NAMESPACE`."""
+    namespace = _namespace(request, Permission.READ)
+    key = _key(request)
+    stale = may_be_stale(request.text("consistency"))
+    known = request.etag(b"if-none-match")
 
-    def render(result: Result) -> Response:
+    def begin(host: Host, done: Done) -> None:
+        if namespace:
+            host.namespaces.read(namespace, [key], done, stale=stale)
+        else:
+            host.keys.get(key, done, stale=stale)
+
+    def render(outcome: Any) -> Response:
+        result: Result = outcome.results[0] if namespace else outcome
         if not result.found:
             return Response(404)
+        if known in (ANY_ETAG, f"{result.term}-{result.index}"):
+            return Response(304, b"", _etag(result) + _VALUE_FIELDS)
         return Response(200, result.value, _etag(result) + _VALUE_FIELDS, PACKED)
 
-    return _deferred(request, "get", partial(store.get, _key(request), stale=stale), render)
+    return _deferred(request, "get", begin, render, needs_upgrade=bool(namespace))
 
 
 def put(request: Request) -> Deferred:
-    """Store the body as the value of a key. It needs write for `@kv`."""
-    store, ttl_ms = _store(request, Permission.WRITE), request.number("ttl_ms", 0)
-    begin = partial(store.put, _key(request), bytes(request.body), ttl_ms=ttl_ms, **_conditions(request, "ttl_ms"))
-    return _deferred(
-        request, "put", begin, lambda result: json_response({"version": version_form(result)}, 200, _etag(result))
-    )
+    """Store the body as the value of a key. It needs write for `@kv`, or for `@kv/NAMESPACE`."""
+    write = _Write(request, "ttl_ms")
+    value = bytes(request.body)
+    ttl_ms = request.number("ttl_ms", 0)
+
+    def begin(host: Host, done: Done) -> None:
+        if write.is_transaction:
+            host.namespaces.transact(write.transaction(value, ttl_ms), done)
+        else:
+            host.keys.put(write.key, value, done, 0, ttl_ms, write.version, write.idempotency_key)
+
+    def render(outcome: Any) -> Response:
+        return json_response({"version": version_form(outcome)}, 200, _etag(outcome))
+
+    return _deferred(request, "put", begin, render, write.is_transaction)
 
 
 def delete(request: Request) -> Deferred:
-    """Delete a key. It needs write for `@kv`."""
-    begin = partial(_store(request, Permission.WRITE).delete, _key(request), **_conditions(request))
-    return _deferred(
-        request,
-        "delete",
-        begin,
-        lambda result: json_response({"tombstoned": result.found, "version": version_form(result)}),
-    )
+    """Delete a key. It needs write for `@kv`, or for `@kv/NAMESPACE`."""
+    write = _Write(request)
+
+    def begin(host: Host, done: Done) -> None:
+        if write.is_transaction:
+            host.namespaces.transact(write.transaction(None, 0), done)
+        else:
+            host.keys.delete(write.key, done, 0, write.version, write.idempotency_key)
+
+    def render(outcome: Any) -> Response:
+        existed = outcome.number > 0 if write.is_transaction else outcome.found
+        return json_response({"tombstoned": existed, "version": version_form(outcome)})
+
+    return _deferred(request, "delete", begin, render, write.is_transaction)
 
 
 def scan(request: Request) -> Deferred:
-    """Return one page of the keys that begin with `prefix`, in byte order. It needs read for `@kv`."""
+    """Return one page of the keys that begin with `prefix`, in byte order. It needs read as a get does."""
     prefix, after = _take_parameter(request, "prefix"), _take_parameter(request, "start_after")
-    store, keys_only = _store(request, Permission.READ), request.flag("keys_only")
-    begin = partial(
-        store.scan,
-        prefix,
-        after=after or None,
-        limit=min(request.number("limit", 0) or limits.RPC_BATCH_KEYS_MAX, limits.RPC_BATCH_KEYS_MAX),
-        stale=may_be_stale(request.text("consistency")),
-        keys_only=keys_only,
-    )
+    namespace = _namespace(request, Permission.READ)
+    keys_only = request.flag("keys_only")
+    limit = min(request.number("limit", 0) or limits.RPC_BATCH_KEYS_MAX, limits.RPC_BATCH_KEYS_MAX)
+    stale = may_be_stale(request.text("consistency"))
+
+    def begin(host: Host, done: Done) -> None:
+        if namespace:
+            host.namespaces.scan(namespace, prefix, done, 0, after or None, limit, stale, keys_only)
+        else:
+            host.keys.scan(prefix, done, 0, after or None, limit, stale, keys_only)
 
     def render(page: Page) -> Response:
         entries = [
@@ -106,15 +141,43 @@ def scan(request: Request) -> Deferred:
         ]
         return json_response({"entries": entries, "more": page.more})
 
-    return _deferred(request, "scan", begin, render)
+    return _deferred(request, "scan", begin, render, needs_upgrade=bool(namespace))
 
 
-def _store(request: Request, permission: Permission) -> Keys:
-    if not request.may(permission, KEYS):
-        request.refuse(lacks(request.caller, permission))
-    if request.server.kv is None:
-        raise BadRequest("the key-value service is off on this node. Start the server with --rpc-addr.")
-    return request.server.kv.store
+class _Write:
+    """The key and the conditions of a put or a delete. Other query parameters than `parameters` are refused."""
+
+    def __init__(self, request: Request, *parameters: str) -> None:
+        self.namespace = _namespace(request, Permission.WRITE)
+        self.key = _key(request)
+        # A misspelt TTL or condition must not be ignored.
+        if unknown := request.query.keys() - {"namespace", *parameters}:
+            raise InvalidArgument(f"a write of a key has no parameter '{min(unknown)[:40]}'. A put takes ttl_ms.")
+        self.version = _required_version(request)
+        self.must_exist = request.etag(b"if-match") == ANY_ETAG
+        self.idempotency_key = request.fields.get(b"idempotency-key", b"").strip()
+        self.is_transaction = bool(self.namespace) or self.must_exist
+
+    def transaction(self, value: bytes | None, ttl_ms: int) -> Transaction:
+        """Return the put of a value, or for None the delete, as a transaction."""
+        from pynori.shards.commands import Condition, Transaction, Write
+
+        transaction = Transaction(self.namespace, self.idempotency_key)
+        if self.version is not None or self.must_exist:
+            transaction.conditions.append(Condition(self.key, self.version, must_exist=self.must_exist))
+        if value is None:
+            transaction.deletes.append(self.key)
+        else:
+            transaction.puts.append(Write(self.key, value, ttl_ms))
+        return transaction
+
+
+def _namespace(request: Request, permission: Permission) -> bytes:
+    """Return the namespace of a request, which is empty for the hashed keys, if the caller has a permission for it."""
+    namespace = parse_namespace(request.text("namespace")) if "namespace" in request.query else b""
+    if not request.may(permission, scope_of(namespace)):
+        request.refuse(lacks(request.caller, permission, scope_of(namespace)))
+    return namespace
 
 
 def _key(request: Request) -> bytes:
@@ -132,37 +195,38 @@ def _take_parameter(request: Request, name: str) -> bytes:
     return unquote_to_bytes(matching[0].partition("=")[2].replace("+", " ")) if matching else b""
 
 
-def _conditions(request: Request, *parameters: str) -> dict[str, Any]:
-    """Return the store's arguments for a write's If-Match, If-None-Match and Idempotency-Key headers.
-
-    Any query parameter other than `parameters` is refused. The version (0, 0) requires that the key is absent.
-    """
-    if unknown := request.query.keys() - parameters:  # a misspelt TTL or condition must not be ignored
-        raise InvalidArgument(f"a write of a key has no parameter '{min(unknown)[:40]}'. A put takes ttl_ms.")
+def _required_version(request: Request) -> tuple[int, int] | None:
+    """Return the version that If-Match or If-None-Match names. (0, 0) requires that the key is absent."""
     wanted, unwanted = request.etag(b"if-match"), request.etag(b"if-none-match")
-    version = None
     if unwanted is not None:
         if unwanted != ANY_ETAG or wanted is not None:
             raise InvalidArgument("If-None-Match must be * for a write of a key, and excludes If-Match")
-        version = (0, 0)
-    elif wanted is not None:
-        if (etag_match := _ETAG.fullmatch(wanted)) is None:
-            raise InvalidArgument(f"If-Match must be the ETag of a key, such as \"2-17\", got '{wanted[:60]}'")
-        version = (int(etag_match[1]), int(etag_match[2]))
-    return {"if_match": version, "idempotency_key": request.fields.get(b"idempotency-key", b"").strip()}
+        return (0, 0)
+    if wanted is None or wanted == ANY_ETAG:
+        return None
+    if (etag_match := _ETAG.fullmatch(wanted)) is None:
+        raise InvalidArgument(f"If-Match must be * or the ETag of a key, such as \"2-17\", got '{wanted[:60]}'")
+    return int(etag_match[1]), int(etag_match[2])
 
 
-def _etag(result: Result) -> bytes:
-    return etag_field(f"{result.term}-{result.index}")
+def _etag(version: Versioned) -> bytes:
+    return etag_field(f"{version.term}-{version.index}")
 
 
 def _deferred(
     request: Request,
     operation: str,
-    begin: Callable[[Callable[[Any], None]], object],
+    begin: Callable[[Host, Done], None],
     render: Callable[[Any], Response],
+    needs_upgrade: bool,
 ) -> Deferred:
-    """Start a call of the store with `begin`, count it in the metrics, and respond with `render` of its result."""
+    """Start a call of the host with `begin`, count it in the metrics, and respond with `render` of its result.
+
+    A node that is joining its cluster keeps the request for a while, as it does with gRPC calls.
+    """
+    service = request.server.kv
+    if service is None:
+        raise BadRequest("the key-value service is off on this node. Start the server with --rpc-addr.")
     future = asyncio.get_running_loop().create_future()
 
     def done(outcome: object) -> None:
@@ -175,5 +239,14 @@ def _deferred(
         else:
             future.set_result(outcome)
 
-    begin(done)
+    async def begin_later() -> None:
+        try:
+            begin(await service.wait_for_host(needs_upgrade, limits.RPC_STARTING_WAIT_MS), done)
+        except PynoriError as error:
+            done(error)
+
+    if (host := service.ready_host(needs_upgrade)) is not None:
+        begin(host, done)
+    else:
+        request.server.tasks.start("a request that waits for the key-value service", begin_later())
     return Deferred(future, render)

@@ -21,20 +21,24 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
 from pynori.cluster.state.high_water import HighWater
 from pynori.config import Settings
+from pynori.errors import PynoriError, Unavailable
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.clock_watch import NOT_COMPARED
 from pynori.runtime.folders import sync_directory
 from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 from pynori.server.kv.reports import Reports
 from pynori.server.kv.table import ShardTable
+from pynori.server.kv.upgrade import is_upgraded
 from pynori.server.kv.views import Views
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
 from pynori.shards.links import Links
 from pynori.shards.reforming import end_old_groups
 from pynori.shards.types import HostOptions, Placement
+from pynori.shards.used_shards import Then
 
 IDENTITY_LEVEL = 4  # of the nodes that read resume tokens which name their cluster, and let a shard skip terms
 _OLD_COPY = "old-copy"
@@ -100,6 +104,9 @@ class Hosting:
         self.host.know_earlier_shards(around.table.started_earlier)
         self.links.attach(self.host)
         self.reports = Reports(self.host, state, around.table, around.views, settings)
+        self._is_upgraded = False
+        self._tasks = Tasks()
+        self.host.catch_up_with(lambda then: self._tasks.start("a read of unused shards", self._catch_up(then)))
 
     @classmethod
     async def open(cls, around: Surroundings) -> Hosting:
@@ -137,6 +144,7 @@ class Hosting:
     async def close(self) -> None:
         await self.reports.stop()
         self.host.close()
+        await self._tasks.cancel()
         await self.links.close()
         await self.disk.close()
         if self.folder is not None and self._has_other_identity and not self._was_used:
@@ -155,6 +163,15 @@ class Hosting:
         if is_general:
             self.look()
         self.reports.changed(shards, is_general)
+
+    async def _catch_up(self, then: Then) -> None:
+        """Call back when the host knows of every shard that the cluster had founded before."""
+        try:
+            await self._around.state.driver.read_barrier()
+        except PynoriError as error:
+            then(error)
+        else:
+            then(Unavailable("this node is reopening its shards") if self.is_outdated else None)
 
     def _read(self, shards: Collection[int]) -> bool:
         """Returns whether the host has to hear of it."""
@@ -185,8 +202,11 @@ class Hosting:
             if is_alive != self._alive.get(id, True):
                 self.host.set_alive(id, is_alive)
             self._alive[id] = is_alive
-        is_upgraded = state.knows_all_levels() and not state.nodes_below(IDENTITY_LEVEL)
-        self.host.identify(state.topology_id, is_upgraded or state.used_level >= IDENTITY_LEVEL)
+        if not self._is_upgraded and is_upgraded(state):
+            self._is_upgraded = True
+            self.host.upgrade_format()
+        all_read_marks = state.knows_all_levels() and not state.nodes_below(IDENTITY_LEVEL)
+        self.host.identify(state.topology_id, all_read_marks or state.used_level >= IDENTITY_LEVEL)
         drained = topology.drained(state.topology)
         # With another node down or drained, some shard may have no other replica that can lead.
         is_drained = drained == [state.node_tag] and bool(others) and all(self._alive[id] for id in others)

@@ -35,10 +35,12 @@ from pynori.server.kv.schedules import Schedules
 from pynori.server.kv.snapshots import Snapshots
 from pynori.server.kv.table import ShardTable
 from pynori.server.kv.transfers import transfer
+from pynori.server.kv.upgrade import is_upgraded, upgrade
 from pynori.server.kv.views import Views
 from pynori.server.services.claims import CLAIM_ADVICE, CLAIMED, Claim
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.seeds import Seeds
+from pynori.shards.host import Host
 from pynori.shards.keys import Keys
 
 _AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
@@ -77,6 +79,7 @@ class KvService(Service):
         self._may_register = asyncio.Event()
         self._serves = asyncio.Event()
         self._switching = asyncio.Lock()
+        self._upgrading: asyncio.Task[None] | None = None
         self._is_stopping = False
         self._has_former_files = False  # of shards that it had under another raft id
         # An old copy of the cluster's state may lack shards in which this node has voted.
@@ -103,6 +106,25 @@ class KvService(Service):
     async def wait_until_serving(self, timeout_ms: float) -> None:
         """For a call that has come while this node joins its cluster. `store` then tells whether it has."""
         await _within(self._serves, timeout_ms)
+
+    def ready_host(self, needs_upgrade: bool) -> Host | None:
+        """Return the host if a call can begin at once. `needs_upgrade` says that the call needs format 2."""
+        if self._hosting is None or not self._serves.is_set() or (needs_upgrade and not is_upgraded(self._state)):
+            return None
+        return self._hosting.host
+
+    async def wait_for_host(self, needs_upgrade: bool, timeout_ms: float) -> Host:
+        """Return the host, after waiting for so long for the node to serve. Raises: Unavailable, UpgradeRequired."""
+        if (host := self.ready_host(needs_upgrade)) is not None:
+            return host
+        await self.wait_until_serving(timeout_ms)
+        self.hosting()
+        if needs_upgrade:
+            if self._upgrading is None or self._upgrading.done():  # all calls that arrive meanwhile share it
+                self._upgrading = asyncio.create_task(upgrade(self._state))
+                self._upgrading.add_done_callback(lambda task: task.cancelled() or task.exception())
+            await asyncio.shield(self._upgrading)
+        return self.hosting().host
 
     def view(self) -> ClusterView:
         """The same object for as long as nothing changes."""
@@ -236,8 +258,8 @@ class KvService(Service):
         if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
             return "this node has not joined its cluster yet"
         # A command of the service would stop an older node. Once one is in the log, no such node is left.
-        is_upgraded = state.knows_all_levels() and not state.nodes_below(shard_table.LEVEL)
-        return "" if is_upgraded or shard_table.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
+        all_know_it = state.knows_all_levels() and not state.nodes_below(shard_table.LEVEL)
+        return "" if all_know_it or shard_table.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
 
     async def _keep_hosting(self) -> None:
         async with self._switching:

@@ -20,9 +20,10 @@ from pynori.backup.destinations import Destination
 from pynori.backup.files import FileWriter, Piece, PieceReader, mark_of, unpack
 from pynori.errors import Corrupt, StorageFailed, WrongKey
 from pynori.security.keys import Key
+from pynori.shards.parts import OF_NAMESPACES
 
 SUFFIX: Final = ".pynori-kv-snapshot"
-FORMAT: Final = 1
+FORMAT: Final = 2  # the latest. A file without namespaces has format 1, which older versions can restore
 ALL: Final = "all"
 _NAME: Final = re.compile(rf"[-0-9]+\.(all|shard-[0-9]+)(?:\.(task-[-0-9a-f]+))?{re.escape(SUFFIX)}")
 _PART: Final = struct.Struct("<II")  # shard, try
@@ -31,7 +32,7 @@ _PART: Final = struct.Struct("<II")  # shard, try
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """What a file says of itself, also without its key."""
 
-    shards_format: int = FORMAT
+    shards_format: int = 1
     made_at: datetime  # when it began
     cluster: str  # the id of the cluster
     shard_count: int
@@ -71,6 +72,7 @@ class Writer:
         self._open = ExitStack()
         self._file: FileWriter | None = None
         self.size_bytes = 0
+        self.format = 1  # that its parts need
 
     def begin(self) -> None:
         file = self._open.enter_context(self._destination.write(self._name))
@@ -83,6 +85,8 @@ class Writer:
 
     def add(self, shard: int, attempt: int, part: bytes) -> None:
         assert self._file is not None
+        if part.startswith(OF_NAMESPACES):
+            self.format = FORMAT
         self._file.add(Piece.ROWS, _PART.pack(shard, attempt) + part)
 
     def finish(self, summary: Summary) -> None:
@@ -111,9 +115,9 @@ class Reader:
             self.summary = msgspec.json.decode(self._file.summary_text, type=Summary)
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise Corrupt(f"{self.address} is not a snapshot of the key-value service") from None
-        if self.summary.shards_format != FORMAT:
+        if self.summary.shards_format not in (1, FORMAT):
             raise StorageFailed(
-                f"{self.address} has format {self.summary.shards_format}; this version of Pynori reads format {FORMAT}"
+                f"{self.address} has format {self.summary.shards_format}; this version of Pynori reads up to {FORMAT}"
             )
         self._key = next((key for key in keys if mark_of(key) == self.summary.key_mark), None)
         if self.summary.key_mark and self._key is None:

@@ -36,6 +36,7 @@ from pynori.server.kv import snapshot_files
 from pynori.server.kv.hosting import IDENTITY_LEVEL, Hosting, Surroundings
 from pynori.server.kv.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.kv.transfers import check_shard
+from pynori.server.kv.upgrade import upgrade
 from pynori.server.kv.waiting import Outcome
 from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
 
@@ -144,7 +145,7 @@ class Snapshots:
                     progress(len(tries), len(shards))
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
-                    is_whole=shard is None, tries=tries, key_mark=mark_of(key),
+                    is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
                 )  # fmt: skip
                 await job.do(writer.finish, summary)
             except BaseException as error:
@@ -209,6 +210,8 @@ class Snapshots:
                 while sizes := await job.do(_sizes_of_some, pieces):  # a damaged file must change nothing
                     size_bytes += sum(sizes)
                     progress(0, len(shards))
+                if reader.summary.shards_format > 1:
+                    await upgrade(around.state)
                 if reader.summary.cluster != around.state.topology_id and await around.state.supports(IDENTITY_LEVEL):
                     await self._leave_foreign_terms(shards, reader.summary.made_at)
                 parts = _Parts(job, reader)

@@ -13,15 +13,16 @@ from tests.robustness.simulation.mutants import main
 MUTANTS = {
     "a woken leader reads without asking its followers": one(
         "pynori.shards.keys",
-        "        self._submit(shard_of(key, self._count), STALE if stale else READ,",
-        "        group = self._node.groups.get(shard_of(key, self._count))\n"
-        "        stale = stale or (group is not None and group.is_leader and group.applied >= group.lead_start)\n"
-        "        self._submit(shard_of(key, self._count), STALE if stale else READ,",
+        "            self._submit(shard, STALE if stale else READ,",
+        "            group = self._node.groups.get(shard)\n"
+        "            stale = stale or (group is not None and group.is_leader and group.applied >= group.lead_start)\n"
+        "            self._submit(shard, STALE if stale else READ,",
     ),
     "an election loses the idempotency keys": one(
         "pynori.shards.machine",
-        "(first := self._remembered(group, state, name)) is not None:",
-        "(first := self._remembered(group, state, name)) and OUTCOME.unpack(first)[1] in (0, term):",
+        "idempotency_size and (first := self._remembered(group, state, name)) is not None:",
+        "idempotency_size and (first := self._remembered(group, state, name))"
+        " and OUTCOME.unpack(first)[1] in (0, term):",
     ),
     "a snapshot leaves the keys out": one(
         "pynori.shards.snapshots",

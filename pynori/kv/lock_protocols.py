@@ -1,0 +1,184 @@
+"""The two ways in which a client takes a lock. In both, the lock is a key with a TTL, so they exclude each other.
+
+`QueuedLock` waits in the shard's queue. `PolledLock` is for clusters with a node of version 0.2.0, which has no queues.
+An object serves for one acquisition.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from math import inf
+from typing import NamedTuple
+
+from pynori_core.rpc import now
+
+from pynori.errors import HistoryGone, LockLost, PreconditionFailed, PynoriError, UpgradeRequired
+from pynori.kv.renewal import RENEWALS_PER_TTL
+from pynori.kv.retries import Attempts
+from pynori.kv.routing import Router
+from pynori.kv.streams import AsyncWatch
+from pynori.kv.values import ttl_ms
+from pynori.rpc import messages, methods
+from pynori.rpc.channel import ClientStream
+from pynori.rpc.messages import LockRequest, LockResponse
+from pynori.rpc.names import fencing_token
+from pynori.rpc.status import RpcError
+from pynori.runtime.rand import SystemRand
+
+_LEAVE_S = 1.0  # for which a waiter that has failed or was cancelled tries to give up its place
+_PAUSE_S = 0.1  # before a waiter whose call has broken asks again
+
+
+class Claim(NamedTuple):
+    namespace: str
+    key: bytes
+    value: bytes
+    ttl_s: float
+
+
+class Grant(NamedTuple):
+    token: int
+    renewed_at: float  # the lock is held for at least its TTL from then
+
+
+class QueuedLock:
+    """A waiter asks again after each third of the TTL. That keeps its place, or renews the lock if it has got it."""
+
+    def __init__(self, router: Router, claim: Claim) -> None:
+        self._router = router
+        self._claim = claim
+        self._routing_key = claim.namespace.encode("ascii") or claim.key
+        self._holder = SystemRand().below(2**63 - 1) + 1
+        self._has_slot = False  # among the calls that the client keeps open for waiters
+
+    async def take(self, deadline: float | None) -> Grant | None:
+        """Wait for the lock until the deadline. Raise UpgradeRequired if the cluster has no queues."""
+        may_wait = deadline is None or now() < deadline
+        grant = None
+        leave_s = _LEAVE_S
+        try:
+            grant = await self._wait(inf if deadline is None else deadline, may_wait)
+            leave_s = min(self._router.timeout_s, self._claim.ttl_s) if may_wait else 0
+        except UpgradeRequired:
+            leave_s = 0
+            raise
+        finally:
+            if self._has_slot:
+                self._router.lock_slots.release()
+            if grant is None and leave_s:
+                with suppress(PynoriError):  # the place then expires
+                    await self.release(leave_s)
+        return grant
+
+    async def _wait(self, deadline: float, may_wait: bool) -> Grant | None:
+        ttl_s = self._claim.ttl_s
+        while True:
+            sent_at = now()
+            stream, response = await self._ask(self._router.timeout_s, wait=may_wait)
+            with stream:
+                token = response.token
+                if not token and may_wait:
+                    token = await self._await_turn(stream, min(deadline, sent_at + ttl_s / RENEWALS_PER_TTL))
+            if token and now() - sent_at < ttl_s / 2:
+                return Grant(token, sent_at)
+            if token:  # retries have used up much of its time
+                sent_at = now()
+                with suppress(LockLost):
+                    await self.renew(self._router.timeout_s)
+                    return Grant(token, sent_at)
+            if now() >= deadline:
+                return None
+
+    async def _await_turn(self, stream: ClientStream[LockRequest, LockResponse], until: float) -> int:
+        """Return the token if the waiter's turn comes in time, and 0 if it must ask again."""
+        slots = self._router.lock_slots
+        with suppress(TimeoutError):
+            async with asyncio.timeout(until - now()):
+                if not self._has_slot:
+                    must_wait = slots.locked()
+                    if must_wait:
+                        stream.close()
+                    self._has_slot = await slots.acquire()
+                    if must_wait:
+                        return 0
+                with suppress(RpcError):
+                    if (response := await stream.receive()) is not None:
+                        return response.token
+                await asyncio.sleep(_PAUSE_S)
+        return 0
+
+    async def renew(self, timeout_s: float) -> None:
+        stream, _ = await self._ask(timeout_s, renew=True)
+        stream.close()
+
+    async def _ask(
+        self, timeout_s: float, wait: bool = False, renew: bool = False
+    ) -> tuple[ClientStream[LockRequest, LockResponse], LockResponse]:
+        namespace, key, value, ttl_s = self._claim
+        await self._router.start()
+        once = self._router.idempotency_key()
+        request = LockRequest(namespace, key, self._holder, value, ttl_ms(ttl_s), wait, renew, once)
+        return await self._router.open(methods.LOCK, request, self._routing_key, timeout_s)
+
+    async def release(self, timeout_s: float) -> bool:
+        """Give up the lock or the place in its queue, and return whether the lock was held."""
+        claim = self._claim
+        request = messages.UnlockRequest(claim.namespace, claim.key, self._holder, self._router.idempotency_key())
+        attempts = Attempts(timeout_s, is_write=True)
+        return (await self._router.call(methods.UNLOCK, request, self._routing_key, attempts)).held
+
+
+class PolledLock:
+    """Takes the key by a put that needs it to be absent. Each release wakes all waiters, and any of them may win."""
+
+    def __init__(self, router: Router, claim: Claim) -> None:
+        self._router = router
+        self._claim = claim
+        self._version = messages.Version()
+
+    async def take(self, deadline: float | None) -> Grant | None:
+        ttl_s = self._claim.ttl_s
+        while (grant := await self._try()) is None:
+            if deadline is not None and now() >= deadline:
+                return None
+            await self._until_free(ttl_s if deadline is None else min(deadline - now(), ttl_s))
+        return grant
+
+    async def _try(self) -> Grant | None:
+        self._version = messages.Version()
+        sent_at = now()
+        try:
+            await self.renew(self._router.timeout_s)
+            token = fencing_token(self._version.term, self._version.index)
+            if now() - sent_at > self._claim.ttl_s / 2:  # retries have used up much of its time
+                sent_at = now()
+                await self.renew(self._router.timeout_s)
+        except PreconditionFailed:
+            return None
+        return Grant(token, sent_at)
+
+    async def _until_free(self, timeout_s: float) -> None:
+        key = self._claim.key
+        with suppress(TimeoutError, HistoryGone):
+            async with asyncio.timeout(timeout_s), AsyncWatch(self._router, messages.WatchRequest(key)) as watch:
+                attempts = Attempts(self._router.timeout_s, is_write=False)
+                found = await self._router.call(methods.GET, messages.GetRequest(key), key, attempts)
+                if found.version is not None:
+                    async for event in watch:
+                        if event.value is None:
+                            return
+
+    async def renew(self, timeout_s: float) -> None:
+        _, key, value, ttl_s = self._claim
+        request = messages.PutRequest(key, value, ttl_ms(ttl_s), self._router.idempotency_key(), self._version)
+        response = await self._router.call(methods.PUT, request, key, Attempts(timeout_s, is_write=True))
+        self._version = response.version or messages.Version()
+
+    async def release(self, timeout_s: float) -> bool:
+        request = messages.DeleteRequest(self._claim.key, self._router.idempotency_key(), self._version)
+        try:
+            await self._router.call(methods.DELETE, request, request.key, Attempts(timeout_s, is_write=True))
+        except PreconditionFailed:
+            return False
+        return True
