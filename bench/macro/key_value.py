@@ -1,11 +1,15 @@
 """The key-value service on three local nodes beside three nodes of etcd, in one run.
 
     python bench/macro/key_value.py [--seconds 5] [--rounds 3] [--keys 100000] [--only puts gets ...] [--etcd etcd]
+                                    [--value-bytes 100] [--cap-mb MEGABYTES]
 
 Needs a C compiler and etcd 3.4 (Debian: etcd-server). Both sides sync every write to a majority, and get gRPC from one
 generator, grpc_load.c: 64 callers on three connections, keys of 16 bytes and random values of 100. Each call goes to
 the leader, of its shard or of etcd; the rows "any node" spread the callers over the nodes instead. The sides take
 turns, and the median of the rounds is printed. CPU time is that of the three servers together.
+
+Transactions, lists and locks use one namespace, so one Raft group, as etcd has. `--cap-mb` holds each node and its page
+cache to that much memory.
 """
 
 from __future__ import annotations
@@ -22,12 +26,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import lock_turns
+import uvloop
 from harness import HERE, PYNORI, ROOT, fetch, free_port, processor_seconds, wait_for
+from memory_cap import capped
 
 import pynori.kv
 from pynori.errors import PynoriError
 
 CALLERS = 64
+NAMESPACE = "bench"  # as in grpc_load.c
 
 
 class Load(NamedTuple):
@@ -35,6 +43,7 @@ class Load(NamedTuple):
     callers: int = CALLERS
     is_hot: bool = False
     is_routed: bool = True
+    is_in_namespace: bool = False
 
 
 LOADS = {
@@ -46,8 +55,10 @@ LOADS = {
     "gets, any node": Load("get", is_routed=False),
     "one caller's puts": Load("put", 1),
     "one caller's gets": Load("get", 1),
+    "transactions": Load("transact", is_in_namespace=True),
+    "lists": Load("list", is_in_namespace=True),
 }
-OTHERS = ("idle", "start", "kill")
+OTHERS = ("locks", "idle", "start", "kill")
 
 
 class Figures(NamedTuple):
@@ -63,8 +74,10 @@ class Cluster:
 
     name: str
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, cap_mb: int | None) -> None:
         self.folder = folder
+        self.cap_mb = cap_mb
+        self._caps = contextlib.ExitStack()
         self.ports = [free_port() for _ in range(3)]
         self.other_ports = [free_port() for _ in range(3)]
         self.processes: list[subprocess.Popen[bytes]] = []
@@ -80,6 +93,9 @@ class Cluster:
     def start(self) -> None:
         with (self.folder / f"{self.name}.log").open("ab") as log:
             self.processes = [subprocess.Popen(self.command(n), cwd=ROOT, stdout=log, stderr=log) for n in range(3)]
+        if self.cap_mb:
+            for process in self.processes:
+                self._caps.enter_context(capped(process, self.cap_mb))
         wait_for(f"three nodes of {self.name}", self.serves)
 
     def stop(self) -> None:
@@ -87,6 +103,11 @@ class Cluster:
             process.terminate()
         for process in self.processes:
             process.wait(60)
+        self._caps.close()
+
+    def namespace_leader(self) -> int:
+        routes = self.routes()
+        return int(routes[pynori.kv.shard_of(NAMESPACE, len(routes))])
 
     def cpu_seconds(self) -> list[float]:
         return [processor_seconds(each.pid) for each in self.processes]
@@ -97,6 +118,8 @@ class Cluster:
 
     def run(self, load: Load, seconds: float, keys: int) -> Figures:
         routes, ports = self.routes() if load.is_routed else "-", self.ports
+        if load.is_in_namespace:
+            routes = str(self.namespace_leader())
         if load.is_routed and len(routes) == 1:
             routes, ports = "-", [ports[int(routes)]] * 3
         before = sum(self.cpu_seconds())
@@ -161,10 +184,17 @@ def printed(generator: subprocess.Popen[str]) -> list[float]:
 
 
 @contextlib.contextmanager
-def filled(cluster: Cluster, keys: int) -> Iterator[Cluster]:
+def filled(cluster: Cluster, given: argparse.Namespace) -> Iterator[Cluster]:
     try:
         cluster.start()
-        cluster.run(Load("fill", 256, is_routed=False), 0, keys)
+        fill = cluster.run(Load("fill", 256, is_routed=False), 0, given.keys)
+        if given.cap_mb:
+            print(
+                f"{'fill':18} {cluster.name} {fill.per_second:7,.0f}/s, longest put {fill.longest_ms:.0f} ms",
+                flush=True,
+            )
+        if any(LOADS[row].is_in_namespace for row in given.only if row in LOADS):
+            cluster.run(Load("fill-namespace", 256, is_in_namespace=True), 0, given.keys)
         yield cluster
     finally:
         cluster.stop()
@@ -181,6 +211,15 @@ def compare(name: str, sides: list[Cluster], given: argparse.Namespace) -> None:
     ours, theirs = medians[0], medians[-1]
     ratios = f"throughput {ours.per_second / theirs.per_second:.2f}x, latency {ours.median_ms / theirs.median_ms:.2f}x"
     print(f"{name:18}", " | ".join([*cells, ratios]), flush=True)
+
+
+def locks(cluster: Cluster, given: argparse.Namespace) -> str:
+    """Contenders take one lock in turn. A hand-over lasts from the call that releases it until the next one holds it."""
+    contend = lock_turns.with_pynori if cluster.name == "pynori" else lock_turns.with_etcd
+    port = cluster.ports[cluster.namespace_leader()]
+    rounds = [uvloop.run(contend(port, NAMESPACE, given.seconds)) for _ in range(given.rounds)]
+    rate = statistics.median(len(hand_overs_ms) / given.seconds for hand_overs_ms in rounds)
+    return f"{rate:,.0f} hand-overs/s, median {statistics.median(map(statistics.median, rounds)):.2f} ms"
 
 
 def idle(cluster: Cluster, given: argparse.Namespace) -> str:
@@ -230,19 +269,20 @@ def main() -> None:
     arguments.add_argument("--keys", type=int, default=100_000)
     arguments.add_argument("--only", nargs="+", choices=[*LOADS, *OTHERS], default=[*LOADS, *OTHERS], metavar="ROW")
     arguments.add_argument("--etcd", default="etcd", help="its program; '' leaves it out")
+    arguments.add_argument("--value-bytes", type=int, default=100, choices=range(1, 8_001), metavar="1..8000")
+    arguments.add_argument("--cap-mb", type=int, help="the memory of each node, with its page cache")
     given = arguments.parse_args()
     Etcd.program = given.etcd
     with tempfile.TemporaryDirectory(prefix="pynori-bench-") as name, contextlib.ExitStack() as running:
         folder, include = Path(name), ROOT / "ext" / "pynori_core" / "include"
-        subprocess.run(
-            ["cc", "-O2", f"-I{include}", HERE / "grpc_load.c", "-o", folder / "grpc_load", "-ldl"], check=True
-        )
+        flags = ["-O2", f"-I{include}", f"-DVALUE_BYTES={given.value_bytes}"]
+        subprocess.run(["cc", *flags, HERE / "grpc_load.c", "-o", folder / "grpc_load", "-ldl"], check=True)
         kinds = (Pynori, Etcd) if given.etcd else (Pynori,)
-        sides = [running.enter_context(filled(kind(folder), given.keys)) for kind in kinds]
+        sides = [running.enter_context(filled(kind(folder, given.cap_mb), given)) for kind in kinds]
         for row in LOADS:
             if row in given.only:
                 compare(row, sides, given)
-        for measure in (idle, start, kill):
+        for measure in (locks, idle, start, kill):
             if measure.__name__ in given.only:
                 cells = [f"{each.name} {measure(each, given)}" for each in sides]
                 print(f"{measure.__name__:18}", " | ".join(cells), flush=True)

@@ -237,3 +237,17 @@ def test_reads_start_no_shard(tmp_path: Path) -> None:
             assert {next(watch).key for _ in "abc"} == {entry.key for entry in kv.scan("services/")}
             assert len(watch.resume_token) < 40
         assert node.metric("kv_shards_started") == 3
+
+
+@pytest.mark.parametrize(
+    ("name", "lines"),
+    [
+        ("transfer", ["14 of 20 transfers were made: {'ada': 2, 'grace': 98}"]),
+        ("leader_election", ["ada leads", "grace leads", "edsger leads", "first leader is refused"]),
+        ("service_registry", ["web1:8000', 'http://web2", "expired: ['http://web1:8000']", "its lease: []"]),
+    ],
+)
+def test_the_examples(node: Node, name: str, lines: list[str]) -> None:
+    command = [sys.executable, f"examples/key_value/{name}.py", node.address]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=2 * WAIT_SECONDS)
+    assert not done.stderr and [line for line in lines if line not in done.stdout] == [], done.stdout
