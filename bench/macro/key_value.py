@@ -189,10 +189,8 @@ def filled(cluster: Cluster, given: argparse.Namespace) -> Iterator[Cluster]:
         cluster.start()
         fill = cluster.run(Load("fill", 256, is_routed=False), 0, given.keys)
         if given.cap_mb:
-            print(
-                f"{'fill':18} {cluster.name} {fill.per_second:7,.0f}/s, longest put {fill.longest_ms:.0f} ms",
-                flush=True,
-            )
+            figures = f"{fill.per_second:7,.0f}/s, p99 {fill.slow_ms:.1f} ms, longest put {fill.longest_ms:.0f} ms"
+            print(f"{'fill':18} {cluster.name} {figures}", flush=True)
         if any(LOADS[row].is_in_namespace for row in given.only if row in LOADS):
             cluster.run(Load("fill-namespace", 256, is_in_namespace=True), 0, given.keys)
         yield cluster
@@ -214,7 +212,7 @@ def compare(name: str, sides: list[Cluster], given: argparse.Namespace) -> None:
 
 
 def locks(cluster: Cluster, given: argparse.Namespace) -> str:
-    """Contenders take one lock in turn. A hand-over lasts from the call that releases it until the next one holds it."""
+    """Contenders take one lock in turn. A hand-over lasts from the call of a release until the next one holds it."""
     contend = lock_turns.with_pynori if cluster.name == "pynori" else lock_turns.with_etcd
     port = cluster.ports[cluster.namespace_leader()]
     rounds = [uvloop.run(contend(port, NAMESPACE, given.seconds)) for _ in range(given.rounds)]

@@ -67,7 +67,9 @@ def test_a_paused_socket_holds_its_client_back_and_others_are_served(mode, tls):
             flooder.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 262_144)
             served.create_protocol = Echo
             other, _ = await served.connect()
+            assert flooded.transport.is_reading()
             flooded.pause_reading()
+            assert not flooded.transport.is_reading()
             flooder.write(bytes(8_000_000))
             for _ in range(50):
                 fill(flooder)
@@ -95,6 +97,7 @@ def test_a_client_that_does_not_read_pauses_its_writer_at_once(mode, tls):
             while not server.is_writing_paused:
                 server.transport.write(bytes(1_000))
                 written_size += 1_000
+            assert server.transport.get_write_buffer_limits() == (16_384, 65_536)
             assert server.transport.get_write_buffer_size() <= 65_536 + 1_000
             assert written_size < 1_000_000
             await client.exchange_until(lambda: len(client.heard) == written_size and not server.is_writing_paused)
