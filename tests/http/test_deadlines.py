@@ -13,7 +13,7 @@ from pynori.http.connection.listener import ListenerLimits
 from pynori.http.core.request import Route
 from pynori.http.core.response import Response
 from pynori.runtime.net.delivery import measure_delivery
-from tests.http.test_protocol import KIB, ROUTES, get, post
+from tests.http.test_protocol import KIB, NONE, ROUTES, get, post
 from tests.waiting import until
 
 SHORT = ListenerLimits(header_timeout_ms=100, idle_timeout_ms=300, linger_ms=50, tick_s=0.02)
