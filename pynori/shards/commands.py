@@ -157,7 +157,17 @@ class ReadQuery(_Query, tag=5):
     keys: list[bytes]
 
 
-AnyQuery = PositionQuery | ScanQuery | ChangesQuery | ExportQuery | ReadQuery
+class ListQuery(_Query, tag=6):
+    """A page of a namespace, as the encoded entries of a gRPC response."""
+
+    namespace: bytes
+    prefix: bytes
+    after: bytes | None
+    count: Number
+    keys_only: bool
+
+
+AnyQuery = PositionQuery | ScanQuery | ChangesQuery | ExportQuery | ReadQuery | ListQuery
 Item = tuple[bytes, bytes, Number, Number, Number]  # of an export: key, value, term, index, time to live
 
 encode = msgspec.msgpack.Encoder().encode

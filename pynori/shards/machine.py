@@ -29,6 +29,7 @@ from pynori.shards.commands import (
     RECORD,
     ChangesQuery,
     ExportQuery,
+    ListQuery,
     ReadQuery,
     ScanQuery,
 )
@@ -238,6 +239,8 @@ class KeyMachine:
                 return reader.list_namespaces(decoded)
             case ScanQuery():
                 return reader.scan(decoded)
+            case ListQuery():
+                return reader.encode_page(decoded)
             case ReadQuery():
                 return reader.read(decoded)
             case ChangesQuery():

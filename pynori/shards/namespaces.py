@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 from hashlib import blake2b
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from pynori_core.shards import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
@@ -23,6 +23,7 @@ from pynori.shards.commands import (
     AcquireLock,
     AnyCommand,
     GrantLease,
+    ListQuery,
     Outcome,
     ReadQuery,
     ReleaseLock,
@@ -45,6 +46,7 @@ Done = Callable[[T | PynoriError], object]
 _EXTENDED = bytes([commands.EXTENDED])
 _LEASE_BITS = 52  # ids stay exact in JSON
 _decode_read = msgspec.msgpack.Decoder(tuple[int, list[bytes]]).decode
+_decode_page = msgspec.msgpack.Decoder(tuple[int, bytes, bool]).decode
 
 
 class Reading(NamedTuple):
@@ -52,6 +54,12 @@ class Reading(NamedTuple):
 
     results: list[Result]
     resume: bytes
+
+
+class EncodedPage(NamedTuple):
+    resume: bytes
+    entries: bytes  # the repeated field of a ScanResponse
+    more: bool
 
 
 class Namespaces:
@@ -73,19 +81,45 @@ class Namespaces:
         except PynoriError as error:
             done(error)
             return
-        shards = shard_range(namespace, self._count)
+
+        def reading(token: bytes, outcomes: list[bytes]) -> Reading:
+            return Reading(list(map(result_of, outcomes)), token)
+
+        query = ReadQuery(namespace, list(keys))
+        self._query(query, _decode_read, reading, ([NOT_THERE] * len(keys),), done, timeout_ms, stale)
+
+    def encode_page(self, query: ListQuery, done: Done[EncodedPage], timeout_ms: float, stale: bool) -> None:
+        """Read what `scan` does, in the form in which a gRPC response has it. The query's count must not be 0."""
+        longest = max(query.prefix, query.after or b"", key=len)
+        if len(longest) > limits.KV_KEY_SIZE_BYTES_MAX:
+            done(arguments.bad_key(longest))
+        else:
+            self._query(query, _decode_page, EncodedPage, (b"", False), done, timeout_ms, stale)
+
+    def _query(
+        self,
+        query: ReadQuery | ListQuery,
+        decode: Callable[[bytes], tuple[Any, ...]],
+        make_result: Callable[..., T],
+        of_unused_shard: tuple[Any, ...],
+        done: Done[T],
+        timeout_ms: float,
+        stale: bool,
+    ) -> None:
+        """Run a query whose outcome begins with the applied index. The result is made of its token and the rest."""
+        shards = shard_range(query.namespace, self._count)
         timeout_s = seconds_of(timeout_ms)
 
-        def reading(applied: int, outcomes: list[bytes]) -> Reading:
-            return Reading(list(map(result_of, outcomes)), self._watches.tokens.encode(shards[0], [applied]))
+        def result_of_outcome(outcome: bytes) -> T:
+            applied, *rest = decode(outcome)
+            return make_result(self._watches.tokens.encode(shards[0], [applied]), *rest)
 
         def confirmed(error: PynoriError | None) -> None:
-            if error is not None or shards[0] not in self._used:
-                done(error or reading(0, [NOT_THERE] * len(keys)))
-                return
-            query = commands.encode(ReadQuery(namespace, list(keys)))
-            kind = STALE if stale else READ
-            self._engine.submit(shards[0], kind, query, done, lambda data: reading(*_decode_read(data)), timeout_s)
+            if error is None and shards[0] in self._used:
+                kind = STALE if stale else READ
+                self._engine.submit(shards[0], kind, commands.encode(query), done, result_of_outcome, timeout_s)
+            else:
+                done(error or make_result(self._watches.tokens.encode(shards[0], [0]), *of_unused_shard))
 
         self._used.confirm(shards, confirmed, timeout_s, stale)
 

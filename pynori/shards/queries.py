@@ -7,13 +7,14 @@ None, and is asked again after an entry of a later shard time.
 from __future__ import annotations
 
 from contextlib import closing
+from functools import partial
 
 from pynori_core.base import Busy
-from pynori_core.shards import Group, result_of
+from pynori_core.shards import Group, encode_entries, result_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument
-from pynori.shards.commands import MISSING, RECORD, ReadQuery, ScanQuery, encode
+from pynori.shards.commands import MISSING, RECORD, ListQuery, ReadQuery, ScanQuery, encode
 from pynori.shards.records import (
     KEY,
     LEASED,
@@ -24,7 +25,7 @@ from pynori.shards.records import (
     prefix_end,
     split_name,
 )
-from pynori.shards.types import Cold, Disk
+from pynori.shards.types import Cold, Cursor, Disk
 
 NOT_THERE = bytes([MISSING])
 NO_RESULT = result_of(NOT_THERE)
@@ -73,12 +74,10 @@ class Reader:
     def scan(self, query: ScanQuery) -> bytes | None:
         """Return the applied index, the items, and the last key that was read if more follow."""
         table = key_prefix(self._state.side, query.namespace)
-        start = table + (query.prefix if query.after is None else max(query.prefix, query.after + b"\0"))
-        end = prefix_end(table + query.prefix)
         items: list[tuple[bytes, bytes, int]] = []
         last = None
         size_bytes = 0
-        with closing(self._disk.scan(self._group.store, min(start, end), end)) as cursor:
+        with closing(self._rows(table, query)) as cursor:
             for count, (name, record, _) in enumerate(cursor):
                 if last is not None and (count >= query.count or size_bytes >= query.size_bytes):
                     return encode((self._group.applied, items, last))
@@ -92,6 +91,20 @@ class Reader:
                     items.append((last, outcome, left_out))
                     size_bytes += len(last) + value_size - left_out
         return encode((self._group.applied, items, None))
+
+    def encode_page(self, query: ListQuery) -> bytes | None:
+        """Return the applied index, the encoded entries, and whether more follow."""
+        table = key_prefix(self._state.side, query.namespace)
+        size_bytes = limits.RPC_RESPONSE_SIZE_BYTES
+        outcome_of = partial(self._outcome, query.namespace)
+        with closing(self._rows(table, query)) as cursor:
+            page = encode_entries(cursor, len(table), query.count, size_bytes, query.keys_only, outcome_of)
+        return None if page is None else encode((self._group.applied, *page))
+
+    def _rows(self, table: bytes, query: ScanQuery | ListQuery) -> Cursor:
+        start = table + (query.prefix if query.after is None else max(query.prefix, query.after + b"\0"))
+        end = prefix_end(table + query.prefix)
+        return self._disk.scan(self._group.store, min(start, end), end)
 
     def list_namespaces(self, query: ScanQuery) -> bytes:
         """Return the namespaces that have stored keys, in the form of a scan whose keys are their names."""

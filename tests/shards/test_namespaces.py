@@ -8,7 +8,10 @@ from pynori_core.shards import shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, KeyMissing, LeaseLost, LimitExceeded, PynoriError, VersionMismatch
-from pynori.shards.commands import Condition, Transaction, Write
+from pynori.http.grpc.unary import entry_message
+from pynori.rpc.messages import ScanResponse
+from pynori.rpc.schema import schema_of
+from pynori.shards.commands import Condition, ListQuery, Transaction, Write
 from pynori.shards.parts import KeyItem, namespace_items_of
 from pynori.shards.types import ABSENT, HostOptions
 from tests.shards.simulation import Simulation
@@ -218,6 +221,29 @@ def test_a_restore_brings_back_keys_and_leases_and_drops_the_later_ones(space: S
     assert space.contents() == {b"leased": b"1"}
     cluster.run(7)
     assert not stored_records(cluster)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_an_encoded_page_equals_the_scan(seed: int) -> None:
+    """The keys are plain, restored, leased, expiring or expired. Time stands still during a stale read."""
+    chance, cluster = random.Random(seed), Simulation(seed, nodes=1, shards=1)
+    space = Space(cluster)
+    for number in range(150):
+        life = chance.choice([(0, 0), (0, 0), (5, 0), (10**9, 0), (0, space.grant(chance.choice((30, 10**6))))])
+        key = b"%d" % chance.randrange(300) + bytes(chance.choice((0, 0, 200)))
+        space.transact((key, bytes(chance.choice((0, 1, 127, 128, 20_000))), *life))
+        if number == 70:
+            assert restore(cluster, 0, 0, export(cluster, 0, 0)) is None
+    cluster.run(0.04)
+    for _ in range(40):
+        prefix, after = chance.choice((b"", b"1", b"27", b"x")), chance.choice((None, b"15", b"3"))
+        count, keys_only = chance.choice((1, 7, 1_000)), chance.random() < 0.3
+        encoded = space.run(
+            "encode_page", ListQuery(space.name, prefix, after, count, keys_only), timeout_ms=0, stale=True
+        )
+        page = space.run("scan", space.name, prefix, after=after, limit=1_000, stale=True, keys_only=keys_only)
+        entries = [entry_message(*item) for item in page.items[:count]]
+        assert encoded == (page.resume, schema_of(ScanResponse).encode(ScanResponse(entries)), len(page.items) > count)
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -1,4 +1,4 @@
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, final
 
 from pynori_core.base import EngineError
@@ -174,6 +174,14 @@ class Result:
 
 def shard_of(key: bytes, count: int) -> int: ...
 def result_of(outcome: bytes) -> Result: ...
+def encode_entries(
+    rows: Iterable[tuple[bytes, bytes, int]],
+    key_at: int,
+    count_max: int,
+    size_max: int,
+    keys_only: bool,
+    outcome_of: Callable[[bytes], bytes | None],
+) -> tuple[bytes, bool] | None: ...
 
 @final
 class Syncs:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Callable, Sized
 from functools import partial
+from typing import Any
 
 from pynori_core.rpc import Call
 from pynori_core.shards import Result
@@ -136,6 +137,15 @@ class KeyMethods(UnaryMethods):
         response = messages.BatchPutResponse([_put_result(each) for each in outcomes])
         self._succeeded("batch_put", call, methods.BATCH_PUT.frame_response(response))
 
+    def _with_room(self, operation: str, begin: Callable[[Call, Any], None], call: Call, request: Any) -> None:
+        """Begin a call whose response may be large."""
+        again = partial(self._with_room, operation, begin, call, request)
+        try:
+            if call.session.reserve(call, limits.RPC_RESPONSE_SIZE_BYTES, again):
+                begin(call, request)
+        except PynoriError as error:
+            self._not_begun(operation, call, error, again)
+
     def _batch_get(self, call: Call, request: messages.BatchGetRequest) -> None:
         _check_batch(request.keys)
         store, stale = self._service.store, may_be_stale(request.consistency)
@@ -171,6 +181,19 @@ class KeyMethods(UnaryMethods):
             request.prefix, partial(self._scan_done, call), time_left_ms(call), request.start_after or None,
             page_limit(request.limit), may_be_stale(request.consistency), request.keys_only,
         )  # fmt: skip
+
+    def _scan_done(self, call: Call, page: Page | PynoriError) -> None:
+        if isinstance(page, PynoriError):
+            self._failed("scan", call, page)
+            return
+        entries, size_bytes = [], 0
+        for key, result in page.items:
+            size_bytes += len(key) + len(result.value) + ENTRY_SIZE_BYTES
+            if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
+                break
+            entries.append(entry_message(key, result))
+        response = messages.ScanResponse(entries, page.more or len(entries) < len(page.items), page.resume)
+        self._succeeded("scan", call, methods.SCAN.frame_response(response))
 
 
 def _check_batch(items: Sized) -> None:

@@ -5,6 +5,7 @@ A connection gets these methods if its caller has the permission for any keys. E
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -19,15 +20,17 @@ from pynori.http.handlers.key_value import may_be_stale, status_label
 from pynori.rpc import messages, methods
 from pynori.rpc.connection import Route
 from pynori.rpc.names import fencing_token, parse_namespace
-from pynori.rpc.schema import Method
+from pynori.rpc.schema import Method, schema_of
 from pynori.rpc.stream import Stream, streaming
 from pynori.server.kv.waiting import Outcome
 from pynori.shards import commands
-from pynori.shards.namespaces import Namespaces, Reading
+from pynori.shards.namespaces import EncodedPage, Namespaces, Reading
 from pynori.shards.types import Event, Page
 
 READ, WRITE = Permission.READ, Permission.WRITE
 Begin = Callable[[Namespaces, bytes, Call, Any], None]
+_MESSAGE_PREFIX = struct.Struct(">?I")  # of gRPC: whether the message is compressed, and its size
+_encode_scan_response = schema_of(messages.ScanResponse).encode
 
 
 class NamespaceMethods(UnaryMethods):
@@ -94,16 +97,18 @@ class NamespaceMethods(UnaryMethods):
         if not call.session.reserve(call, limits.RPC_RESPONSE_SIZE_BYTES, again):
             return
         scan = request.scan or messages.ScanRequest()
-        namespaces.scan(
-            namespace,
-            scan.prefix,
-            partial(self._scan_done, call),
-            time_left_ms(call),
-            scan.start_after or None,
-            page_limit(scan.limit),
-            may_be_stale(scan.consistency),
-            scan.keys_only,
+        query = commands.ListQuery(
+            namespace, scan.prefix, scan.start_after or None, page_limit(scan.limit), scan.keys_only
         )
+        namespaces.encode_page(query, partial(self._listed, call), time_left_ms(call), may_be_stale(scan.consistency))
+
+    def _listed(self, call: Call, page: EncodedPage | PynoriError) -> None:
+        if isinstance(page, PynoriError):
+            self._failed("scan", call, page)
+            return
+        rest = _encode_scan_response(messages.ScanResponse((), page.more, page.resume))
+        prefix = _MESSAGE_PREFIX.pack(False, len(page.entries) + len(rest))
+        self._succeeded("scan", call, b"".join((prefix, page.entries, rest)))
 
     async def _list_namespaces(
         self, stream: Stream, request: messages.ListNamespacesRequest

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from math import inf
-from typing import Any
 
 from pynori_core.rpc import Call
 from pynori_core.shards import Result
@@ -14,12 +12,10 @@ from pynori_core.shards import Result
 from pynori import limits
 from pynori.errors import PynoriError, RequestTimeout, Unavailable
 from pynori.http.handlers.key_value import status_label
-from pynori.rpc import messages, methods
 from pynori.rpc.connection import fail
 from pynori.rpc.messages import KeyValue, Version
 from pynori.runtime.metrics import Metrics
 from pynori.server.kv.service import KvService
-from pynori.shards.types import Page
 
 ENTRY_SIZE_BYTES = 48  # of a response, for each entry beside its key and value
 
@@ -62,28 +58,6 @@ class UnaryMethods:
         waiting = asyncio.create_task(wait())
         self._waiting.add(waiting)
         waiting.add_done_callback(self._waiting.discard)
-
-    def _with_room(self, operation: str, begin: Callable[[Call, Any], None], call: Call, request: Any) -> None:
-        """Begin a call whose response may be large."""
-        again = partial(self._with_room, operation, begin, call, request)
-        try:
-            if call.session.reserve(call, limits.RPC_RESPONSE_SIZE_BYTES, again):
-                begin(call, request)
-        except PynoriError as error:
-            self._not_begun(operation, call, error, again)
-
-    def _scan_done(self, call: Call, page: Page | PynoriError) -> None:
-        if isinstance(page, PynoriError):
-            self._failed("scan", call, page)
-            return
-        entries, size_bytes = [], 0
-        for key, result in page.items:
-            size_bytes += len(key) + len(result.value) + ENTRY_SIZE_BYTES
-            if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
-                break
-            entries.append(entry_message(key, result))
-        response = messages.ScanResponse(entries, page.more or len(entries) < len(page.items), page.resume)
-        self._succeeded("scan", call, methods.SCAN.frame_response(response))
 
 
 def time_left_ms(call: Call) -> float:
