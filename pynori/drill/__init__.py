@@ -2,11 +2,14 @@
 
 The modules, from the lowest layer to the highest:
 
-- `exchange_history` and `key_history` check that histories of operations are linearizable.
+- `exchange_history`, `key_history` and `namespace_history` check that histories of operations are linearizable, the
+  last by the rules of `namespace_model`. `watch_history` checks the events of watches.
 - `launcher` and `nodes` run the server processes, and `relays` the links between them.
 - `workload` has the types that all workloads share.
+- `key_clients`, `namespace_clients` and `watchers` are the clients of the key-value service, and `key_calls` has what
+  the last two share. `service_clients` runs them together, here and in the simulation.
 - The workloads are `documents` (writes at random nodes), `stories` (short scenarios with a known outcome), `keys` (the
-  key-value service, with the clients of `key_clients`), `subscriptions`, and `peaks` (bursts of load).
+  key-value service), `subscriptions`, and `peaks` (bursts of load).
 - `faults` injects the faults. Those that last until the cluster has coped with them are in `mishaps`.
 - `run` runs one drill.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from random import Random
 from typing import NamedTuple
 
@@ -43,9 +43,9 @@ class Clients:
     def __init__(self, send: Send, now: Callable[[], float], random: Random, key_count: int) -> None:
         self.history: list[Call] = []
         self.counts: Counter[str] = Counter()
-        first = random.randrange(10**9)  # the keys of an earlier run would not be absent
+        self.prefix = b"%d/" % random.randrange(10**9)  # the keys of an earlier run would not be absent
         self.keys = [
-            b"%s/%d" % (b"mixed" if number % 3 else b"exchanged", first + number) for number in range(key_count)
+            b"%s%s/%d" % (self.prefix, b"mixed" if number % 3 else b"exchanged", number) for number in range(key_count)
         ]
         self.is_stopping = False
         self.now = now
@@ -64,7 +64,7 @@ class Clients:
             await asyncio.sleep(self._random.expovariate(1 / pause_s))
 
     def _request(self, key: bytes, known: Version) -> Request:
-        kinds = ("get", "get", "put if") if key.startswith(b"exchanged") else ("get", "get", "put if", "put", "delete")
+        kinds = ("get", "get", "put if") if b"exchanged" in key else ("get", "get", "put if", "put", "delete")
         kind = self._random.choice(kinds)
         if kind == "get":
             return Request("get", key)
@@ -94,9 +94,9 @@ class Clients:
             self.counts["without response"] += 1
         return None
 
-    def note_snapshot(self, begin: float, held: dict[bytes, tuple[bytes, int]]) -> None:
-        """Record a snapshot of all shards as one read of every key. `held` maps its keys to their value and index."""
-        for key in self.keys:
+    def note_reads(self, kind: str, begin: float, keys: list[bytes], held: Mapping[bytes, tuple[bytes, int]]) -> None:
+        """Record a snapshot or a scan as one read of each key. `held` maps its keys to their value and index."""
+        for key in keys:
             value, index = held.get(key, (None, ABSENT))
             self.history.append(Call("get", key, begin, self.now(), value, None, index))
-        self.counts["snapshot"] += 1
+        self.counts[kind] += 1

@@ -8,25 +8,25 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
-from pynori.backup.destinations import Folder
+from pynori.drill.key_calls import Caller
 from pynori.drill.key_clients import Clients, Reply, Request
-from pynori.drill.key_history import violations
 from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.service_clients import ServiceClients
 from pynori.drill.workload import TIMEOUT_S, Check, Round, Workload
 from pynori.errors import OperationFailed
 from pynori.rpc import methods
 from pynori.rpc.channel import Channel
 from pynori.rpc.messages import DeleteRequest, GetRequest, PutRequest, Version
+from pynori.rpc.schema import Method
 from pynori.rpc.status import RpcError, Status
-from pynori.server.kv.snapshot_files import Reader
-from pynori.shards.exports import items_of
 
 CLIENTS, KEYS = 4, 12
 
 
 class Keys(Workload):
-    _clients: Clients
+    _clients: ServiceClients
 
     def __init__(self, nodes: Nodes) -> None:
         super().__init__(nodes)
@@ -34,12 +34,12 @@ class Keys(Workload):
 
     def clients(self, round: Round) -> list[Callable[[], None]]:
         random, channels = round.random_for("keys"), list(self._channels.values())
-        clients = self._clients = Clients(
-            lambda request: send(random.choice(channels), request), time.monotonic, random, KEYS
-        )
+        keys = Clients(lambda request: send(random.choice(channels), request), time.monotonic, random, KEYS)
+        caller = Caller(lambda *call: transport(random.choice(channels), *call), time.monotonic, random)
+        clients = self._clients = ServiceClients(keys, caller)
 
         async def work() -> None:
-            await asyncio.gather(*(clients.work(0.02) for _ in range(CLIENTS)))
+            await asyncio.gather(*(keys.work(0.02) for _ in range(CLIENTS)), *clients.coroutines(0.05))
 
         def take_snapshots() -> None:
             pauses = round.random_for("snapshots")
@@ -48,7 +48,7 @@ class Keys(Workload):
                     with contextlib.suppress(*FAILURES):
                         self._snapshot(pauses.choice(self.nodes.members), round)
             finally:
-                clients.is_stopping = True
+                clients.stop()
 
         return [lambda: self.nodes.thread.run(work()), take_snapshots]
 
@@ -60,11 +60,11 @@ class Keys(Workload):
         while (state := ask("GET", path))["Status"] == "InProgress" and not round.stop.wait(0.1):
             pass
         if state["Status"] == "Completed":
-            self._clients.note_snapshot(begin, contents_of(file := Path(state["Result"]["File"])))
+            self._clients.note_snapshot(begin, file := Path(state["Result"]["File"]))
             file.unlink()
 
     def checks(self, round: Round) -> Iterator[Check]:
-        clients, nodes = self._clients, self.nodes
+        clients, nodes = self._clients.keys, self.nodes
         moving = nodes.settle(
             lambda: ["some have yet to move"] if nodes.ask(1, "GET", "/admin/shards")["ShardsToMove"] else []
         )
@@ -76,7 +76,8 @@ class Keys(Workload):
             if not nodes.thread.run(clients.perform(Request("get", key), partial(send, channel, timeout_s=20)))
         ]
         yield Check("every node serves every key", len(self._channels) * KEYS, unserved)
-        yield Check("operations and snapshots are linearizable", len(clients.history), violations(clients.history))
+        yield nodes.thread.run(self._clients.catch_up())
+        yield from self._clients.checks()
 
     def close(self) -> None:
         for channel in self._channels.values():
@@ -103,13 +104,22 @@ async def send(channel: Channel, request: Request, timeout_s: float = TIMEOUT_S)
         return Reply("refused") if error.status == Status.FAILED_PRECONDITION else None
 
 
+async def transport(
+    channel: Channel, method: Method[Any, Any], request: Any, timeout_s: float, take: Callable[[Any], object]
+) -> str:
+    """Make one call at one node, as a `Transport` does. An internal server error raises OperationFailed."""
+    try:
+        with await channel.open(method, timeout_s) as stream:
+            stream.send(request, is_last=True)
+            while (response := await stream.receive()) is not None:
+                take(response)
+    except RpcError as error:
+        if error.status == Status.INTERNAL:
+            raise OperationFailed(f"{method.path.decode()} failed within the server: {error}") from error
+        return error.code or error.status.name
+    return ""
+
+
 def _pair(version: Version | None) -> tuple[int, int]:
     assert version is not None
     return version.term, version.index
-
-
-def contents_of(path: Path) -> dict[bytes, tuple[bytes, int]]:
-    """The value and the index of its version in a snapshot file, by key."""
-    with contextlib.closing(Reader(Folder(path.parent), path.name)) as reader:
-        reader.begin(())
-        return {key: (value, index) for _, part in reader.parts() for key, value, _, index, _ in items_of(part)}

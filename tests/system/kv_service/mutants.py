@@ -40,6 +40,57 @@ MUTANTS = {
         'if node["leaving"] and not any(id in entry["holders"] for entry in table.started.values()):',
         'if node["leaving"]:',
     ),
+    "a transaction checks only its first condition": one(
+        "pynori.shards.transactions",
+        "if _holds(draft, condition, record):",
+        "if position or _holds(draft, condition, record):",
+    ),
+    "a condition on a value always holds": one(
+        "pynori.shards.transactions",
+        "return condition.value is None or condition.value == record[RECORD.size :]",
+        "return True",
+    ),
+    "the deletion of a prefix leaves a key": one(
+        "pynori.shards.transactions", "return list(keys), False", "return list(keys)[:2], False"
+    ),
+    "a repeated transaction is applied again": one(
+        "pynori.shards.machine",
+        "if name and (first := self._remembered(group, state, name)) is not None:",
+        "if name and type(command) is not commands.Transaction and (first := self._remembered(group, state, name)):",
+    ),
+    "a renewal does not extend a lease": one(
+        "pynori.shards.leases", "    draft.put_record(name, TTL.pack(ttl_ms), draft.stamp + ttl_ms)\n", ""
+    ),
+    "a key that is put again stays in its old lease": one(
+        "pynori.shards.records",
+        "            self.put(binding_prefix(self.side, namespace, expires - LEASED) + key, None)",
+        "            pass",
+    ),
+    "a revoked lease lasts until it expires": one(
+        "pynori.shards.leases", "    end(draft, command.namespace, command.lease, is_expired=False)\n", ""
+    ),
+    "the last waiter gets the lock": Mutant(
+        "pynori.shards.locks",
+        (("for name, _, _ in cursor:", "for name, _, _ in reversed(list(cursor)):"), ("_Lock(ticket + 1,", "_Lock(0,")),
+    ),
+    "a waiter that asks again loses its place": one(
+        "pynori.shards.locks", "waiter = draft.get_live(waiter_name)", "waiter = None"
+    ),
+    "a waiter releases the lock of another": one(
+        "pynori.shards.locks", "if held is None or held.holder != command.holder:", "if held is None:"
+    ),
+    "a guard takes the token of an earlier holder": one(
+        "pynori.shards.locks", "lock is not None and lock.token == token", "lock is not None and lock.token >= token"
+    ),
+    "a read of an unused shard skips the barrier": one(
+        "pynori.shards.used_shards", "self.catch_up(self._caught_up)", "self._caught_up(None)"
+    ),
+    "a watch misses the first writes of a new shard": one(
+        "pynori.shards.watches", "self._add_feed(shard, 0)", "self._add_feed(shard, 3)"
+    ),
+    "a snapshot leaves the keys of leases out": one(
+        "pynori.shards.parts", "(lease and (namespace, lease) not in live_leases)", "lease"
+    ),
 }
 
 if __name__ == "__main__":

@@ -23,6 +23,9 @@ def test_histories_are_linearizable(part: int) -> None:
         assert not result.failure, f"seed {seed}: {result.failure}"
         counts += result.counts
     assert counts["put done"] > 100 and counts["put failed"] > 10  # the faults have met the clients
+    for kind in ("transact done", "transact lock_lost", "transact lease_lost", "revoke done", "turn done"):
+        assert counts[f"namespace: {kind}"], kind
+    assert counts["hashed: turn done"] and counts["scan"] and counts["event"] > 100
 
 
 def test_a_seed_gives_the_same_history() -> None:
@@ -50,20 +53,25 @@ from tests.system.kv_service.mutants import MUTANTS
 from tests.planting import plant
 plant(MUTANTS[{bug!r}])
 from tests.system.kv_service.world import Plan, run
-plan = Plan(3, 3, 2, armed={armed!r}, acts=('transfer',), active_s=12.0, faults_per_s=0.6)
+plan = Plan(3, 3, {shards}, armed={armed!r}, acts=('transfer',), active_s=12.0, faults_per_s=0.6)
 print(next(filter(None, (run(seed, plan).failure for seed in range(40))), ""))
 """
 
 
 @pytest.mark.parametrize(
-    ("bug", "armed"),
+    ("bug", "armed", "shards"),
     [
-        ("a woken leader reads without asking its followers", ("sleep",)),
-        ("an election loses the idempotency keys", ("stop",)),
+        ("a woken leader reads without asking its followers", ("sleep",), 2),
+        ("an election loses the idempotency keys", ("stop",), 2),
+        ("a transaction checks only its first condition", ("slow disk",), 2),
+        ("a renewal does not extend a lease", ("slow disk",), 2),
+        ("the last waiter gets the lock", ("slow disk",), 2),
+        ("a guard takes the token of an earlier holder", ("slow disk",), 2),
+        ("a read of an unused shard skips the barrier", ("partition",), 64),
     ],
 )
-def test_a_planted_bug_is_found(bug: str, armed: tuple[str, ...]) -> None:
-    command = [sys.executable, "-c", HUNT.format(bug=bug, armed=armed)]
+def test_a_planted_bug_is_found(bug: str, armed: tuple[str, ...], shards: int) -> None:
+    command = [sys.executable, "-c", HUNT.format(bug=bug, armed=armed, shards=shards)]
     assert "not linearizable" in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
 
 

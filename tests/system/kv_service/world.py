@@ -16,8 +16,8 @@ import logging
 import random
 import shutil
 import tempfile
-from collections import Counter
-from collections.abc import Coroutine, Iterator
+from collections import Counter, deque
+from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -25,17 +25,20 @@ from types import SimpleNamespace
 from typing import Any
 
 from pynori.backup.destinations import Folder
+from pynori.drill.key_calls import Caller
 from pynori.drill.key_clients import Clients, Reply, Request
-from pynori.drill.key_history import violations
-from pynori.drill.keys import contents_of
+from pynori.drill.service_clients import ServiceClients
 from pynori.errors import PynoriError
-from pynori.rpc.messages import ShardInfo, ShardReplica
+from pynori.rpc import methods
+from pynori.rpc.messages import ListRequest, ScanRequest, ShardInfo, ShardReplica
+from pynori.rpc.schema import Method
 from tests.robustness.simulation import world
-from tests.robustness.simulation.faults import Faults
+from tests.robustness.simulation.faults import RATES, Faults
 from tests.robustness.simulation.loop import NodeLoop, Stuck, Time
 from tests.robustness.simulation.network import Network
 from tests.robustness.simulation.plan import FAULTS
 from tests.robustness.simulation.watch import Broken, Watch
+from tests.system.kv_service.simulated_calls import serve
 from tests.system.kv_service.simulated_node import KeyValueNode, simulated_shards
 
 
@@ -61,7 +64,7 @@ class Plan:
             # One strike makes the copy and another restores it, so this kind must be drawn more often.
             armed += ("old copy",) * (1 + len(armed) // 3)
         factor = 3 if "old copy" in armed else chance.choice((1, 2, 3, 3, 3, 5))
-        nodes, shards = chance.choice((3, machines)), chance.choice((1, 4, 16))
+        nodes, shards = chance.choice((3, machines)), chance.choice((1, 4, 16, 64))
         return cls(
             machines, nodes, shards, factor, armed, acts, chance.choice((8.0, 16.0)), chance.choice((0.4, 0.8, 1.5))
         )
@@ -112,6 +115,7 @@ class World(world.World):
         ]  # fmt: skip
         self.loop = NodeLoop(self.time, "clients", 1.0, lambda loop: None)
         self.users = Clients(self._send, lambda: self.time.now, world._child(chance), 6)
+        self.service = ServiceClients(self.users, Caller(self._call, lambda: self.time.now, world._child(chance)))
         self.clients = SimpleNamespace(work=SimpleNamespace(forgotten=[]))  # where `Faults` notes old copies
         self.faults = _Faults(self, world._child(chance))
         self.cluster = ""
@@ -156,6 +160,51 @@ class World(world.World):
         self.time.after(delay(), lambda: loop.arrive(arrive))
         await asyncio.wait([replied], timeout=timeout_s)
         return replied.result() if replied.done() else None
+
+    async def _call(
+        self, method: Method[Any, Any], request: Any, timeout_s: float, take: Callable[[Any], object]
+    ) -> str:
+        """Make a call at a random member, as a `Transport` does. Its responses keep their order, and may be cut off."""
+        if not self.members():
+            return "unavailable"
+        node = self._chance.choice(self.members())
+        loop = node.loop
+        ended = self.loop.create_future()
+        on_the_way: deque[Any] = deque()  # responses, and at last the code that ends the call
+        is_cut = False
+
+        def receive() -> None:
+            message = on_the_way.popleft()
+            if ended.done():
+                return
+            if isinstance(message, str):
+                ended.set_result(message)
+            else:
+                take(message)
+
+        def send(message: Any) -> None:
+            nonlocal is_cut
+            self.note(node.name, f"{request} gets {message!r}")
+            is_cut = is_cut or self._chance.random() < 0.02
+            if not is_cut:
+                on_the_way.append(message)
+                self.time.after(self.network.delay(), lambda: self.loop.arrive(receive))
+
+        async def respond() -> None:
+            try:
+                await serve(node.server.kv, method, request, timeout_s, send)
+                send("")
+            except (PynoriError, TimeoutError) as error:
+                send(getattr(error, "code", "timeout"))
+
+        def arrive() -> None:
+            if node in self.members():
+                loop.create_task(respond())
+
+        self.time.after(self.network.delay(), lambda: loop.arrive(arrive))
+        await asyncio.wait([ended], timeout=timeout_s)
+        ended.cancel()
+        return "timeout" if ended.cancelled() else ended.result()
 
     def start(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         with self.loop.running():
@@ -208,7 +257,7 @@ class World(world.World):
     async def _snapshot(self, server: Any) -> None:
         begin, folder = self.time.now, Path(tempfile.mkdtemp(dir=self._directory))
         snapshot = await server.kv.snapshots.take(Folder(folder), None, None)
-        self.users.note_snapshot(begin, contents_of(Path(snapshot.address)))
+        self.service.note_snapshot(begin, Path(snapshot.address))
 
     # ---- the run
 
@@ -218,17 +267,20 @@ class World(world.World):
             self.set_up()
             self._work()
             self._quieten()
-            if messages := violations(self.users.history):
-                raise Broken(f"not linearizable: {'; '.join(messages[:3])}")
         except (Broken, Stuck) as error:
             result.failure = f"{type(error).__name__}: {error}"
-            for text in violations(self.users.history)[:1] if "not linearizable" not in result.failure else ():
-                result.failure = f"not linearizable: {text}; and {result.failure}"
         finally:
             self.close()
+        if violations := self._violations():
+            result.failure = "; ".join(filter(None, [f"not linearizable: {violations[0]}", result.failure]))
         result.digest, result.virtual_s = self._hash.hexdigest(), self.time.now
         result.counts = self.users.counts + Counter({f"fault: {kind}": n for kind, n in self.faults.counts.items()})
+        result.counts += self.service.caller.counts
         return result
+
+    def _violations(self) -> list[str]:
+        clock_rate_max = max(RATES) if self.faults.counts["drift"] else 1.0
+        return [problem for check in self.service.checks(clock_rate_max) for problem in check.problems]
 
     def close(self) -> None:
         for node in self.nodes:
@@ -250,6 +302,7 @@ class World(world.World):
         self.note("", f"work begins: {self.plan}")
         end = self.time.now + self.plan.active_s
         self._working = [self.start(self.users.work(0.08)) for _ in range(5)]
+        self._working += map(self.start, self.service.coroutines(0.15))
         # Unlike the clients' reads, these are never held up behind a write.
         self._again(2.0, end, lambda: self.read_all(self._chance.choice(self.nodes)))
         self._again(self.plan.faults_per_s, end, self.faults.strike)
@@ -263,7 +316,8 @@ class World(world.World):
         Then every member must serve every key, and its own replica must agree.
         """
         self.note("", "quiet")
-        self.is_quiet = self.users.is_stopping = True
+        self.is_quiet = True
+        self.service.stop()
         self.faults.mend_all()
         for node in self.nodes:
             node.storage.slow_factor = 1.0
@@ -278,6 +332,7 @@ class World(world.World):
         tasks = [self.start(self.users.perform(request, partial(self._send, node=node))) for node, request in reads]
         last = self._finish("the last reads", tasks)
         self._go_on(self.time.now + 5)
+        self._check_the_end()
         stale = self._finish(
             "the stale reads", [self.start(self._send(request, node, True)) for node, request in reads]
         )
@@ -285,6 +340,16 @@ class World(world.World):
         for (node, request), read, local in zip(reads, last, stale, strict=True):
             if read is None or (read != local and not has_unanswered):
                 raise Broken(f"in quiet {node.name} has {read} for {request.key!r}, and its own replica {local}")
+
+    def _check_the_end(self) -> None:
+        """Check that the watchers have caught up, and that every lock and lease has expired."""
+        [check] = self._finish("the watchers catch up", [self.start(self.service.catch_up())])
+        if check.problems:
+            raise Broken(check.problems[0])
+        request = ListRequest(self.service.namespace.namespace, ScanRequest())
+        [listing] = self._finish("the last list", [self.start(self.service.caller.insist(methods.LIST, request))])
+        if lasting := [entry for entry in listing.responses[0].entries if entry.ttl_ms]:
+            raise Broken(f"in quiet {lasting} have not expired")
 
     def _finish(self, what: str, tasks: list[asyncio.Task[Any]]) -> list[Any]:
         self._until(what, lambda: all(task.done() for task in tasks), world.QUIET_S)
@@ -303,7 +368,9 @@ class World(world.World):
             yield f"the view has {view.nodes}"
         for node in members:
             kv, statuses = node.server.kv, node.host.status()
-            if kv.view() != view or kv.table.misplaced() or not kv.is_ready():
+            with node.loop.running():  # a node without a leader looks at its clock
+                is_ready = kv.is_ready()
+            if kv.view() != view or kv.table.misplaced() or not is_ready:
                 yield f"{node.name} has epoch {kv.table.epoch} of {view.epoch}, and {kv.table.misplaced()} to move"
             for status in statuses:
                 entry = kv.table.started.get(status.shard, {"replicas": ()})

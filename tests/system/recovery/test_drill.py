@@ -47,6 +47,21 @@ def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -
     assert {"documents", "keys"} <= {workload for workload, _ in outcome.problems}, outcome.problems
 
 
+PLANT = """
+from tests.planting import plant
+from tests.system.kv_service.mutants import MUTANTS
+plant(MUTANTS["the last waiter gets the lock"])
+"""
+
+
+def test_an_unfair_lock_fails_the_drill(tmp_path: Path, monkeypatch) -> None:
+    """The bug is planted in the server as its interpreter starts. The drill ends with the first round that shows it."""
+    (tmp_path / "sitecustomize.py").write_text(PLANT)
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(map(str, (tmp_path, ROOT, ROOT / "ext"))))
+    outcome = Drill(1, 120, 1, [], ["keys"], False, print).run(tmp_path)
+    assert outcome.problems and all("lock" in claim for _, claim in outcome.problems), outcome.problems
+
+
 def test_a_seed_decides_the_faults() -> None:
     first, again, other = (plan(FAULTS, (1, 2, 3), Round(seed, 1).random_for("faults")) for seed in (1, 1, 2))
     assert first == again != other and sorted(fault.kind for fault in first) == sorted(FAULTS)
