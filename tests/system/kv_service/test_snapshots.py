@@ -1,6 +1,7 @@
 """Snapshots of shards restore to the same cluster or another one, and schedules keep taking them."""
 
 import hashlib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -8,15 +9,18 @@ import pytest
 from pynori_core.rpc import shard_of
 
 from pynori import limits
-from pynori.errors import ShardDoesNotExist
+from pynori.errors import LeaseLost, ShardDoesNotExist
 from pynori.security.keys import Key
+from pynori.shards.commands import Transaction, Write
 from tests.encrypted import KEY, files_with
-from tests.system.kv_service.in_process import KEYS, Cluster, outcome_of, run
+from tests.system.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run
 from tests.system.scenarios.scenario import Refused
 from tests.waiting import until
 
 GOLDEN = Path(__file__).parents[2] / "compat" / "shard_snapshots"  # made by `take_golden`
 LARGE = {b"large-%d" % number: hashlib.shake_128(b"%d" % number).digest(2**20) for number in range(24)}
+NAMESPACES = (b"shop", b"mail")
+TTL_MS = 10**12
 
 
 def at(folder: Path) -> dict[str, Any]:
@@ -26,6 +30,53 @@ def at(folder: Path) -> dict[str, Any]:
 
 def with_key(key: Key) -> dict[str, Any]:
     return {"BackupEncryptionSettings": {"Key": key.text()}}
+
+
+async def call(function: Callable[..., object], *arguments: Any) -> Any:
+    return await outcome_of(lambda done: function(*arguments, done))
+
+
+async def fill_namespaces(node: Node) -> None:
+    """Give each namespace a plain key, one with a TTL, and two of a lease whose id is their value."""
+    calls = (await node.kv.wait_for_host(True, 30_000)).namespaces
+    for name in NAMESPACES:
+        lease = (await call(calls.grant_lease, name, TTL_MS)).number
+        leased = [Write(key, b"%d" % lease, lease=lease) for key in (b"leased/1", b"leased/2")]
+        puts = [Write(b"plain", name), Write(b"timed", name, TTL_MS), *leased]
+        await call(calls.transact, Transaction(name, b"", puts=puts))
+
+
+async def check_namespaces(node: Node) -> None:
+    """Check that a node has what `fill_namespaces` wrote, and that each lease still holds its keys."""
+    calls = (await node.kv.wait_for_host(True, 30_000)).namespaces
+    assert [name for name, _ in (await call(calls.names)).items] == sorted(NAMESPACES)
+    for name in NAMESPACES:
+        results = dict((await call(calls.scan, name, b"")).items)
+        assert list(results) == [b"leased/1", b"leased/2", b"plain", b"timed"]
+        assert [TTL_MS / 2 < result.ttl_ms <= TTL_MS for result in results.values()] == [True, True, False, True]
+        lease = int(results[b"leased/1"].value)
+        assert (await call(calls.renew_lease, name, lease)).number == TTL_MS
+        await call(calls.revoke_lease, name, lease)
+        page = await call(calls.scan, name, b"")
+        assert {key: result.value for key, result in page.items} == {b"plain": name, b"timed": name}
+        with pytest.raises(LeaseLost):
+            await call(calls.renew_lease, name, lease)
+
+
+def test_namespaces_and_leases_restore_on_a_new_cluster(tmp_path: Path) -> None:
+    """The new cluster has not used namespaces before, and each of its nodes must be able to apply them."""
+
+    async def steps(cluster: Cluster) -> None:
+        node = await cluster.add()
+        await node.put(KEYS)
+        await fill_namespaces(node)
+        await node.operate("snapshot", **at(tmp_path / "all"))
+        a, b = await cluster.of(2)
+        await a.operate("restore", **at(tmp_path / "all"))
+        assert await b.get(KEYS) == KEYS
+        await check_namespaces(b)
+
+    run(tmp_path, steps)
 
 
 def test_a_restore_brings_back_the_keys_of_the_snapshot_and_no_others(tmp_path: Path) -> None:
@@ -173,9 +224,21 @@ def test_a_snapshot_of_format_1_restores(tmp_path: Path, name: str) -> None:
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize("name", ["plain", "encrypted"])
+def test_a_snapshot_of_format_2_restores(tmp_path: Path, name: str) -> None:
+    async def steps(cluster: Cluster) -> None:
+        node = await cluster.add()
+        await node.operate("restore", **at(GOLDEN / "2" / name), **with_key(KEY))
+        assert await node.get(KEYS) == KEYS
+        await check_namespaces(node)
+
+    run(tmp_path, steps)
+
+
 async def take_golden(cluster: Cluster, folder: Path) -> None:
     """Write the golden snapshots of the current format into a folder. No test calls this."""
     node = await cluster.add()
     await node.put(KEYS)
+    await fill_namespaces(node)
     await node.operate("snapshot", **at(folder / "plain"))
     await node.operate("snapshot", **at(folder / "encrypted"), **with_key(KEY))
