@@ -2,7 +2,8 @@
 
 No request of RavenDB's client or of `pynori.open` may fail, and every acknowledged write must be on every node in the
 end. So must every acknowledged key; an ETL task and a subscription of the release must deliver every write. Instances
-are removed between nodes of both versions, without a command that would stop an old one.
+are removed between nodes of both versions, without a command that would stop an old one. `key_value.py` has the
+checks of locks, scans, watches, namespaces and snapshots across the versions.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from pynori.rpc.messages import PutRequest
 from pynori.rpc.status import RpcError
 from tests.system.kv_service.nodes import KeyValueScenario
 from tests.system.scenarios.scenario import ROOT, Refused, Scenario
+from tests.system.upgrade.key_value import KeyValueChecks
 
 RELEASE_COMMITS = {"0.2.0": "7c15a76f"}  # by version
 LAST_RELEASE = "0.2.0"
@@ -177,7 +179,7 @@ def prepare(scenario: MixedScenario) -> None:
     scenario.ask(1, "PUT", f"{PATH}/subscriptions", {"Name": "orders", "Query": "from Orders"})
 
 
-def upgrade_all(scenario: MixedScenario, load: Load) -> None:
+def upgrade_all(scenario: MixedScenario, load: Load, keys: KeyValueChecks) -> None:
     """Drain, upgrade and undrain each node in turn, and check after each that the mixed cluster can still be
     changed.
     """
@@ -197,6 +199,8 @@ def upgrade_all(scenario: MixedScenario, load: Load) -> None:
             scenario.expect(f"node {asked_node} changes a compare-exchange value", True, changed["Successful"])
             index = changed["Index"]
         remove_and_add(scenario, node, NODES[-1] if node == NODES[0] else NODES[0])
+        if node != NODES[-1]:
+            keys.check_mixed_cluster(scenario.upgraded)
 
 
 def remove_and_add(scenario: MixedScenario, asked: int, holder: int) -> None:
@@ -261,12 +265,17 @@ def main() -> int:
     scenario = MixedScenario((given.release or build_release(given.commit)).resolve())
     try:
         prepare(scenario)
+        keys = KeyValueChecks(scenario, scenario.environments[NODES[0]])
+        keys.prepare()
         load = Load(scenario)
         try:
-            upgrade_all(scenario, load)
+            upgrade_all(scenario, load, keys)
+            keys.check_upgraded_cluster()
+            load.go_on(scenario)
         finally:
             load.stop()
         check(scenario, load)
+        keys.check_restore()
     finally:
         scenario.end()
     print(*scenario.failures, f"{scenario.observations} observations, {len(scenario.failures)} wrong", sep="\n")
