@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from pynori_core.rpc import Call, Compressed, Memory, Session
+from pynori_core.rpc import METADATA_SIZE_BYTES_MAX, Call, Compressed, Memory, Session
 
 from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
@@ -175,6 +175,8 @@ class Connection(_Base):
             return
         shared.begun += 1
         if not (call.is_grpc and call.is_post):
+            if call.header_bytes > METADATA_SIZE_BYTES_MAX:
+                raise _too_much_metadata(call.header_bytes)
             call.finish(NOT_GRPC)
             return
         route = self.routes.get(call.path)
@@ -258,9 +260,9 @@ class Connection(_Base):
         self.keep(call, 0)
 
     def end_slow_calls(self) -> None:
-        """Those whose request does not come, or whose large response is not read."""
-        for call in self.calls.values() if self._reserved_bytes else ():
-            if call.reserved and call.is_finished and call.elapsed_ms() > limits.RPC_REQUEST_TIMEOUT_MS:
+        """End the calls whose request does not come, or whose response is not read."""
+        for call in self.calls.values():
+            if call.is_finished and _is_unread_for_too_long(call):
                 call.reset(ResetCode.CANCEL)
         for call in list(self.arriving):
             elapsed_ms = call.elapsed_ms()
@@ -299,6 +301,14 @@ class Connection(_Base):
             self.shared.loop.call_soon(then)
 
 
+def _is_unread_for_too_long(call: Call) -> bool:
+    """Return whether a complete response still waits after the call's deadline or, if it is large, after the limit."""
+    elapsed_ms = call.elapsed_ms()
+    if call.reserved and elapsed_ms > limits.RPC_REQUEST_TIMEOUT_MS:
+        return True
+    return call.unsent > 0 and 0 <= call.timeout * 1_000 < elapsed_ms - limits.RPC_CLIENT_LATE_MS
+
+
 def _inflated(call: Call, data: bytes, size_bytes_max: int) -> bytes:
     """The message, or its first `size_bytes_max` + 1 bytes."""
     if (call.fields or {}).get(b"grpc-encoding", b"identity") == b"identity":
@@ -311,6 +321,11 @@ def _inflated(call: Call, data: bytes, size_bytes_max: int) -> bytes:
     if len(message) <= size_bytes_max and (not inflater.eof or inflater.unused_data):
         raise RpcError(Status.INTERNAL, "a compressed message must be exactly one complete stream")
     return message
+
+
+def _too_much_metadata(size_bytes: int) -> RpcError:
+    message = f"the metadata of a call must have at most {METADATA_SIZE_BYTES_MAX} bytes, got {size_bytes}"
+    return RpcError(Status.RESOURCE_EXHAUSTED, message, "limit_exceeded")
 
 
 def _too_large(size: str) -> RpcError:

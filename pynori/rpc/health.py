@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from enum import IntEnum
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from pynori import limits
 from pynori.rpc.connection import Route
@@ -30,13 +30,28 @@ class HealthCheckResponse(Message):
     status: Annotated[ServingStatus, 1] = ServingStatus.UNKNOWN
 
 
+class HealthListRequest(Message):
+    pass
+
+
+class HealthListResponse(Message):
+    class StatusesEntry(Message):
+        IS_MAP_ENTRY: ClassVar[bool] = True
+
+        key: Annotated[str, 1] = ""
+        value: Annotated[HealthCheckResponse | None, 2] = None
+
+    statuses: Annotated[Sequence[StatusesEntry], 1] = ()
+
+
 CHECK = Method(SERVICE, "Check", HealthCheckRequest, HealthCheckResponse)
+LIST = Method(SERVICE, "List", HealthListRequest, HealthListResponse)
 WATCH = Method(SERVICE, "Watch", HealthCheckRequest, HealthCheckResponse, streams_responses=True)
 Serving = HealthCheckResponse.ServingStatus
 
 
 def health_routes(services: Collection[str], is_ready: Callable[[], bool]) -> list[Route]:
-    """All `services`, and the server as a whole, have one status."""
+    """All `services`, and the server as a whole, have one status. `is_ready` must be false during a stop."""
 
     def status_of(service: str) -> HealthCheckResponse.ServingStatus:
         if service and service not in services:
@@ -49,11 +64,24 @@ def health_routes(services: Collection[str], is_ready: Callable[[], bool]) -> li
             raise RpcError(Status.NOT_FOUND, f"there is no service '{request.service[:200]}'")
         return HealthCheckResponse(status)
 
+    async def list_all(stream: Stream, request: HealthListRequest) -> HealthListResponse:
+        response = HealthCheckResponse(status_of(""))
+        return HealthListResponse([HealthListResponse.StatusesEntry(name, response) for name in ("", *services)])
+
     async def watch(stream: Stream, request: HealthCheckRequest) -> None:
         sent = Serving.UNKNOWN
+
+        def send_change() -> None:
+            nonlocal sent
+            status = status_of(request.service)
+            if status != sent:
+                sent = status
+                stream.call.send(WATCH.frame_response(HealthCheckResponse(status)))
+
+        stream.before_end = send_change
         while True:
-            if (status := status_of(request.service)) != sent:
-                await stream.send(HealthCheckResponse(sent := status))
+            if not stream.call.unsent:
+                send_change()
             await asyncio.sleep(limits.RPC_TICK_MS / 1_000)
 
-    return [streaming(CHECK, check), streaming(WATCH, watch)]
+    return [streaming(CHECK, check), streaming(LIST, list_all), streaming(WATCH, watch)]

@@ -21,7 +21,7 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.rpc.connection import Connection, Route, defect, fail
 from pynori.rpc.schema import Message, Method
-from pynori.rpc.status import RpcError, Status
+from pynori.rpc.status import ResetCode, RpcError, Status
 
 OK = ((b"grpc-status", b"0"),)
 Handler = Callable[["Stream", Any], Coroutine[Any, Any, Message | None]]
@@ -45,8 +45,7 @@ class Stream:
         self._task.add_done_callback(self._ended)
         self._timer = None
         if call.timeout >= 0:
-            late = RpcError(Status.DEADLINE_EXCEEDED, "the deadline of the call has passed")
-            self._timer = loop.call_later(call.timeout - call.elapsed_ms() / 1_000, self.end, late)
+            self._timer = loop.call_later(call.timeout - call.elapsed_ms() / 1_000, self._expire)
 
     async def receive(self) -> Any:
         """The next request; None after the last one. Raises: RpcError, Overloaded."""
@@ -87,6 +86,12 @@ class Stream:
         if self.call.is_closed:
             self._task.cancel()
         self.changed.set()
+
+    def _expire(self) -> None:
+        """End the call at its deadline. A status cannot overtake unread responses, so such a call is reset."""
+        if self.call.unsent:
+            self.call.reset(ResetCode.CANCEL)
+        self.end(RpcError(Status.DEADLINE_EXCEEDED, "the deadline of the call has passed"))
 
     def _ended(self, task: asyncio.Task[Message | None]) -> None:
         if self._timer is not None:

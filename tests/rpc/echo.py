@@ -35,7 +35,7 @@ class Echo:
         routes = [
             Route(SAME, self.same),
             *(streaming(each, getattr(self, each.name.lower())) for each in (SLOW, FLOOD, COUNT, CHAT)),
-            *health_routes([SERVICE], self.gate.is_set),
+            *health_routes([SERVICE], lambda: self.gate.is_set() and not self.server.is_stopping),
         ]
         self.server = RpcServer(with_reflection(routes), budget_bytes)
 

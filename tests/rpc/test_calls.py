@@ -168,6 +168,31 @@ def test_health(served: Served) -> None:
     assert failure(served[health.CHECK], health.HealthCheckRequest("other"))[0] == "NOT_FOUND"
 
 
+def test_health_lists_the_server_and_each_service(served: Served) -> None:
+    served.open_gate()
+    listed = served[health.LIST](health.HealthListRequest())
+    statuses = {entry.key: entry.value.status for entry in listed.statuses}
+    assert statuses == {"": health.Serving.SERVING, SERVICE: health.Serving.SERVING}
+
+
+def test_a_health_watch_gets_not_serving_before_a_stop(served: Served) -> None:
+    served.open_gate()
+    statuses = served[health.WATCH](health.HealthCheckRequest())
+    assert next(statuses).status == health.Serving.SERVING
+    draining = asyncio.run_coroutine_threadsafe(served.server.drain(WAIT_SECONDS), served.thread.loop)
+    assert next(statuses).status == health.Serving.NOT_SERVING
+    assert failure(next, statuses) == ("UNAVAILABLE", "the server is stopping")
+    draining.result()
+
+
+def test_too_much_metadata_gets_a_status_that_says_so(served: Served) -> None:
+    metadata = [(f"field-{number}", "x" * 1_000) for number in range(40)]
+    status, message = failure(served[SAME], KeyValue(b"key"), metadata=metadata)
+    assert status == "RESOURCE_EXHAUSTED"
+    assert message.startswith("the metadata of a call must have at most 32768 bytes, got 4")
+    assert served[SAME](KeyValue(b"key"), metadata=metadata[:20]).key == b"key"
+
+
 def test_a_stop_finishes_calls_and_ends_streams(served: Served) -> None:
     slow, stream = served[SLOW].future(KeyValue(b"a")), served[health.WATCH](health.HealthCheckRequest())
     wait_until(lambda: served.echo.running)

@@ -10,12 +10,15 @@ import pytest
 from pynori import limits
 from pynori.rpc import connection
 from pynori.rpc.messages import KeyValue
+from pynori.rpc.schema import Method
 from tests.rpc import echo, fuzzing
 from tests.rpc.echo import CHAT, DATA, END_STREAM, PREFACE, SAME, SLOW, Echo, Pipe, body, frame, head, prefixed
 from tests.waiting import until
 
 ONE = SAME.frame_request(KeyValue(b"key", b"value"))
 CANCEL = (8).to_bytes(4)
+# grpc-accept-encoding: identity,deflate,gzip, with the Huffman code of RFC 7541
+ENCODINGS_IN_HPACK = bytes.fromhex("8e 9acac8b0c842d6958b510f21aa9b 90 3485a9264fafa90b2d03497ea6f66aff")
 
 
 def on_a_loop(test):
@@ -92,6 +95,36 @@ async def test_the_server_keeps_deadlines_by_itself(errors: list[str], monkeypat
     await until(lambda: not pipe.connection.calls)
     assert {each.split()[0] for each in errors[:1] + errors[-1:]} == {"DEADLINE_EXCEEDED"}
     assert not pipe.connection.memory.size_bytes
+
+
+@pytest.mark.parametrize("method", [echo.FLOOD, SAME], ids=["stream", "unary"])
+@on_a_loop
+async def test_a_call_whose_client_does_not_read_is_reset_at_its_deadline(
+    method: Method, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "RPC_TICK_MS", 5)
+    monkeypatch.setattr(limits, "RPC_CLIENT_LATE_MS", 0)
+    service = Echo()
+    pipe = Pipe(service.connection())
+    no_window = frame(echo.SETTINGS, 0, 0, (4).to_bytes(2) + bytes(4))
+    await pipe.feed(PREFACE + no_window + head(1, method.path, grpc_timeout="20m") + body(1, ONE))
+    await until(lambda: not pipe.connection.calls and not service.running)
+    assert [reset.payload for reset in pipe.frames(echo.RESET, 1)] == [CANCEL]
+    assert not pipe.connection.memory.size_bytes and not pipe.connection.abandoned
+
+
+@pytest.mark.parametrize("key", [b"key", b"fail"])
+@pytest.mark.parametrize(("encoding", "accepted"), [("gzip", True), ("snappy", True), ("identity", False)])
+@on_a_loop
+async def test_the_response_to_a_compressed_request_lists_the_encodings(
+    key: bytes, encoding: str, accepted: bool
+) -> None:
+    request = SAME.frame_request(KeyValue(key))
+    if encoding == "gzip":
+        request = prefixed(gzip.compress(request[5:]), 1)
+    pipe = Pipe(Echo().connection())
+    await pipe.feed(PREFACE, head(1, SAME.path, grpc_encoding=encoding), body(1, request))
+    assert (ENCODINGS_IN_HPACK in pipe.frames(echo.HEADERS, 1)[0].payload) == accepted
 
 
 @on_a_loop

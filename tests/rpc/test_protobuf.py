@@ -39,7 +39,8 @@ def test_the_classes_equal_the_shipped_file() -> None:
 
 def test_the_standard_services_have_valid_descriptors() -> None:
     pool = descriptor_pool.DescriptorPool()
-    pool.Add(described("health.proto", "grpc.health.v1", [health.CHECK, health.WATCH]))
+    pool.Add(described("health.proto", "grpc.health.v1", [health.CHECK, health.LIST, health.WATCH]))
+    assert pool.FindMessageTypeByName("grpc.health.v1.HealthListResponse.StatusesEntry").GetOptions().map_entry
     pool.Add(described("reflection.proto", "grpc.reflection.v1", [reflection.V1]))
     assert pool.FindEnumTypeByName("grpc.health.v1.HealthCheckResponse.ServingStatus").values[1].name == "SERVING"
     assert len(pool.FindOneofByName("grpc.reflection.v1.ServerReflectionRequest.message_request").fields) == 5

@@ -7,6 +7,8 @@ from typing import Any, Generic, TypeVar
 _Message = TypeVar("_Message")
 _Fields = tuple[tuple[bytes, bytes], ...]
 
+METADATA_SIZE_BYTES_MAX: int
+
 def xxh64(data: bytes) -> int: ...
 def shard_of(key: bytes, shard_count: int) -> int: ...
 def now() -> float: ...
@@ -42,6 +44,7 @@ class Call:
     has_ended: bool
     is_closed: bool
     error_code: int
+    header_bytes: int
     unsent: int
     is_finished: bool
     is_followed: bool

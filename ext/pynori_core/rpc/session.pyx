@@ -13,6 +13,7 @@ from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
 cdef enum:
     HEADER_BYTES_MAX = 32768             # of all header fields of a call, counted as HTTP/2 does
+    HEADER_BYTES_READ_MAX = 262144       # a server reads so many to refuse the call with a status, and then resets it
     STREAM_WINDOW_BYTES = 131072         # what a peer may send to one call unasked
     CONNECTION_WINDOW_BYTES = 16777216
     WRITE_BYTES = 131072                 # the transport gets what has come together from this size on
@@ -20,9 +21,12 @@ cdef enum:
     RESETS_PER_SECOND = 2000             # and in the long run
 
 cdef tuple RESPONSE_FIELDS = ((b":status", b"200"), (b"content-type", b"application/grpc"))
+cdef tuple ACCEPTED_ENCODINGS = (b"grpc-accept-encoding", b"identity,deflate,gzip")
 cdef tuple OK_TRAILERS = ((b"grpc-status", b"0"),)
 cdef void* callbacks = NULL  # set once, by load_library
 cdef void* options = NULL
+
+METADATA_SIZE_BYTES_MAX = HEADER_BYTES_MAX
 
 
 class Compressed(bytes):
@@ -68,7 +72,8 @@ cdef class Call:
     cdef readonly uint32_t error_code    # of HTTP/2, once it has closed
     cdef bytearray incomplete            # with its prefix
     cdef Py_ssize_t held                 # bytes of both
-    cdef size_t header_bytes
+    cdef readonly size_t header_bytes    # above HEADER_BYTES_MAX, `is_grpc` is false and fields are missing
+    cdef bint has_encoding               # it has a grpc-encoding other than identity
     cdef size_t ungranted                # bytes that the window of the stream has lost
 
     # What is to be sent.
@@ -120,7 +125,7 @@ cdef class Call:
         elif self.has_head or self.unsent:
             self.wake()
         else:
-            head = trailers if trailers[0][0] == b":status" else RESPONSE_FIELDS + trailers
+            head = trailers if trailers[0][0] == b":status" else self.response_fields(trailers) + trailers
             checked(pyn_h2_submit_response(self.session.h2, self.id, fields, list_fields(fields, head), NULL))
             self.session.want_flush()
 
@@ -140,6 +145,12 @@ cdef class Call:
         self.ungranted = 0
         self.session.want_flush()
 
+    cdef tuple response_fields(self, tuple trailers):
+        """Return the fields that begin the response. `trailers` are those that follow in the same header block."""
+        if self.has_encoding and ACCEPTED_ENCODINGS not in trailers:
+            return RESPONSE_FIELDS + (ACCEPTED_ENCODINGS,)
+        return RESPONSE_FIELDS
+
     cdef int queue(self, bytes frame) except -1:
         self.outbox.append(frame)
         self.unsent += len(frame)
@@ -151,8 +162,8 @@ cdef class Call:
         cdef pyn_h2_provider body = pyn_h2_provider(NULL, <void*>read_body)
         if not self.has_head:
             self.has_head = True
-            checked(
-                pyn_h2_submit_response(self.session.h2, self.id, fields, list_fields(fields, RESPONSE_FIELDS), &body))
+            head = self.response_fields(())
+            checked(pyn_h2_submit_response(self.session.h2, self.id, fields, list_fields(fields, head), &body))
         elif self.is_deferred:
             self.is_deferred = False
             pyn_h2_session_resume_data(self.session.h2, self.id)  # it fails for a stream that is being reset
@@ -419,7 +430,10 @@ cdef int on_header(
         return 0
     call.header_bytes += name_size + size + 32
     if call.header_bytes > HEADER_BYTES_MAX:
-        return PYN_H2_ERR_TEMPORAL_CALLBACK_FAILURE  # resets the stream
+        if not call.session.is_server or call.header_bytes > HEADER_BYTES_READ_MAX:
+            return PYN_H2_ERR_TEMPORAL_CALLBACK_FAILURE  # resets the stream
+        call.is_grpc = False
+        return 0
     if equals(name, name_size, b":path", 5):
         call.path = value[:size]
     elif equals(name, name_size, b":method", 7):
@@ -439,6 +453,8 @@ cdef int on_header(
         if call.fields is None:
             call.fields = {}
         call.fields[name[:name_size]] = value[:size]
+        if equals(name, name_size, b"grpc-encoding", 13):
+            call.has_encoding = not equals(value, size, b"identity", 8)
     return 0
 
 
