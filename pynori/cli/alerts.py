@@ -8,6 +8,7 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.columns import utc
+from pynori.cli.nodes import NODE_AS_TAG, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query
@@ -16,7 +17,7 @@ from pynori.client.http import with_query
 @click.command
 @URL
 @click.option("--all", "shows_all", is_flag=True, help="Also list dismissed and recently resolved alerts.")
-@click.option("--node", metavar="TAG", help="Only the alerts of this node.")
+@click.option("--node", metavar="NODE", type=NODE_AS_TAG, help="Only the alerts of this node.")
 @click.option("--dismiss", "ids", metavar="ID", multiple=True, help="Hide this alert until its problem comes back.")
 @AS_JSON
 def command(url: str, shows_all: bool, node: str | None, ids: tuple[str, ...], as_json: bool) -> None:
@@ -35,7 +36,7 @@ def command(url: str, shows_all: bool, node: str | None, ids: tuple[str, ...], a
         if ids:
             return
         found = client.get_json(with_query("/alerts", all="true" if shows_all else None, node=node))
-    silent = [each["Error"] for each in found["Nodes"] if each["Error"]]
+    silent = [with_names(each["Error"]) for each in found["Nodes"] if each["Error"]]
     if as_json:
         print_json(**found)
     else:
@@ -48,7 +49,7 @@ def command(url: str, shows_all: bool, node: str | None, ids: tuple[str, ...], a
 
 
 def where(alert: dict[str, Any]) -> str:
-    nodes = f"node{'s' if len(alert['Nodes']) > 1 else ''} {', '.join(alert['Nodes'])}"
+    nodes = f"node{'s' if len(alert['Nodes']) > 1 else ''} {names_of(alert['Nodes'])}"
     return f"{nodes}, database {alert['Database']}" if alert["Database"] else nodes
 
 
@@ -56,7 +57,7 @@ def _lines(alert: dict[str, Any]) -> list[str]:
     times = f", {alert['Count']:,} times" if alert["Count"] > 1 else ""
     ended = f", {alert['State']} {utc(alert['EndedAt'])}" if alert["EndedAt"] else ""
     return [
-        f"{alert['Severity'].upper()} {alert['Id']}: {alert['Text']}",
+        f"{alert['Severity'].upper()} {alert['Id']}: {with_names(alert['Text'])}",
         f"    on {where(alert)}, since {utc(alert['Since'])}{times}{ended}",
         f"    {alert['Advice']}",
     ]

@@ -12,6 +12,7 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.nodes import NODE_AS_TAG, name_of
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -64,7 +65,7 @@ def duration(text: str) -> str:
 @click.option("--keep-last", type=click.IntRange(1), help="Keep this many full backups with their incremental ones.")
 @click.option("--snapshot", is_flag=True, help="Include the index files in full backups.")
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backups with this key.")
-@click.option("--node", help="The preferred node for the backups.")
+@click.option("--node", type=NODE_AS_TAG, help="The preferred node for the backups.")
 @click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
 @click.option("--name", default="Backup", show_default=True, help="The task to create or replace.")
 def schedule(
@@ -248,7 +249,7 @@ def _change(url: str, database: str, name: str | None, method: str, **query: str
 
 
 def _lines(database: str, task: dict[str, Any]) -> Iterator[str]:
-    where = f"on node {task['ResponsibleNode']['NodeTag']}" if task["TaskState"] == "Enabled" else "disabled"
+    where = f"on node {name_of(task['ResponsibleNode']['NodeTag'])}" if task["TaskState"] == "Enabled" else "disabled"
     yield f"{database}: {task['TaskName']} ({task['TaskId']}), {where}{', encrypted' if task['IsEncrypted'] else ''}"
     for kind in ("Full", "Incremental"):
         expression, last = task[f"{kind}BackupFrequency"], task[f"Last{kind}Backup"]

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import click
 
 from pynori.cli import exit_codes
+from pynori.cli.nodes import with_names
 from pynori.cli.terminal import end, say, show
 
 DRY_RUN = click.option("--dry-run", is_flag=True, help="Only show what would happen, or why it would be refused.")
@@ -16,13 +17,13 @@ YES = click.option("--yes", "-y", is_flag=True, help="Do not ask at a terminal b
 
 def show_dry_run(action: str, losses: Iterable[str] = ()) -> None:
     """Print the result of `--dry-run`. action: a phrase that follows "would"."""
-    show(f"would {action}", *(f"would lose {loss}" for loss in losses))
+    show(f"would {with_names(action)}", *(f"would lose {with_names(loss)}" for loss in losses))
 
 
 def say_losses(losses: Iterable[str]) -> None:
     """Tell what a subcommand has given up."""
     for loss in losses:
-        say(f"given up: {loss}")
+        say(f"given up: {with_names(loss)}")
 
 
 def is_at_terminal() -> bool:
@@ -32,6 +33,6 @@ def is_at_terminal() -> bool:
 
 def confirm(warning: str, word: str) -> None:
     """Have the person at the terminal type a word, or end the program."""
-    say(f"{warning}\nTo go on, type {word}:")
+    say(f"{with_names(warning)}\nTo go on, type {word}:")
     if sys.stdin.readline().strip() != word:
         end(exit_codes.FAILED, "nothing was changed")

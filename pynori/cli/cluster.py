@@ -9,6 +9,7 @@ import click
 
 from pynori.cli import maintenance, reform
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
+from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import RequestFailed, with_query
@@ -34,18 +35,19 @@ def status(url: str) -> None:
         known = client.get_json("/cluster/topology?votes=true")
     abstaining = known.get("CannotVote", ())  # an older server does not tell
     topology, reached = known["Topology"], known["Status"]
-    leader = known["Leader"] or "-"
-    show(f"node {known['NodeTag']}, {known['CurrentState']} of term {known['CurrentTerm']}; leader {leader}")
+    leader = name_of(known["Leader"] or "-")
+    show(f"node {name_of(known['NodeTag'])}, {known['CurrentState']} of term {known['CurrentTerm']}; leader {leader}")
     voters = len(topology["Members"])
     live = {tag for tag in topology["Members"] if tag == known["NodeTag"] or _is_live(reached.get(tag))}
     is_leaderless = not known["Leader"] and known["CurrentState"] != "Passive"
     margin = _spare(len(live) - known["Quorum"], voters - len(live), len(live.intersection(abstaining)), is_leaderless)
     show(f"quorum {known['Quorum']} of {voters} members: {margin}")
+    width = max(4, *(len(name_of(tag)) for tag in (known["NodeTag"], *topology["AllNodes"])))
     for role in ("Members", "Promotables", "Watchers"):
         for tag, address in topology[role].items():
             connected = "this one" if tag == known["NodeTag"] else _reached(reached.get(tag))
             connected += ", cannot vote" if tag in abstaining else ""
-            show(f"{tag:4} {role.removesuffix('s'):10} {address:36} {connected}")
+            show(f"{name_of(tag):{width}} {role.removesuffix('s'):10} {address:36} {connected}")
 
 
 @command.command()
@@ -62,7 +64,7 @@ def add(url: str, address: str, tag: str | None, watcher: bool) -> None:
 
 @command.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 @click.option(
     "--force",
     is_flag=True,
@@ -72,7 +74,7 @@ def add(url: str, address: str, tag: str | None, watcher: bool) -> None:
 @YES
 @DRY_RUN
 def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
-    """Remove node TAG from the cluster, once other nodes have its writes and its shards.
+    """Remove NODE from the cluster, once other nodes have its writes and its shards.
 
     The command refuses if the members that remain and respond are not a majority.
     """
@@ -87,13 +89,14 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
         with suppress(RequestFailed):  # the removal itself says why it is refused, and an older server has no preview
             losses = client.get_json(preview_path)["Losses"]
         if force and losses and is_at_terminal() and not yes:
-            confirm("\n".join(f"This gives up {loss}." for loss in losses), tag)
+            confirm("\n".join(f"This gives up {loss}." for loss in losses), name_of(tag))
         path = with_query("/admin/cluster/node", nodeTag=tag, **({"force": "true", "losses": "true"} if force else {}))
         while "ShardsLeft" in (result := client.call("DELETE", path) or {}):
-            say(f"{result['ShardsLeft']} shards have yet to move. To cancel the removal: pynori cluster keep {tag}")
+            advice = f"To cancel the removal: pynori cluster keep {name_of(tag)}"
+            say(f"{result['ShardsLeft']} shards have yet to move. {advice}")
             path = with_query("/admin/cluster/node", nodeTag=tag, wait="true")
     say_losses(result.get("Losses", losses))
-    say(f"node {tag} was removed")
+    say(f"node {name_of(tag)} was removed")
 
 
 @command.command()
@@ -106,42 +109,42 @@ def locate(url: str, address: str) -> None:
     """
     with server_at(url) as client:
         tag = client.call("POST", with_query("/admin/cluster/node/locate", url=address))["NodeTag"]
-    say(f"node {tag} is at {address}")
+    say(f"node {name_of(tag)} is at {address}")
 
 
 @command.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 def keep(url: str, tag: str) -> None:
-    """Cancel the removal of node TAG while its shards are still moving."""
+    """Cancel the removal of NODE while its shards are still moving."""
     with server_at(url) as client:
         client.request("POST", with_query("/admin/cluster/node/keep", nodeTag=tag))
-    say(f"node {tag} stays in the cluster")
+    say(f"node {name_of(tag)} stays in the cluster")
 
 
 @command.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 def promote(url: str, tag: str) -> None:
-    """Make watcher TAG a member, which votes."""
+    """Make the watcher NODE a member, which votes."""
     with server_at(url) as client:
         client.request("POST", with_query("/admin/cluster/promote", nodeTag=tag))
-    say(f"node {tag} becomes a member as soon as it has caught up")
+    say(f"node {name_of(tag)} becomes a member as soon as it has caught up")
 
 
 @command.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 @DRY_RUN
 def demote(url: str, tag: str, dry_run: bool) -> None:
-    """Make member TAG a watcher, which does not vote. The members that remain and respond must be a majority."""
+    """Make the member NODE a watcher, which does not vote. The members that remain and respond must be a majority."""
     with server_at(url) as client:
         if dry_run:
             client.request("GET", with_query("/admin/cluster/demote/preview", nodeTag=tag))
             show_dry_run(f"make node {tag} a watcher")
             return
         client.request("POST", with_query("/admin/cluster/demote", nodeTag=tag))
-    say(f"node {tag} is a watcher")
+    say(f"node {name_of(tag)} is a watcher")
 
 
 @command.command()
@@ -245,7 +248,7 @@ def _others(gossip: Any) -> str:
     """What the other nodes know about a node that the asked one does not reach."""
     if not gossip:
         return ""
-    names = ", ".join(gossip["ReachedBy"] if gossip["State"] == "Alive" else gossip["MissedBy"])
+    names = names_of(gossip["ReachedBy"] if gossip["State"] == "Alive" else gossip["MissedBy"])
     if gossip["State"] == "Alive":
         return f"; reached by {names}" if names else ""
     return f"; {gossip['State'].lower()}" + (f", nor by {names}" if names else "")

@@ -12,6 +12,7 @@ import click
 import msgspec
 
 from pynori.cli import exit_codes
+from pynori.cli.nodes import NODE_AS_TAG, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import ServerNotReachable, with_query
@@ -23,7 +24,7 @@ _WAIT_MS = 45_000  # a node gives up on another one much earlier
 
 @click.command
 @URL
-@click.option("--node", metavar="TAG", help="Only this node, instead of all.")
+@click.option("--node", metavar="NODE", type=NODE_AS_TAG, help="Only this node, instead of all.")
 @click.option(
     "--data-dir",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
@@ -59,7 +60,7 @@ def command(url: str, node: str | None, data_dir: Path | None, output: Path | No
         end(exit_codes.FAILED, f"{output} cannot be written: {error.strerror}")
     show(str(output))
     if errors:
-        say("".join(errors).strip())
+        say(with_names("".join(errors).strip()))
         end(exit_codes.PARTLY_DONE, "the zip lacks the reports of the nodes that did not respond")
 
 

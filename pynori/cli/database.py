@@ -9,6 +9,7 @@ import click
 from pynori.cli import exit_codes, maintenance
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
+from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
@@ -39,21 +40,27 @@ def list_all(url: str) -> None:
     for each in found:
         groups = each["NodesTopology"]
         roles = [
-            f"{name}: {', '.join(node['NodeTag'] for node in groups[field])}"
+            f"{name}: {names_of(node['NodeTag'] for node in groups[field])}"
             for field, name in (("Members", "members"), ("Promotables", "promotables"), ("Rehabs", "rehabs"))
             if groups[field]
         ]
         show(f"{each['Name']:24} {each['State']:28} {'; '.join(roles)}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:
-                show(f"{'':24} {tag}: {status['LastError']}")
+                show(f"{'':24} {name_of(tag)}: {with_names(status['LastError'])}")
 
 
 @command.command()
 @URL
 @click.argument("name")
 @click.option("--replication-factor", default=1, show_default=True, help="The number of nodes that hold the database.")
-@click.option("--node", "nodes", multiple=True, help="A node that holds it; repeatable. Clients prefer the first.")
+@click.option(
+    "--node",
+    "nodes",
+    type=NODE_AS_TAG,
+    multiple=True,
+    help="A node that holds it; repeatable. Clients prefer the first.",
+)
 @click.option("--dynamic", is_flag=True, help="Replace a node that stays unreachable by another one.")
 @key_option("--key-file", "Encrypt the database with this key.")
 def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool) -> None:
@@ -66,7 +73,7 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
             client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
         made = client.call("PUT", path, {**record, "Encrypted": key is not None})
-    say(f"{name} is on {', '.join(made['Topology']['Members'])}")
+    say(f"{name} is on {names_of(made['Topology']['Members'])}")
 
 
 @command.command()
@@ -95,20 +102,20 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
 @command.command("add-node")
 @URL
 @click.argument("name")
-@click.argument("node", required=False)
-@click.option("--mentor", help="The member that sends the documents to the new node.")
+@click.argument("node", type=NODE_AS_TAG, required=False)
+@click.option("--mentor", type=NODE_AS_TAG, help="The member that sends the documents to the new node.")
 def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
     """Copy database NAME to NODE, or to the node with the fewest databases."""
     with server_at(url) as client:
         answer = client.call("PUT", with_query("/admin/databases/node", name=name, node=node, mentor=mentor))
-    promotables = ", ".join(answer["Topology"]["Promotables"])
+    promotables = names_of(answer["Topology"]["Promotables"])
     say(f"{name} is being copied to {promotables}, which becomes a member when it has all documents")
 
 
 @command.command("remove-node")
 @URL
 @click.argument("name")
-@click.argument("node")
+@click.argument("node", type=NODE_AS_TAG)
 @click.option("--keep-files", is_flag=True, help="Keep the files on that node.")
 @click.option("--force", is_flag=True, help="Give up the writes that only NODE has. Another complete copy must stay.")
 @YES
@@ -130,9 +137,11 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, y
         confirm(f"Node {node} has the only copy of {name}, so this deletes the database.", name)
     _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=not is_only_copy)
     if is_only_copy:
-        say(f"{name} was deleted on {node}. That was its only node, so the database is gone")
+        say(f"{name} was deleted on {name_of(node)}. That was its only node, so the database is gone")
+    elif node in nodes:
+        say(f"{name} was deleted on {name_of(node)}")
     else:
-        say(f"{name} was deleted on {node}" if node in nodes else f"node {node} has no copy of {name}")
+        say(f"node {name_of(node)} has no copy of {name}")
 
 
 @command.command("set-replication-factor")
@@ -151,25 +160,25 @@ def set_replication_factor(url: str, name: str, factor: int) -> None:
 @command.command()
 @URL
 @click.argument("name")
-@click.argument("node")
+@click.argument("node", type=NODE_AS_TAG)
 def promote(url: str, name: str, node: str) -> None:
     """Make NODE a member of database NAME now, even if it lacks documents."""
     with server_at(url) as client:
         client.request("POST", with_query("/admin/databases/promote", name=name, node=node))
-    say(f"{node} is a member of {name}")
+    say(f"{name_of(node)} is a member of {name}")
 
 
 @command.command()
 @URL
 @click.argument("name")
-@click.argument("order", nargs=-1, required=True)
+@click.argument("order", type=NODE_AS_TAG, nargs=-1, required=True)
 @click.option("--fixed", is_flag=True, help="Restore this order when a node returns after a failure.")
 def reorder(url: str, name: str, order: tuple[str, ...], fixed: bool) -> None:
     """Set the ORDER in which clients prefer the members of database NAME, such as: B A C."""
     with server_at(url) as client:
         path = with_query("/admin/databases/reorder", name=name)
         client.call("POST", path, {"MembersOrder": list(order), "Fixed": fixed})
-    say(f"{name} is on {', '.join(order)}")
+    say(f"{name} is on {names_of(order)}")
 
 
 @command.command()
@@ -202,8 +211,8 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
         show(*(f"repaired {_difference(each)}" for each in found["Repaired"]))
         show(*map(_difference, found["Differences"]))
     if left := _left(found, repair):
-        end(exit_codes.PROBLEMS_FOUND, "\n".join(left))
-    counts = ", ".join(f"{count:,} items on {tag}" for tag, count in found["Items"].items())
+        end(exit_codes.PROBLEMS_FOUND, with_names("\n".join(left)))
+    counts = ", ".join(f"{count:,} items on {name_of(tag)}" for tag, count in found["Items"].items())
     repaired = f"{len(found['Repaired']):,} items were repaired" if found["Repaired"] else counts
     say(f"the members of {name} are equal: {repaired}")
 
@@ -218,7 +227,7 @@ def _difference(difference: dict[str, Any]) -> str:
         return " and ".join(each) or "missing"
 
     name = "" if difference["Name"] is None else f" '{difference['Name']}'"
-    states = "; ".join(f"{tag}: {described(versions)}" for tag, versions in difference["Versions"].items())
+    states = "; ".join(f"{name_of(tag)}: {described(versions)}" for tag, versions in difference["Versions"].items())
     return f"{difference['Type']} {difference['Id']}{name}  {states}"
 
 
@@ -228,7 +237,7 @@ def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
     if differences := found["Differences"]:
         lines.append(f"{len(differences):,} items differ")
         if found["Behind"]:
-            lines.append(f"node {', '.join(found['Behind'])} has not caught up. Check its replication links first.")
+            lines.append(f"node {names_of(found['Behind'])} has not caught up. Check its replication links first.")
         elif not has_repaired:
             lines.append("To repair them, add --repair.")
         if doubtful := sum(each["MayBeDeleted"] for each in differences):
@@ -252,4 +261,4 @@ def _delete(url: str, name: str, **parameters: Any) -> None:
         answer = client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], **parameters})
     say_losses(answer.get("Losses", ()))
     if answer["PendingDeletes"]:
-        say(f"node {', '.join(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")
+        say(f"node {names_of(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")

@@ -10,6 +10,7 @@ import click
 
 from pynori import limits
 from pynori.cli.columns import figure, size, table, utc
+from pynori.cli.nodes import NODE_AS_TAG, name_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, say, show
 from pynori.client.http import database_path, with_query
@@ -17,7 +18,9 @@ from pynori.runtime.log import LEVELS
 from pynori.runtime.scheduling import threads
 
 Json = dict[str, Any]
-NODE = click.option("--node", metavar="TAG", help="The node to report on, if it is not the one at --url.")
+NODE = click.option(
+    "--node", metavar="NODE", type=NODE_AS_TAG, help="The node to report on, if it is not the one at --url."
+)
 DATABASE = click.option("--database", help="Only this database. Its admin may ask; else it needs an operator.")
 FOLLOW = click.option("--follow", "-f", is_flag=True, help="Keep printing new entries, until Ctrl-C.")
 
@@ -175,19 +178,20 @@ def raft(url: str, node: str | None, count: int, as_json: bool) -> None:
     """Show the node's term and vote, its peers, the end of its Raft log, and its recent elections."""
 
     def lines(found: Json) -> list[str]:
-        peers = ([e["Tag"], e["Role"], _link(e), e["RoundTripMs"], e["Behind"]] for e in found["Peers"])
+        peers = ([name_of(e["Tag"]), e["Role"], _link(e), e["RoundTripMs"], e["Behind"]] for e in found["Peers"])
+        events = found["Events"][-count:] if count else ()
         entries = (
             [e["Index"], e["Term"], e["Command"], e["SizeBytes"], "yes" if e["IsCommitted"] else "no"]
             for e in found["Entries"]
         )
         return [
-            f"node {found['Node']}, {found['Role'].lower()} of term {found['Term']}; leader {figure(found['Leader'])}, "
-            f"voted for {figure(found['VotedFor'])}",
+            f"node {name_of(found['Node'])}, {found['Role'].lower()} of term {found['Term']}; "
+            f"leader {name_of(figure(found['Leader']))}, voted for {name_of(figure(found['VotedFor']))}",
             f"log from {found['FirstIndex']} to {found['LastIndex']}, committed {found['CommitIndex']}, "
             f"applied {found['AppliedIndex']}",
             "", *table(("peer", "role", "connection", "round trip ms", "entries behind"), peers),
             "", *table(("index", "term", "command", "bytes", "committed"), entries),
-            "", *(f"{utc(each['Time'])} {each['Text']}" for each in (found["Events"][-count:] if count else ())),
+            "", *(f"{utc(each['Time'])} {with_names(each['Text'])}" for each in events),
         ]  # fmt: skip
 
     _print(url, _path("raft", node=node, count=count), as_json, lines)

@@ -14,6 +14,7 @@ from pynori.cli import etl_cdc, etl_verify, exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.etl_remote import Remote, Task, remote_at
 from pynori.cli.etl_targets import connection_string, kind_fields, parquet_fields, sql_tables
+from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
@@ -259,7 +260,7 @@ def _cells(task: Task, found: dict[str, Any]) -> tuple[str, ...]:
         if found.get(field)
     ]
     return (
-        states.get(found["State"], found["State"].lower()), task["ResponsibleNode"]["NodeTag"] or "-",
+        states.get(found["State"], found["State"].lower()), name_of(task["ResponsibleNode"]["NodeTag"] or "-"),
         lag + (f" ({found['LagSeconds']:,.0f} s)" if found.get("LagSeconds") else ""),
         f"{time[:19].replace('T', ' ')}Z" if (time := found["LastSuccessTime"]) else "never",
         f"{len(found['FailedDocuments']):,}", ", ".join(holds) or "-",

@@ -12,6 +12,7 @@ import msgspec
 from pynori import limits
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, say_losses, show_dry_run
+from pynori.cli.nodes import NODE_AS_TAG, forget_names, name_of, names_of, with_names
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say, show, show_bytes
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
@@ -23,7 +24,9 @@ STALL_MS = 45_000  # a copy whose source or target is down for so long is not wa
 LOOK_MS = 250  # between two polls of the server
 ON_NODE = "/admin/databases/on-node"
 WAIT = click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the copies are complete.")
-NODE = click.option("--node", metavar="TAG", help="Only this node. By default, every node that holds the database.")
+NODE = click.option(
+    "--node", metavar="NODE", type=NODE_AS_TAG, help="Only this node. By default, every node that holds the database."
+)
 JSON_FILE = click.File("rb")
 # the statuses of an instance whose copy makes no progress
 _STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")
@@ -31,13 +34,13 @@ _STALLED = ("NotResponding", "DatabaseNotLoaded", "WaitingForMentor", "Retired")
 
 @click.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 @click.argument("address")
 @click.option("--force", is_flag=True, help="Go on even if databases or writes to shards are lost with the node.")
 @WAIT
 @DRY_RUN
 def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: bool) -> None:
-    """Replace the lost node TAG with the empty node at ADDRESS, for all its databases and shards.
+    """Replace the lost NODE with the empty node at ADDRESS, for all its databases and shards.
 
     If the command is interrupted, run it again. The exit code is 8 if a database cannot be copied now.
     """
@@ -55,7 +58,8 @@ def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: 
             return
         say_losses(response.get("Losses", ()))
         new, blocked = response["NodeTag"], response["Blocked"]
-        say(f"node {new} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
+        forget_names()
+        say(f"node {name_of(new)} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
         if wait:
             _until(lambda: new not in client.get_json("/cluster/topology")["Topology"]["Promotables"])
             blocked |= _wait_for_copies(client, lambda name: name not in blocked)
@@ -64,7 +68,12 @@ def replace(url: str, tag: str, address: str, force: bool, wait: bool, dry_run: 
 
 @click.command()
 @URL
-@click.option("--without", metavar="TAG", help="Move all databases off this node, for example before you remove it.")
+@click.option(
+    "--without",
+    metavar="NODE",
+    type=NODE_AS_TAG,
+    help="Move all databases off this node, for example before you remove it.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show the moves.")
 @WAIT
 def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
@@ -88,33 +97,34 @@ def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
 
 @click.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 def drain(url: str, tag: str) -> None:
-    """Move the clients, tasks and leads of node TAG to other nodes. It keeps its data, and goes on replicating.
+    """Move the clients, tasks and leads of NODE to other nodes. It keeps its data, and goes on replicating.
 
     The command first waits until another member has the node's writes, and refuses if none can get them.
     """
     with server_at(url, CALL_WAIT_MS) as client:
         kept = client.call("POST", with_query("/admin/cluster/drain", nodeTag=tag))["StillServed"]
     if kept:
-        end(exit_codes.PARTLY_DONE, f"node {tag} is drained, but is the only available member of {', '.join(kept)}")
-    say(f"node {tag} is drained. To end that: pynori cluster undrain {tag}")
+        names = ", ".join(kept)
+        end(exit_codes.PARTLY_DONE, f"node {name_of(tag)} is drained, but is the only available member of {names}")
+    say(f"node {name_of(tag)} is drained. To end that: pynori cluster undrain {name_of(tag)}")
 
 
 @click.command()
 @URL
-@click.argument("tag")
+@click.argument("tag", metavar="NODE", type=NODE_AS_TAG)
 def undrain(url: str, tag: str) -> None:
-    """Let the drained node TAG serve again."""
+    """Let the drained NODE serve again."""
     with server_at(url, CALL_WAIT_MS) as client:
         client.call("POST", with_query("/admin/cluster/drain", nodeTag=tag, value="false"))
-    say(f"node {tag} serves again as soon as it has caught up")
+    say(f"node {name_of(tag)} serves again as soon as it has caught up")
 
 
 @click.command("pause-replication")
 @URL
 @click.argument("name")
-@click.option("--node", metavar="TAG", help="Only the links to and from this node.")
+@click.option("--node", metavar="NODE", type=NODE_AS_TAG, help="Only the links to and from this node.")
 def pause_replication(url: str, name: str, node: str | None) -> None:
     """Pause the replication of database NAME, between its members and to other databases."""
     _pause(url, name, node, True)
@@ -123,7 +133,7 @@ def pause_replication(url: str, name: str, node: str | None) -> None:
 @click.command("resume-replication")
 @URL
 @click.argument("name")
-@click.option("--node", metavar="TAG", help="Only end the pause of this node.")
+@click.option("--node", metavar="NODE", type=NODE_AS_TAG, help="Only end the pause of this node.")
 def resume_replication(url: str, name: str, node: str | None) -> None:
     """Resume the replication of database NAME."""
     _pause(url, name, node, False)
@@ -133,7 +143,7 @@ def resume_replication(url: str, name: str, node: str | None) -> None:
 @URL
 @click.argument("name")
 @click.argument("task")
-@click.argument("node")
+@click.argument("node", type=NODE_AS_TAG)
 @click.option("--pin", is_flag=True, help="No other node takes over while that one is down.")
 @click.option("--type", "kind", help="The type of the task, such as Backup, if several have the name.")
 def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | None) -> None:
@@ -141,7 +151,7 @@ def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | 
     with server_at(node_with(url, name)) as client:
         path = database_path(name, "/admin/tasks/move")
         client.call("POST", with_query(path, taskName=task, node=node, pin=str(pin).lower(), type=kind))
-    say(f"node {node} runs '{task}'")
+    say(f"node {name_of(node)} runs '{task}'")
 
 
 @click.command()
@@ -155,7 +165,7 @@ def checkpoint(url: str, name: str, node: str | None) -> None:
             _call(address, "POST", database_path(name, "/admin/checkpoint"))
         else:
             _call(url, "POST", with_query(ON_NODE, name=name, node=tag, action="checkpoint"))
-        say(f"node {tag} has made a checkpoint")
+        say(f"node {name_of(tag)} has made a checkpoint")
 
 
 @click.command("move-journals")
@@ -173,7 +183,7 @@ def move_journals(url: str, name: str, folder: str | None, node: str | None) -> 
             moved = _call(address, "PUT", database_path(name, "/admin/journals", {"folder": folder}))
         else:
             moved = _call(url, "POST", with_query(ON_NODE, name=name, node=tag, action="journals", folder=folder))
-        show(f"{tag:4} {moved['Path']}")
+        show(f"{name_of(tag):4} {moved['Path']}")
 
 
 @click.command("limit")
@@ -247,7 +257,7 @@ class _Tried(msgspec.Struct, rename="pascal"):
 @click.command()
 @URL
 @click.argument("name")
-@click.argument("node")
+@click.argument("node", type=NODE_AS_TAG)
 @click.option("--force", is_flag=True, help="Go on even if the instance has writes that no other member has.")
 @DRY_RUN
 def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
@@ -256,7 +266,8 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
         with server_at(url) as client:
             preview = preview_removal(client, name, node, force, keep_files=False)
         if preview["DeletesDatabase"]:
-            end(exit_codes.FAILED, f"node {node} has the only copy of {name}. Restore a backup, or run pynori salvage.")
+            advice = "Restore a backup, or run pynori salvage."
+            end(exit_codes.FAILED, f"node {name_of(node)} has the only copy of {name}. {advice}")
         show_dry_run(f"delete the files of {name} on node {node}, and copy them again", preview["Losses"])
         return
     (address,) = _instances(url, name, node).values()
@@ -266,9 +277,9 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     with server_at(address if is_reached else url, CALL_WAIT_MS) as client:
         response = client.call("POST", with_query(route, name=name, force=str(force).lower(), **passed_on))
         say_losses(response.get("Losses", ()))
-        say(f"the files were deleted, and node {response['From']} sends a new copy")
+        say(f"the files were deleted, and node {name_of(response['From'])} sends a new copy")
         _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
-    say(f"node {node} has a new copy of {name}")
+    say(f"node {name_of(node)} has a new copy of {name}")
 
 
 OF_CLUSTER = (replace, spread, drain, undrain)
@@ -287,13 +298,14 @@ def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:
     with server_at(url) as client:
         path = with_query(database_path(name, "/admin/replication/pause"), node=node, value=str(pauses).lower())
         paused = client.call("POST", path)["Paused"]
-    nodes = "" if "*" in paused else f" to and from node {', '.join(paused)}"
+    nodes = "" if "*" in paused else f" to and from node {names_of(paused)}"
     say(f"the replication of {name}{nodes} is paused" if paused else f"the replication of {name} is running")
 
 
 def _show_moves(moves: list[dict[str, Any]]) -> None:
     for move in moves:
-        show(f"{move['Database']:24} {'from ' + move['From'] if move['From'] else 'a new copy'} to {move['To']}")
+        source = f"from {name_of(move['From'])}" if move["From"] else "a new copy"
+        show(f"{move['Database']:24} {source} to {name_of(move['To'])}")
 
 
 def groups_of(client: HttpClient) -> dict[str, Any]:
@@ -307,7 +319,7 @@ def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
         topology = client.get_json(with_query("/topology", name=name))
     urls = {node["ClusterTag"]: node["Url"] for node in (*topology["Nodes"], *topology["Promotables"])}
     if only is not None and only not in urls:
-        end(exit_codes.NOT_FOUND, f"node '{only}' has no instance of {name}; these have one: {', '.join(urls)}")
+        end(exit_codes.NOT_FOUND, f"node '{name_of(only)}' has no instance of {name}; these have one: {names_of(urls)}")
     return urls if only is None else {only: urls[only]}
 
 
@@ -345,7 +357,7 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
         ]
         news = {f"{name} on {text}" for name, text, _ in waiting} - already_shown
         for line in sorted(news):
-            say(line)
+            say(with_names(line))
         already_shown |= news
         if news or not all(is_stalled for _, _, is_stalled in waiting):
             moved_ms = clock.monotonic_ms()
@@ -356,7 +368,7 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
 
 def _end_if_blocked(blocked: dict[str, str]) -> None:
     if blocked:
-        lines = [f"{name} is not done: {reason}" for name, reason in blocked.items()]
+        lines = [f"{name} is not done: {with_names(reason)}" for name, reason in blocked.items()]
         end(exit_codes.PARTLY_DONE, "\n".join([*lines, "Remove the cause, and run the command again."]))
 
 

@@ -113,6 +113,7 @@ async def _serve(loaded: Loaded) -> None:
     use_short_slices(limits.SERVING_SLICE_US)
     asyncio.get_running_loop().set_default_executor(FairPool())
     server = await Server.start(settings, on_demand=True)
+    log.name_nodes(lambda message: server.state.naming.names.apply(message))
     server.tasks.start("memory budget", memory.run())
     server.tasks.start("garbage collection", FullCollections(server.clock).run())
     server.tasks.start("pressure monitor", server.pressure.watch())

@@ -27,11 +27,22 @@ _TLS_OPTIONS = {
     "certificate_password": "The password of the client certificate.",
     "authority": "The CA certificate of the server, if the system does not trust it.",
 }
+_SERVER_URL = "pynori.url"  # the key of `server_url` in click's context
+
+
+def _keep_url(context: click.Context, option: click.Parameter, url: str) -> str:
+    context.meta[_SERVER_URL] = url
+    return url
+
+
+# The address and the certificates are eager, because the type of a later argument may ask the server.
 _URL = click.option(
     "--url",
     default=str(SERVER),
     envvar="PYNORI_URL",
     show_default=True,
+    is_eager=True,
+    callback=_keep_url,
     help="The URL of the server, or of any node of the cluster.",
 )
 
@@ -45,7 +56,7 @@ def with_tls(verb: Verb) -> Verb:
     for keyword, sentence in reversed(_TLS_OPTIONS.items()):
         verb = click.option(
             f"--{keyword.replace('_', '-')}", metavar="TEXT" if "password" in keyword else "FILE", expose_value=False,
-            callback=keep, help=f"{sentence}  [default: ${variable_of(keyword)}]",
+            is_eager=True, callback=keep, help=f"{sentence}  [default: ${variable_of(keyword)}]",
         )(verb)  # fmt: skip
     return verb
 
@@ -61,9 +72,17 @@ def tls_keywords() -> dict[str, Any]:
     return {} if context is None else dict(context.meta.get(_TLS, {}))
 
 
+def server_url() -> str | None:
+    """Return the running subcommand's `--url`, or else the first server that it has asked."""
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.meta.get(_SERVER_URL)
+
+
 @contextmanager
 def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpClient]:
     """A client of the server at `url`. A request that fails ends the program with the exit code for its reason."""
+    if (context := click.get_current_context(silent=True)) is not None:
+        context.meta.setdefault(_SERVER_URL, url)
     try:
         with HttpClient(url, timeout_ms) as client:
             if client.is_secure:

@@ -12,6 +12,7 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of
 from pynori.cli.backup_tasks import duration
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.nodes import NODE_AS_GIVEN
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -70,8 +71,8 @@ def status(url: str, shows_all: bool, as_json: bool) -> None:
 @command.command()
 @URL
 @click.argument("shard", type=click.IntRange(0))
-@click.argument("nodes", nargs=-1)
-@click.option("--leader", metavar="NODE", help="The replica that is to lead.")
+@click.argument("nodes", type=NODE_AS_GIVEN, nargs=-1)
+@click.option("--leader", metavar="NODE", type=NODE_AS_GIVEN, help="The replica that is to lead.")
 def transfer(url: str, shard: int, nodes: tuple[str, ...], leader: str | None) -> None:
     """Move the replicas of SHARD to NODES, or only its lead, and wait for that."""
     moved = _run(url, "transfer", {"Shard": shard, "Replicas": nodes, "Leader": leader})
@@ -136,7 +137,7 @@ def restore(
 @click.option("--keep-for", type=duration, help="Keep snapshots for this duration, such as 14d.")
 @click.option("--keep-last", type=click.IntRange(1), help="Keep this many snapshots.")
 @KEY
-@click.option("--node", help="The preferred node for the snapshots.")
+@click.option("--node", type=NODE_AS_GIVEN, help="The preferred node for the snapshots.")
 @click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
 @NAME
 def schedule(

@@ -13,6 +13,7 @@ import click
 from pynori import limits
 from pynori.cli.alerts import where
 from pynori.cli.columns import Cell, size, table, utc
+from pynori.cli.nodes import name_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, show
 from pynori.client.http import HttpClient, ServerNotReachable
@@ -87,11 +88,11 @@ def view(found: Json, height: int) -> list[str]:
 
 def _node_row(node: Json) -> list[Cell]:
     if node["Error"]:
-        return [node["Tag"], "no report", *[None] * (len(_NODE_HEADINGS) - 2)]
+        return [name_of(node["Tag"]), "no report", *[None] * (len(_NODE_HEADINGS) - 2)]
     now = node["Latest"]
     return [
-        node["Tag"], node["Role"].lower(), now["RequestsPerSecond"], now["ErrorsPerSecond"], now["LatencyP50Ms"],
-        now["LatencyP99Ms"], now["CpuPercent"], size(now["MemoryBytes"]),
+        name_of(node["Tag"]), node["Role"].lower(), now["RequestsPerSecond"], now["ErrorsPerSecond"],
+        now["LatencyP50Ms"], now["LatencyP99Ms"], now["CpuPercent"], size(now["MemoryBytes"]),
         size(now["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, now["SyncMs"], now["IndexLagSeconds"],
         now["ReplicationLagSeconds"],
     ]  # fmt: skip
@@ -102,7 +103,7 @@ def _database_rows(nodes: list[Json]) -> list[list[Cell]]:
     instances: dict[str, dict[str, Json]] = {}
     for node in nodes:
         for each in node["Databases"]:
-            instances.setdefault(each["Name"], {})[node["Tag"]] = each
+            instances.setdefault(each["Name"], {})[name_of(node["Tag"])] = each
     fields = ("Documents", "WritesPerSecond", "StaleIndexes", "IndexLagSeconds", "ReplicationLagSeconds", "Conflicts")
     rows: list[list[Any]] = [
         [name, ",".join(own), *(max(each[field] for each in own.values()) for field in fields)]

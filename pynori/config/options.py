@@ -324,8 +324,8 @@ OPTIONS: tuple[Option, ...] = (
         "node_id",
         TEXT,
         ("node-id",),
-        "The name of this node in health checks, metrics and log lines. Change vectors hold a tag instead, which the "
-        "cluster gives to the node.",
+        "The name of this node in health checks, metrics and log lines, and with RpcAddress also in commands and "
+        "messages. Change vectors hold a tag instead, which the cluster gives to the node.",
     ),
     Option(
         "Zone",

@@ -14,6 +14,7 @@ import contextlib
 import logging
 import sys
 import traceback
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TextIO
@@ -32,6 +33,7 @@ _logger.propagate = False
 # An embedded Pynori does not call `configure`: its lines go only to handlers that the program gives to "pynori".
 _logger.addHandler(logging.NullHandler())
 RECENT = Ring[tuple[int, str]](limits.LOG_LINES_KEPT)  # the level and the JSON of each line since `configure`
+_name_nodes: Callable[[str], str] = str  # set once, by `name_nodes`
 
 
 # Characters that end a line for some reader, command a terminal, turn the direction of a text, or are half a pair.
@@ -79,6 +81,12 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
     set_level(level)
 
 
+def name_nodes(apply_names: Callable[[str], str]) -> None:
+    """Pass each later message through a function that names its nodes. Any thread may call that function."""
+    global _name_nodes
+    _name_nodes = apply_names
+
+
 def is_configured() -> bool:
     return any(isinstance(each, _RecentLines) for each in _logger.handlers)
 
@@ -117,7 +125,8 @@ def error(source: str, message: str, **fields: Any) -> None:
 def _write(level_name: str, source: str, message: str, fields: dict[str, Any]) -> None:
     number = LEVELS[level_name]
     if _logger.isEnabledFor(number):
-        _logger.log(number, "%s", message[: limits.LOG_MESSAGE_SIZE_MAX], extra={"source": source, "fields": fields})
+        message = _name_nodes(message[: limits.LOG_MESSAGE_SIZE_MAX])
+        _logger.log(number, "%s", message, extra={"source": source, "fields": fields})
 
 
 class _RecentLines(logging.Handler):

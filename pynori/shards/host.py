@@ -169,7 +169,7 @@ class Host:
         self, shard: int, node_id: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
     ) -> None:
         """Make a voter the leader, until it fails or the shard's placement changes."""
-        late = f"node {node_id} did not take the lead of shard {shard} in time"
+        late = f"node {self._node.name_of(node_id)} did not take the lead of shard {shard} in time"
         self._ask_until(shard, lambda members: members.leader == node_id, done, timeout_ms, late, leader=node_id)
 
     def raise_term(

@@ -63,7 +63,8 @@ class Moves:
         if least_term > group.term:  # not now, since the engine is going through the leader's reads
             node.loop.call_soon(partial(self._roles.skip_to_term, group, least_term))
         if wanted and wanted not in membership.voters:
-            raise OperationFailed(f"the leader of shard {group.shard} must be one of its voters, got node {wanted}")
+            name = node.name_of(wanted)
+            raise OperationFailed(f"the leader of shard {group.shard} must be one of its voters, got node {name}")
         if wanted == node.id:
             self.pin(group, group.term)
         elif wanted:

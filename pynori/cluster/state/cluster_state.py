@@ -35,6 +35,7 @@ from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
+from pynori.cluster.state.naming import Naming
 from pynori.cluster.state.peer_notes import PeerNotes, read_notes, write_notes
 from pynori.cluster.state.power_cuts import PowerCut
 from pynori.cluster.state.questions import ask_while_connected
@@ -112,8 +113,10 @@ class ClusterState(Replica):
         self.transactions = ClusterWideTransactions(self, clock)
         self.decisions = Decisions(self)
         self.shapes = Shapes(self, self.gossip, clock)
+        self.naming = Naming(self.tables["cluster"])
 
         self._change_listeners: Listeners[[Changed]] = Listeners()
+        self._change_listeners.add(self.naming.changed)
         self._change_listeners.add(self.compare_exchange.changed)
         self._node_listeners: Listeners[[]] = Listeners()
         self._clock = clock

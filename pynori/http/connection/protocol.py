@@ -38,7 +38,7 @@ from pynori.http.core.head import (
     without_offer,
 )
 from pynori.http.core.intake import hand_over, may_read_on
-from pynori.http.core.request import Body, Request, RequestListener, answering
+from pynori.http.core.request import CHANNEL_PATH, Body, Request, RequestListener, answering
 from pynori.http.core.response import PACKED, Answer, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.core.stream import close_chunks, gather
@@ -366,6 +366,11 @@ class Connection(Wire, asyncio.Protocol):
             self.task = self.listener.loop.create_task(self.run(request, reply))
 
     def failure(self, request: Request, error: BaseException) -> Response:
+        """Return the response to an error. It names nodes, unless it is about documents or goes to another node."""
+        if isinstance(error, PynoriError) and not request.route.operation and request.route.path != CHANNEL_PATH:
+            message = self.listener.server.state.naming.names.apply(error.message)
+            if message != error.message:
+                error.args = (message,)
         return error_response(error, request.url)
 
     def pass_gate(self, request: Request) -> None:
@@ -380,7 +385,7 @@ class Connection(Wire, asyncio.Protocol):
         try:
             answer = await settle(reply)
         except Exception as error:
-            answer = error_response(error, request.url)
+            answer = self.failure(request, error)
         if isinstance(answer, StreamResponse):
             self.is_streaming = True
             await self.send_stream(request, answer)

@@ -80,6 +80,7 @@ Form = TypeVar("Form")
 Handler = Callable[["Request"], Reply]
 
 REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
+CHANNEL_PATH = "/cluster/channel"  # of the route by which nodes connect to each other
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
@@ -364,6 +365,25 @@ class Request(RequestBase):
     def named_database(self, key: str = "name") -> str:
         """The name of a database in a query key that must be there."""
         return one_spelling(self.required(key))
+
+    def named_node(self, key: str) -> str:
+        """Return the tag of the node in a query key that must be there. The key may hold a tag or a NodeId."""
+        return self.tag_of(self.required(key))
+
+    def tag_of(self, word: str) -> str:
+        """Return the tag of the node that a tag or a NodeId stands for; any other word as it is."""
+        return self.server.state.naming.names.tag_of(word)
+
+    def with_tags(self, body: dict[str, Any], *fields: str) -> dict[str, Any]:
+        """Return a copy of a body with tags in these fields, each of which may hold a node or a list of nodes."""
+        changed = dict(body)
+        for field in fields:
+            value = body.get(field)
+            if isinstance(value, str):
+                changed[field] = self.tag_of(value)
+            elif isinstance(value, list):
+                changed[field] = [self.tag_of(word) if isinstance(word, str) else word for word in value]
+        return changed
 
     def etag(self, name: bytes) -> str | None:
         """A field that holds an etag, without its quotes; None when it is not there."""

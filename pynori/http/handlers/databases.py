@@ -63,6 +63,7 @@ def _differs(old: Any, new: Any) -> bool:
     return new is not None and bool(old or new) and old != new
 
 
+_LISTS_OF_NODES = ("Members", "Promotables", "Rehabs", "PriorityOrder")  # in the topology of a database
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Parts of a record without secrets, in which users may give any name to a field or a collection.
 DEFINITIONS = (
@@ -78,6 +79,8 @@ async def create(request: Request) -> Response:
         raise InvalidArgument("the request must name a database in 'name' or 'DatabaseName'")
     record["DatabaseName"] = name = one_spelling(name)
     request.note(database=name)
+    if isinstance(record.get("Topology"), dict):
+        record["Topology"] = request.with_tags(record["Topology"], *_LISTS_OF_NODES)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
     if etag.isdecimal() and int(etag) and (found := records.get(name)):
         disabled = typed(record, Disabled=SWITCH).get("Disabled")
@@ -111,7 +114,7 @@ async def delete(request: Request) -> Response:
     """Delete databases, or their instances on `FromNodes` after a hand-over. `Force` gives up unsent writes."""
     body = typed(request.json_object(), HardDelete=SWITCH, FromNodes=TEXTS, Force=SWITCH, KeepDatabase=SWITCH)
     names = name_list(body)
-    nodes = body.get("FromNodes") or None
+    nodes = request.with_tags(body, "FromNodes").get("FromNodes") or None
     request.note(databases=names, nodes=nodes, hard=bool(body.get("HardDelete")))
     databases = request.server.databases
     losses: list[str] = []
@@ -331,7 +334,7 @@ async def reorder(request: Request) -> Response:
     """Set the order of a database's members. Clients prefer the first one."""
     name = request.named_database()
     body = typed(request.json_object(), MembersOrder=TEXTS, Fixed=SWITCH)
-    order = body.get("MembersOrder")
+    order = request.with_tags(body, "MembersOrder").get("MembersOrder")
     named_record(request, name)
     if order is None:
         raise InvalidArgument("the body must have 'MembersOrder', a list of node tags")
@@ -346,14 +349,15 @@ async def add_node(request: Request) -> Response:
     """Add an instance of a database to the named node, or to the node that has the fewest."""
     name = request.named_database()
     named_record(request, name)
-    wanted, mentor_tag = request.text("node") or None, request.text("mentor") or None
+    wanted = request.tag_of(request.text("node")) or None
+    mentor_tag = request.tag_of(request.text("mentor")) or None
     added = await request.server.databases.add_instance(name, wanted, mentor_tag)
     return changed_topology(request, name, request.server.state.raft_index, [added], status=201)
 
 
 async def promote(request: Request) -> Response:
     """Make a node a member of a database's topology at once, even if it has not caught up."""
-    name, node = request.named_database(), request.required("node")
+    name, node = request.named_database(), request.named_node("node")
     found = named_record(request, name)
     if node not in instances(found["Topology"]):
         raise InvalidArgument(f"Database {found['DatabaseName']} doesn't have a node '{node}' to promote")
@@ -367,7 +371,7 @@ async def promote(request: Request) -> Response:
 async def modify_topology(request: Request) -> Response:
     """Replace the members, promotables and rehabs of a database, and their order."""
     name = request.named_database()
-    asked = checked_topology(request.json_object())
+    asked = checked_topology(request.with_tags(request.json_object(), *_LISTS_OF_NODES))
     before = named_record(request, name)["Topology"]
     state = request.server.state
     nodes = topology.nodes(state.topology)

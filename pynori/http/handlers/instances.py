@@ -13,7 +13,7 @@ async def status(request: Request) -> Response:
     """Return the lag of each instance's indexes, replication links and tasks, or those of `node`."""
     from pynori.server.monitor.reports import Question
 
-    record, relay, tag = record_of(request), request.server.relay, request.text("node")
+    record, relay, tag = record_of(request), request.server.relay, request.tag_of(request.text("node"))
     tags = [relay.known(tag)] if tag else instances(record["Topology"])
     found = await relay.ask_all(Question("instance", database=record["DatabaseName"]), tags)
     return json_response(shown_to(request, {"Nodes": found}))

@@ -27,8 +27,9 @@ async def put(request: Request) -> Response:
 async def distribute(request: Request) -> Response:
     """Give the key of a database to each node that is given in `node`."""
     request.required("node")
+    tags = [request.tag_of(word) for word in request.texts("node")]
     await request.server.databases.keys.distribute(
-        request.named_database(), _key(request), request.texts("node"), request.flag("overwrite")
+        request.named_database(), _key(request), tags, request.flag("overwrite")
     )
     return Response(201)
 

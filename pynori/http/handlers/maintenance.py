@@ -36,7 +36,7 @@ async def preview_replacement(request: Request) -> Response:
 
 
 async def _replace_node(request: Request, is_dry_run: bool) -> Response:
-    server, tag, url = request.server, request.required("nodetag"), request.required("url")
+    server, tag, url = request.server, request.named_node("nodetag"), request.required("url")
     new, plan = await relocation.replace_node(
         server.state, server.nodes, server.databases, tag, url, request.flag("force"), is_dry_run
     )
@@ -47,7 +47,7 @@ async def _replace_node(request: Request, is_dry_run: bool) -> Response:
 
 async def preview_removal(request: Request) -> Response:
     """Return what the removal of database `name` from `node` would lose, or why it is refused."""
-    server, name, tag = request.server, request.named_database(), request.required("node")
+    server, name, tag = request.server, request.named_database(), request.named_node("node")
     await server.state.driver.read_barrier()
     record = named_record(request, name)
     held = database_topology.instances(record["Topology"])
@@ -63,8 +63,9 @@ async def preview_removal(request: Request) -> Response:
 async def spread(request: Request) -> Response:
     """Make the copies that databases lack, and balance them over the nodes. `without` names a node to be emptied."""
     server = request.server
-    request.note(without=request.text("without"))
-    plan = await relocation.spread(server.state, server.databases, request.text("without"), request.flag("dry-run"))
+    without = request.tag_of(request.text("without"))
+    request.note(without=without)
+    plan = await relocation.spread(server.state, server.databases, without, request.flag("dry-run"))
     return json_response(_shape(request, plan))
 
 
@@ -89,7 +90,7 @@ async def repair(request: Request) -> Response:
 
 async def on_node(request: Request) -> Response:
     """Pass `action` (checkpoint, journals or repair) for the database `name` on to `node`, and return its response."""
-    state, tag, action = request.server.state, request.required("node"), request.required("action")
+    state, tag, action = request.server.state, request.named_node("node"), request.required("action")
     name = named_record(request, request.named_database())["DatabaseName"]
     path = f"/databases/{quote(name, safe='')}/admin/{action}"
     requests: dict[str, tuple[str, str, dict[str, str]]] = {
@@ -121,14 +122,14 @@ async def drain(request: Request) -> Response:
     """Move the clients, tasks and leads of node `nodeTag` to other nodes; with `value=false`, end that."""
     server = request.server
     kept = await relocation.drain(
-        server.state, server.databases, request.required("nodetag"), request.flag("value", True)
+        server.state, server.databases, request.named_node("nodetag"), request.flag("value", True)
     )
     return json_response({"StillServed": kept})
 
 
 async def pause_replication(request: Request) -> Response:
     """Pause all replication of the database, or that to and from `node`; with `value=false`, resume it."""
-    state, node, pauses = request.server.state, request.text("node"), request.flag("value", True)
+    state, node, pauses = request.server.state, request.tag_of(request.text("node")), request.flag("value", True)
     state.require_upgraded("pausing replication", relocation.LEVEL)
 
     def change(known: Topology) -> Topology:
@@ -149,10 +150,12 @@ async def pause_replication(request: Request) -> Response:
 
 async def move_task(request: Request) -> Response:
     """Make `node` the mentor of the task or subscription `taskName`. `type` decides between tasks of the same name."""
-    state, name, node = request.server.state, request.required("taskname"), request.required("node")
+    state, name, node = request.server.state, request.required("taskname"), request.named_node("node")
     record, wanted = record_of(request), request.text("type")
     if node not in (members := record["Topology"]["Members"]):
-        raise InvalidArgument(f"the node must be a member of the database ({', '.join(members)}), got '{node[:40]}'")
+        names = ", ".join(map(state.naming.names.name_of, members))
+        given = request.required("node")[:40]
+        raise InvalidArgument(f"the node must be a member of the database ({names}), got '{given}'")
     kinds = {each.name: each for each in TASK_TYPES if find_task(record, each, 0, name) is not None}
     subscriptions = request.open_database().subscriptions
     found = [*kinds, *(["Subscription"] if subscriptions.store.get(name) is not None else [])]

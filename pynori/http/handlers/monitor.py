@@ -145,7 +145,7 @@ def _question(name: str, **arguments: Any) -> Question:
 
 
 def _chosen(request: Request) -> list[str] | None:
-    tag = request.text("node")
+    tag = request.tag_of(request.text("node"))
     return [request.server.relay.known(tag)] if tag else None
 
 

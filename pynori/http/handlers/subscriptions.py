@@ -19,7 +19,7 @@ TASK_TYPE = "Subscription"
 
 async def create(request: Request) -> Response:
     """Create a subscription."""
-    given = request.json_object()
+    given = request.with_tags(request.json_object(), "MentorNode")
     given = {**given, "Id": request.number("id", 0), "Disabled": request.flag("disabled") or given.get("Disabled")}
     return _named(request, await request.open_database().subscriptions.create(given, request.raft_request_id()))
 
@@ -27,7 +27,8 @@ async def create(request: Request) -> Response:
 async def update(request: Request) -> Response:
     """Change a subscription, or create it with `CreateNew`. The status is 304 if nothing has changed."""
     subscriptions = request.open_database().subscriptions
-    entry, is_changed = await subscriptions.update(request.json_object(), request.raft_request_id())
+    given = request.with_tags(request.json_object(), "MentorNode")
+    entry, is_changed = await subscriptions.update(given, request.raft_request_id())
     return _named(request, entry) if is_changed else Response(304)
 
 

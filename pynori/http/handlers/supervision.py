@@ -22,7 +22,7 @@ def decisions(request: Request) -> Response:
                     "Database": each["database"],
                     "Node": each["tag"],
                     "Kind": each["kind"],
-                    "Message": f"{each['kind']} of node {each['tag']}: {each['reason']}",
+                    "Message": state.naming.names.apply(f"{each['kind']} of node {each['tag']}: {each['reason']}"),
                 }
                 for each in state.decisions.last()
             ],

@@ -126,6 +126,7 @@ async def define(
     """prepare: checks or completes the task by the record into which it goes."""
     state, task_id = request.server.state, 0
     task.pop(ORIGIN, None)  # with the mark of a server-wide task, not even an operator could end it
+    task.update(request.with_tags(task, "MentorNode"))
 
     def change(record: Record) -> None:
         nonlocal task_id

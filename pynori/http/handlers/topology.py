@@ -57,10 +57,11 @@ def database(request: Request) -> Response:
 
 
 async def cluster(request: Request) -> Response:
-    """Return the nodes of the cluster and their leader; with `votes`, also the nodes that cannot vote."""
+    """Return the nodes of the cluster and their leader; with `votes`, those that cannot vote; with `names`, NodeIds."""
     state = request.server.state
     votes = {"CannotVote": await abstaining_nodes(state)} if request.flag("votes") else {}
-    return json_response({**state.shapes.cluster_topology(request.base_url()), **votes})
+    names = {"NodeIds": state.naming.names.node_ids} if request.flag("names") else {}
+    return json_response({**state.shapes.cluster_topology(request.base_url()), **votes, **names})
 
 
 async def bootstrap(request: Request) -> Response:
@@ -80,7 +81,7 @@ async def add_node(request: Request) -> Response:
 
 async def remove_node(request: Request) -> Response:
     """Remove a node from the cluster, after its data unless `force` is set. After 202, repeat with `wait`."""
-    nodes, tag, force = request.server.nodes, request.required("nodetag"), request.flag("force")
+    nodes, tag, force = request.server.nodes, request.named_node("nodetag"), request.flag("force")
     losses: list[str] = []
     if request.flag("wait"):
         left = await nodes.wait_for_removal(tag)
@@ -95,7 +96,7 @@ async def remove_node(request: Request) -> Response:
 
 async def preview_removal(request: Request) -> Response:
     """Return what the removal of node `nodeTag` would lose, with or without `force`, or why it is refused."""
-    state, tag = request.server.state, request.required("nodetag")
+    state, tag = request.server.state, request.named_node("nodetag")
     await state.driver.read_barrier()
     if not request.flag("force"):
         await check_shards_can_move(state, tag)
@@ -106,7 +107,7 @@ async def preview_removal(request: Request) -> Response:
 
 async def preview_demotion(request: Request) -> Response:
     """Return 204 if node `nodeTag` can become a watcher, or why that is refused."""
-    await request.server.nodes.preview_demotion(request.required("nodetag"))
+    await request.server.nodes.preview_demotion(request.named_node("nodetag"))
     return Response(204)
 
 
@@ -117,19 +118,19 @@ async def locate_node(request: Request) -> Response:
 
 async def keep_node(request: Request) -> Response:
     """Cancel the removal of a node whose shards are still moving."""
-    await request.server.nodes.keep(request.required("nodetag"))
+    await request.server.nodes.keep(request.named_node("nodetag"))
     return Response(204)
 
 
 async def promote_node(request: Request) -> Response:
     """Turn a watcher of the cluster into a member."""
-    await request.server.nodes.set_role(request.required("nodetag"), PROMOTABLE)
+    await request.server.nodes.set_role(request.named_node("nodetag"), PROMOTABLE)
     return Response(204)
 
 
 async def demote_node(request: Request) -> Response:
     """Turn a member of the cluster into a watcher."""
-    await request.server.nodes.set_role(request.required("nodetag"), WATCHER)
+    await request.server.nodes.set_role(request.named_node("nodetag"), WATCHER)
     return Response(204)
 
 
@@ -142,7 +143,7 @@ def resume_voting(request: Request) -> Response:
 
 async def reelect(request: Request) -> Response:
     """Have the leader hand over to the most up-to-date member. Send it to the leader, or name that in `nodeTag`."""
-    state, tag = request.server.state, request.text("nodetag").upper()
+    state, tag = request.server.state, request.tag_of(request.text("nodetag")).upper()
     if tag and tag != state.leader_tag:
         raise BadRequest(f"only the leader can step down, and node {tag[:40]} is not the leader")
     if tag and tag != state.node_tag:

@@ -71,7 +71,7 @@ class Coordinator:
             await self._state.driver.propose("shards.set_states", {"states": states, "term": term})
         for id, state in states:
             if state == LOST:
-                log.warn("shards", f"node {self._table.name(id)} counts as lost: other nodes may take its shards")
+                log.warn("shards", f"node {self._table.label(id)} counts as lost: other nodes may take its shards")
 
     def _state_of(self, node_id: int, node: Value) -> str:
         """The next state of a node. It passes through all states on its way down."""

@@ -139,7 +139,7 @@ def _of_placement(around: Surroundings) -> Iterator[Problem]:
     for id, node in table.nodes.items():
         if node["leaving"]:
             held = sum(id in entry["holders"] for entry in table.started.values())
-            text = f"node {table.name(id)} is removed as soon as its last {held} shards have moved"
+            text = f"node {table.label(id)} is removed as soon as its last {held} shards have moved"
             yield Problem(f"shards-leaving/{node['tag']}", text, severity=Severity.HINT)
     fixed = (("TotalShards", settings.total_shards, table.layout["shards"]),
              ("ReplicationFactor", settings.replication_factor, factor))  # fmt: skip

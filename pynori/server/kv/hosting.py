@@ -100,7 +100,7 @@ class Hosting:
         self.links = Links(state.driver.transport.hello, state.tls)
         loop = asyncio.get_running_loop()
         self.host = Host(node_id, self._placement(), disk, self.links, loop, around.rand, self._wall_ms, options)
-        self.host.name_nodes(around.table.name)
+        self.host.name_nodes(around.table.label)
         self.host.know_earlier_shards(around.table.started_earlier)
         self.links.attach(self.host)
         self.reports = Reports(self.host, state, around.table, around.views, settings)

@@ -313,7 +313,7 @@ class KvService(Service):
             hosting.host.set_spare_space(space.free_bytes - space.refuse_bytes)
         if space is not None and space.refuses:
             reason = (
-                f"the disk of node {self.table.name(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
+                f"the disk of node {self.table.label(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
                 "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
             )
         reason = self.files_lost or reason

@@ -18,6 +18,7 @@ class ShardTable:
 
     def __init__(self, state: ClusterState) -> None:
         self._table = state.tables["cluster"]
+        self._naming = state.naming
         self.nodes: dict[int, Value] = {}  # that have registered, by raft id
         self.layout: Value | None = None  # these two from the first use on
         self.plan: Value | None = None
@@ -85,6 +86,22 @@ class ShardTable:
         """What clients call a node: its NodeId, or else its tag."""
         node = self.nodes.get(node_id)
         return "" if node is None else str(node["name"] or node["tag"])
+
+    def label(self, node_id: int) -> str:
+        """Return what messages call a node. It differs from `name` if the NodeId looks like another node's tag."""
+        node = self.nodes.get(node_id)
+        return "" if node is None else self._naming.names.name_of(node["tag"])
+
+    def find(self, word: str) -> int | None:
+        """Return the raft id of the node that a NodeId or a tag stands for; None if there is none, or there are two.
+
+        Clients send the names of the cluster view, so those come before tags.
+        """
+        named = [id for id in self.nodes if self.name(id) == word]
+        if not named:
+            tag = self._naming.names.tag_of(word)
+            named = [id for id, node in self.nodes.items() if node["tag"] == tag]
+        return named[0] if len(named) == 1 else None
 
     def misplaced(self) -> list[int]:
         """The started shards that are not where the plan has them, or have a step to finish."""

@@ -10,6 +10,7 @@ import asyncio
 from pynori import limits
 from pynori.errors import InvalidArgument, OperationFailed, RequestTimeout, ShardDoesNotExist
 from pynori.rpc.messages import ShardInfo
+from pynori.runtime.node_names import BY_ID, BY_TAG
 from pynori.server.kv.hosting import Hosting, Surroundings
 from pynori.server.kv.reports import members_of
 from pynori.server.kv.table import ShardTable
@@ -35,12 +36,12 @@ async def transfer(around: Surroundings, hosting: Hosting, wanted: ShardInfo) ->
     if named == leaders and leaders[0] in planned:
         named = planned
     if len(named) != len(planned):
-        names = ", ".join(map(table.name, planned))
+        names = ", ".join(map(table.label, planned))
         raise InvalidArgument(f"a transfer must name {len(planned)} replicas, or one of {names} as the leader")
     first = leaders[0] if leaders else planned[0]
     replicas = sorted(named, key=lambda node: node != first)
     if down := [
-        table.name(node) for node in replicas if table.is_down(node) and node in (*leaders, *set(named) - set(planned))
+        table.label(node) for node in replicas if table.is_down(node) and node in (*leaders, *set(named) - set(planned))
     ]:
         raise OperationFailed(f"node {', '.join(down)} is down")
     if set(replicas) != set(planned) and around.state.decisions.are_suspended:
@@ -50,11 +51,13 @@ async def transfer(around: Surroundings, hosting: Hosting, wanted: ShardInfo) ->
 
 
 def _node(table: ShardTable, name: str) -> int:
-    by_name = {node["tag"]: id for id, node in table.nodes.items()} | {table.name(id): id for id in table.nodes}
-    if name not in by_name:
-        known = ", ".join(map(table.name, table.nodes))
-        raise InvalidArgument(f"a node must be one of {known}, got {name[:60]!r}")
-    return by_name[name]
+    node_id = table.find(name)
+    if node_id is None:
+        known = ", ".join(map(table.label, table.nodes))
+        advice = f". Two nodes have that name, so write {BY_TAG} or {BY_ID} before it."
+        is_ambiguous = name in map(table.name, table.nodes)
+        raise InvalidArgument(f"a node must be one of {known}, got {name[:60]!r}{advice if is_ambiguous else ''}")
+    return node_id
 
 
 async def _arrival(table: ShardTable, hosting: Hosting, shard: int, replicas: list[int], moves_lead: bool) -> None:

@@ -29,8 +29,9 @@ FORMAT = 1
 RANKS = {Severity.CRITICAL: 0, Severity.ERROR: 1, Severity.HINT: 2}
 # Several nodes see the same problem of these kinds, and give it the same id.
 _OF_THE_CLUSTER = frozenset(
-    ("backup", "conflicts", "huge-documents", "index", "index-setting", "majority", "merge-script", "node", "record",
-     "rehab", "replication-paused", "shards-leaving", "shards-replicas", "shards-upgrade", "shards-zones", "snapshots")
+    ("backup", "conflicts", "huge-documents", "index", "index-setting", "majority", "merge-script", "node", "node-id",
+     "record", "rehab", "replication-paused", "shards-leaving", "shards-replicas", "shards-upgrade", "shards-zones",
+     "snapshots")
 )  # fmt: skip
 # Every node of a cluster has these for a moment after its start.
 _OF_A_START = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))

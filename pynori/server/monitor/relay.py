@@ -35,7 +35,8 @@ class Relay:
     def known(self, tag: str) -> str:
         """The tag as the cluster spells it. Raises: InvalidArgument."""
         if tag.upper() not in self.urls():
-            raise InvalidArgument(f"'node' must be one of {', '.join(self.urls())}, got '{tag[:40]}'")
+            names = ", ".join(map(self._state.naming.names.name_of, self.urls()))
+            raise InvalidArgument(f"'node' must be one of {names}, got '{tag[:40]}'")
         return tag.upper()
 
     async def ask(self, tag: str, question: Question) -> Report:

@@ -100,7 +100,18 @@ class ClusterService(Service):
         failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
         advice = "Start it, or repair the network. If it is lost for good, run `pynori cluster replace`."
         found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
-        return found + self._clock_problems(failed)
+        return found + self._clock_problems(failed) + self._name_problems()
+
+    def _name_problems(self) -> list[Problem]:
+        return [
+            Problem(
+                f"node-id/{tag}",
+                f"node {tag} is called by its tag, because its NodeId '{node_id}' looks like the tag of another node",
+                "Restart it with another --node-id.",
+                severity=Severity.HINT,
+            )
+            for node_id, tag in self._state.naming.names.ambiguous.items()
+        ]
 
     def _has_lost_its_state(self) -> bool:
         return self._claim.holds and not self._state.tables["records"]

@@ -40,7 +40,7 @@ def test_a_replacement_beside_a_node_without_files_needs_force_and_then_serves(t
         new = await cluster.add()
         await until(lambda: "shards-old-copy" in b.problems() and c.state.leader_tag and c.state.away() == ["A"])
         path = f"/admin/cluster/node/replace?nodeTag=A&url={new.server.url}"
-        with pytest.raises(Refused, match=r"majority of 16 shards.*Node B has lost"):
+        with pytest.raises(Refused, match=r"majority of 16 shards.*Node n2 has lost"):
             await c.ask("POST", path)
         (loss,) = (await c.ask("POST", f"{path}&force=true"))["Losses"]
         assert f"shards {' '.join(map(str, range(16)))} that" in loss
@@ -63,7 +63,7 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
             await outcome_of(lambda done: c.kv.store.get(b"key-1+", done, 1_000))
         assert "16 replicas are old or lost" in await command(c, "shard", "status")
         for method, path in (("GET", "/admin/cluster/node/remove/preview"), ("DELETE", "/admin/cluster/node")):
-            with pytest.raises(Refused, match="node A, B has lost or old files"):
+            with pytest.raises(Refused, match="node n1, n2 has lost or old files"):
                 await c.ask(method, f"{path}?nodeTag=C")
 
         if is_loss_accepted:
