@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from pynori.cli.columns import size
+from pynori.cli.nodes import names_of
 from pynori.runtime.clock import SystemClock
 
 Json = dict[str, Any]
@@ -29,6 +30,7 @@ TREND_SECONDS_MIN = 600  # the history of free space that a forecast needs
 FULL_HOURS_MIN = 24
 DRILL_DAYS_MAX = 90
 NO_SHARDS = "no node runs the key-value service, and databases need no compaction"
+KEYS_NEED_SNAPSHOTS = "backups of databases hold no keys, so run: pynori shard schedule"
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +65,7 @@ class Evidence:
         }
         texts = dict.fromkeys(text for _, text in results.values())
         sentences = (
-            f"{', '.join(tag for tag, result in results.items() if result[1] == text)}: {text}" for text in texts
+            f"{names_of(tag for tag, result in results.items() if result[1] == text)}: {text}" for text in texts
         )
         return _worst(*(status for status, _ in results.values())), "; ".join(sentences)
 
@@ -212,7 +214,7 @@ def _growth(evidence: Evidence) -> Result:
 def _three_nodes(evidence: Evidence) -> Result:
     voters = evidence.facts["Voters"]
     up = [node["Tag"] for node in evidence.nodes if node["Tag"] in voters]
-    return _status(len(up) >= COPIES_MIN), f"voting members: {', '.join(voters)}; responding: {', '.join(up) or 'none'}"
+    return _status(len(up) >= COPIES_MIN), f"voting members: {names_of(voters)}; responding: {names_of(up) or 'none'}"
 
 
 def _replication_factor(evidence: Evidence) -> Result:
@@ -241,12 +243,14 @@ def _zones(evidence: Evidence) -> Result:
 def _backups(evidence: Evidence) -> Result:
     states = {f"database {database['Name']}": database["Backup"] for database in evidence.facts["Databases"]}
     if (shards := evidence.facts["Shards"]) is not None:
-        states["the key-value service"] = shards["Backup"]
+        is_failing = any(node.get("SnapshotsFail") for node in evidence.nodes)  # an older node does not tell
+        states["the key-value service"] = "failing" if is_failing else shards["Backup"]
     if not states:
         return UNKNOWN, "the cluster has no data yet"
     sentences = {"none": "has no schedule", "failing": "has a schedule that fails or is overdue"}
     if lacking := [f"{name} {sentences[state]}" for name, state in states.items() if state in sentences]:
-        return MISSING, _some(lacking)
+        advice = f"; {KEYS_NEED_SNAPSHOTS}" if states.get("the key-value service") == "none" else ""
+        return MISSING, _some(lacking) + advice
     return DONE, f"working schedules for {_some(list(states))}"
 
 

@@ -96,8 +96,7 @@ class Schedules:
     # ------------------------------------------------------------ who, and when
 
     def _node_called(self, name: object) -> int | None:
-        table = self._around.table
-        return next((id for id, node in table.nodes.items() if name in (table.name(id), node["tag"])), None)
+        return self._around.table.find(name) if isinstance(name, str) else None
 
     def _responsible(self, schedule: Value) -> int:
         """Return the id of the node that is to run a schedule, or 0 if none can."""
@@ -172,7 +171,8 @@ class Schedules:
             text = "; ".join(errors)[: limits.REPORT_REASON_SIZE_MAX]
             log.error("snapshots", f"the schedule {plan.name} has failed: {text}")
             failures = schedule["status"].get("Failures", 0) + 1
-            return {"LastFailureAt": wire_time(now), "Failures": failures, "Error": f"on node {node}: {text}"}
+            label = self._around.table.label(self._state.driver.node_id)
+            return {"LastFailureAt": wire_time(now), "Failures": failures, "Error": f"on node {label}: {text}"}
         return {
             "LastSuccessAt": wire_time(began), "LastNode": node, "LastFiles": [file.address for file in snapshots],
             "LastSizeBytes": snapshots[0].size_bytes, "Failures": 0, "Error": None,
@@ -182,11 +182,16 @@ class Schedules:
 
     def problems(self) -> list[Problem]:
         problems = []
+        long_ago = self._around.clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)
         for name, schedule in self._all().items():
+            if schedule["task"].get("Disabled"):
+                continue
             responsible, error = self._responsible(schedule), schedule["status"].get("Error")
             if self._around.table.is_down(responsible):
                 error = "because its node is down"
-            if error and not schedule["task"].get("Disabled"):
+            elif not error and self._due(schedule) < long_ago:
+                error = "because its snapshot is overdue"
+            if error:
                 problems.append(Problem(f"snapshots/{name}", f"the snapshot schedule {name} fails {error}"))
         return problems
 

@@ -29,6 +29,7 @@ def of_node(monitor: Monitor) -> Facts:
         "Scrapes": ages(monitor.scrapes), "Probes": ages(monitor.probes), "Disk": _disk(monitor), "Lsm": _lsm(monitor),
         "ElectionTimeoutMs": settings.election_timeout_ms, "RoundTripMs": max(trips_ms, default=None),
         "LogFormat": settings.log_format, "HasLogFiles": settings.log_directory is not None, "Zone": settings.zone,
+        "SnapshotsFail": monitor.kv is not None and bool(monitor.kv.schedules.problems()),
     }  # fmt: skip
 
 
