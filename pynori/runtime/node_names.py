@@ -18,7 +18,7 @@ BY_ID = "id:"  # a prefix which says that a NodeId follows
 
 _TAG = r"[A-Z]+(?![\w-]|[.:/]\w)"
 _QUOTED = r"(?<!\w)'[^']*'"
-_BEFORE_TAGS = r"(?<![\w-])(?:[Nn]odes?|cluster undrain|database (?:add|remove)-node \S+) "
+_BEFORE_TAGS = r"(?<![\w-])(?:[Nn]odes?|link(?:ed)? to|cluster undrain|database (?:add|remove)-node \S+) "
 _TAGS = rf"{_TAG}(?:(?:, | and ){_TAG})*"
 _WITNESSES = rf"(?<![\w-]){_TAGS}(?= (?:reaches|reach|cannot reach|could not reach) it)"
 _MENTION = re.compile(rf"{_QUOTED}|(?P<before>{_BEFORE_TAGS})(?P<tags>{_TAGS})|(?P<witnesses>{_WITNESSES})")
