@@ -13,21 +13,21 @@ from pynori.errors import HistoryGone
 
 def register(kv: pynori.kv.Client, name: str, url: str) -> pynori.kv.Lease:
     """Publish a service for as long as the client renews its lease. Its two keys come and go together."""
-    registry = kv.namespace("registry")
-    lease = registry.lease(ttl=3)
-    registry.put_many({f"web/{name}": url, f"owners/{name}": "the shop team"}, lease=lease)
+    services = kv.namespace("discovery")
+    lease = services.lease(ttl=3)
+    services.put_many({f"web/{name}": url, f"owners/{name}": "the shop team"}, lease=lease)
     return lease
 
 
 def follow(kv: pynori.kv.Client) -> Iterator[list[str]]:
     """Yield the URLs of the live services, at first and after each change."""
-    registry = kv.namespace("registry")
+    services = kv.namespace("discovery")
     while True:
-        scan = registry.scan("web/")
+        scan = services.scan("web/")
         urls = {entry.key: entry.value.decode() for entry in scan}
         yield sorted(urls.values())
         try:
-            with registry.watch(prefix="web/", resume_token=scan.resume_token) as changes:
+            with services.watch(prefix="web/", resume_token=scan.resume_token) as changes:
                 for change in changes:
                     if change.value is None:
                         urls.pop(change.key, None)

@@ -14,7 +14,6 @@ from pynori.cluster.state.certificates import Rights
 from pynori.errors import InvalidArgument
 from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS, NAMESPACE_PREFIX
 from pynori.http.core.request import Request, one_spelling
-from pynori.rpc.names import parse_namespace
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
 
@@ -56,6 +55,8 @@ def given_rights(definition: dict[str, Any]) -> Rights:
     permissions = {}
     for database, access in (definition.get("Permissions") or {}).items():
         if database.startswith(NAMESPACE_PREFIX):
+            from pynori.rpc.names import parse_namespace
+
             parse_namespace(database.removeprefix(NAMESPACE_PREFIX))
         elif database != KEYS:
             check_name(one_spelling(database))

@@ -16,7 +16,6 @@ from pynori.http.core.access import KEYS, NAMESPACE_PREFIX, Caller, Permission
 from pynori.http.core.request import ANY_ETAG, Request
 from pynori.http.core.response import PACKED, Deferred, Response, etag_field, json_response
 from pynori.rpc.json_forms import Versioned, entry_form, text_form, version_form
-from pynori.rpc.names import parse_namespace
 
 if TYPE_CHECKING:
     from pynori_core.shards import Result
@@ -174,7 +173,11 @@ class _Write:
 
 def _namespace(request: Request, permission: Permission) -> bytes:
     """Return the namespace of a request, which is empty for the hashed keys, if the caller has a permission for it."""
-    namespace = parse_namespace(request.text("namespace")) if "namespace" in request.query else b""
+    namespace = b""
+    if "namespace" in request.query:
+        from pynori.rpc.names import parse_namespace
+
+        namespace = parse_namespace(request.text("namespace"))
     if not request.may(permission, scope_of(namespace)):
         request.refuse(lacks(request.caller, permission, scope_of(namespace)))
     return namespace
