@@ -179,8 +179,8 @@ def random_calls(seed: int) -> tuple[list, dict]:
 def test_the_fast_path_stores_and_reads_the_same(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, *[("KV_IDEMPOTENCY_WRITES", 15), ("KV_IDEMPOTENCY_MS", 100)][seed % 2])
     fast = random_calls(seed)
-    unknown = type("State", (), {"__init__": machine._State.__init__, "pack": machine._State.pack})
-    monkeypatch.setattr(machine, "_State", unknown)
+    unknown = type("State", (), {"__init__": machine.ShardState.__init__, "pack": machine.ShardState.pack})
+    monkeypatch.setattr(machine, "ShardState", unknown)
     assert random_calls(seed) == fast
 
 
