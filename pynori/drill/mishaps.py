@@ -109,6 +109,8 @@ class Mishaps:
         asked = self._other_than(node)
         nodes.require(f"node {node} is replaced", lambda: nodes.ask(asked, "POST", path, timeout_s=WAIT_S))
         self._wait_until_complete()
+        # Without databases, nothing has waited for the node yet. A copy of its files would be that of a new node.
+        self._wait_until_healthy()
 
     @contextlib.contextmanager
     def slips(self, dead: int) -> Iterator[None]:
